@@ -39,7 +39,7 @@ build: tools
 
 # What only tests run. Cargo is called once for all: each call with other features compiles most of it again.
 build-test-programs: tools
-	cargo build --release -p simulation -p mistaken-servers -p switch-model
+	cargo build --release -p simulation -p mutant-servers -p switch-model
 
 # A cluster, the online shop on it, two faults and two switches of the mode; prints what was lost and duplicated.
 # Without ZooKeeper the mode stays as it is. The page whose address it prints first shows it all; on a terminal both

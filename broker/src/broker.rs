@@ -7,7 +7,7 @@ use std::time::Duration;
 use config::Settings;
 use grpc::auth::Guard;
 use metadata::{BrokerId, ClusterImage, Partition};
-use mistakes::Mistake;
+use mutants::Mutant;
 
 use crate::clock::monotonic_ms;
 use crate::control::Membership;
@@ -89,7 +89,7 @@ impl Broker {
     pub fn may_have_been_replaced(&self) -> bool {
         self.options.self_fencing
             && !self.membership.is_in_touch()
-            && !mistakes::made(Mistake::TrustOldLease)
+            && !mutants::active(Mutant::TrustOldLease)
     }
 
     /// Whether this broker leads a partition, as far as it knows, and no other member of the ISR fetches from it any more.

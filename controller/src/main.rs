@@ -43,7 +43,7 @@ struct Arguments {
     overrides: Vec<String>,
 }
 
-fn main() -> ExitCode {
+pub(crate) fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let variables = config::environment();
     let server = Server::load(Role::Controller, &arguments.file, &arguments.overrides, variables);

@@ -12,6 +12,7 @@
 
 pub mod codec;
 mod commit;
+#[cfg(feature = "contract")]
 pub mod contract;
 pub mod control;
 mod difference;

@@ -12,7 +12,7 @@
 //!                         Mode{g, home, next: target} ........ Mode{g+1, target}: it serves
 //! ```
 
-use mistakes::Mistake;
+use mutants::Mutant;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
@@ -219,7 +219,7 @@ pub fn check(
         _ => false,
     };
     let Some(mode) = stored else { return Ok(()) };
-    if mistakes::made(Mistake::WriteToLeftStore) {
+    if mutants::active(Mutant::WriteToLeftStore) {
         return Ok(());
     }
     if admits(stored, epoch.generation, None) && !records.iter().any(new) {
@@ -259,7 +259,7 @@ pub fn successor<S: Place, P: PartialEq>(
     left_at_ms: i64,
 ) -> Option<Mode<S>> {
     let next = mode.next.as_ref()?;
-    let is_whole = |holds: &P| holds == decided || mistakes::made(Mistake::LeaveTooEarly);
+    let is_whole = |holds: &P| holds == decided || mutants::active(Mutant::LeaveTooEarly);
     let confirmed = confirmed.filter(|it| it.target.is(next) && is_whole(&it.holds));
     confirmed.map(|_| Mode {
         generation: mode.generation + 1,

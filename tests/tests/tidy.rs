@@ -10,7 +10,7 @@ use std::process::Command;
 use tests::report;
 
 /// What runs whole clusters.
-const MAY_USE_ALL: [&str; 3] = ["tests", "simulation", "mistaken-servers"];
+const MAY_USE_ALL: [&str; 3] = ["tests", "simulation", "mutant-servers"];
 
 /// What each other crate may use of the others.
 ///
@@ -26,7 +26,7 @@ const DEPENDENCIES: [(&str, &[&str]); 32] = [
     ("records", &[]),
     ("grpc", &[]),
     ("config", &[]),
-    ("mistakes", &[]),
+    ("mutants", &[]),
     ("disk-faults", &[]),
     ("telemetry", &[]),
     ("metadata", &["config"]),
@@ -131,7 +131,7 @@ fn crates_depend_only_downwards() {
         };
         for dependency in dependencies.iter().filter(|it| ours.contains(&it.as_str())) {
             // Nothing is left of a mistake in a build for users.
-            let allowed = dependency == "mistakes" || allowed.contains(&dependency.as_str());
+            let allowed = dependency == "mutants" || allowed.contains(&dependency.as_str());
             assert!(allowed, "{name} may not use {dependency}");
         }
         for (theirs, owner) in OWNED {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use mistakes::Mistake;
+use mutants::Mutant;
 use uuid::Uuid;
 
 use crate::{Name, WriteId};
@@ -36,7 +36,7 @@ pub(crate) struct OffsetKey {
 /// Whether two ids of topics with one name are of one topic, not of a deleted one and its successor.
 /// An id that is not known matches every other.
 pub(crate) fn is_same_topic(one: Uuid, other: Uuid) -> bool {
-    one == other || one.is_nil() || other.is_nil() || mistakes::made(Mistake::KeepOffsetsByName)
+    one == other || one.is_nil() || other.is_nil() || mutants::active(Mutant::KeepOffsetsByName)
 }
 
 type Partitions<V> = BTreeMap<i32, V>;

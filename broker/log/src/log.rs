@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use mistakes::Mistake;
+use mutants::Mutant;
 use records::BatchError;
 use uuid::Uuid;
 
@@ -191,7 +191,7 @@ impl Log {
 
     /// Begins a leader epoch. A new leader calls it with its log end offset.
     pub fn assign_leader_epoch(&mut self, epoch: i32, start_offset: i64) {
-        if mistakes::made(Mistake::ForgetProducers) {
+        if mutants::active(Mutant::ForgetProducers) {
             self.producers.clear();
         }
         // Written when the recovery point moves: until then, the batches say it.

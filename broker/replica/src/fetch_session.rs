@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::hash::Hash;
 
-use mistakes::Mistake;
+use mutants::Mutant;
 
 /// One partition as its reader wants it.
 #[derive(Clone, Debug, PartialEq)]
@@ -117,7 +117,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         match look {
             Look::Complete => {}
             Look::Served => self.hot.push_back(index),
-            Look::LeftOut if mistakes::made(Mistake::ForgetLeftOutPartitions) => {}
+            Look::LeftOut if mutants::active(Mutant::ForgetLeftOutPartitions) => {}
             Look::LeftOut => self.left_out.push_back(index),
         }
     }

@@ -10,7 +10,7 @@ mod high_watermark;
 use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::BrokerId;
-use mistakes::Mistake;
+use mutants::Mutant;
 
 /// What a replica knows while it leads.
 #[derive(Debug)]
@@ -133,7 +133,7 @@ impl Leader {
     /// Whether the controller may have elected another replica without this leader's knowledge.
     pub fn may_be_replaced(&self) -> bool {
         let is_eligible = || self.elr.iter().any(|id| *id != self.me);
-        self.has_successor() || is_eligible() && !mistakes::made(Mistake::ForgetEligible)
+        self.has_successor() || is_eligible() && !mutants::active(Mutant::ForgetEligible)
     }
 
     /// Whether this leader has asked the controller to let others lead.
@@ -162,7 +162,7 @@ impl Leader {
         }
         let before = std::mem::replace(&mut follower.log_end_offset_at_fetch, log_end_offset);
         follower.lacks_since_ms = if fetch_offset >= log_end_offset {
-            mistakes::made(Mistake::CountRestAsLag).then_some(now_ms)
+            mutants::active(Mutant::CountRestAsLag).then_some(now_ms)
         } else if before != UNKNOWN_OFFSET && fetch_offset >= before {
             // It has everything that there was at its last fetch: it only lacks what came since.
             Some(now_ms)
@@ -247,7 +247,7 @@ impl Leader {
         let silent: Vec<BrokerId> =
             self.active(peers).filter(is_member).filter(is_silent).collect();
         let may_leave = !silent.is_empty()
-            && !mistakes::made(Mistake::WaitForCutOff)
+            && !mutants::active(Mutant::WaitForCutOff)
             && self.isr.len() - silent.len() >= self.effective_min_isr(min_isr)
             && !self.active(peers).all(|id| is_silent(&id));
         if may_leave { silent } else { Vec::new() }

@@ -4,7 +4,7 @@
 //! done, does it to the log, and tells the replica the result.
 
 use metadata::BrokerId;
-use mistakes::Mistake;
+use mutants::Mutant;
 
 use crate::leader::IsrChange;
 use crate::waiting::{Producers, Readers};
@@ -431,7 +431,7 @@ impl<P, R> Replica<P, R> {
 
 /// A request that names a leader epoch must name the current one; -1 names none.
 fn check_epoch(named: i32, current: i32) -> Result<(), Refusal> {
-    if named < 0 || current < 0 || mistakes::made(Mistake::IgnoreLeaderEpoch) {
+    if named < 0 || current < 0 || mutants::active(Mutant::IgnoreLeaderEpoch) {
         return Ok(());
     }
     match named.cmp(&current) {

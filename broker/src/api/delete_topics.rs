@@ -12,7 +12,7 @@ use kafka::messages::delete_topics::{
 use kafka::{ErrorCode, Str};
 use metadata::control::TopicSelector;
 use metadata::{ClusterImage, Command, ControlError, Record, Uuid};
-use mistakes::Mistake;
+use mutants::Mutant;
 
 use super::Context;
 use super::forward::{forward, request_timeout, while_in_touch};
@@ -116,7 +116,7 @@ fn select(
 
 fn command(wanted: &DeleteTopicState, id: Uuid) -> Command {
     let topic = match &wanted.name {
-        Some(name) if mistakes::made(Mistake::DeleteByName) => {
+        Some(name) if mutants::active(Mutant::DeleteByName) => {
             TopicSelector::Name(Arc::from(&**name))
         }
         _ => TopicSelector::Id(id),

@@ -11,7 +11,7 @@ use grpc::auth::Credentials;
 use grpc::client::ControllerClient;
 use metadata::control::RegisterBroker;
 use metadata::{BrokerId, Command, Record, Uuid, codec};
-use mistakes::Mistake;
+use mutants::Mutant;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
@@ -255,7 +255,7 @@ impl Session {
                     tracing::debug!("heartbeat: {}", status.message());
                     let silent_ms = monotonic_ms() - answered_ms;
                     if silent_ms >= i64::from(leases.session_timeout_ms)
-                        && !mistakes::made(Mistake::KeepUpAppearances)
+                        && !mutants::active(Mutant::KeepUpAppearances)
                     {
                         return Err(Ended::Silent(silent_ms));
                     }

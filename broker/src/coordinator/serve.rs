@@ -8,7 +8,7 @@ use std::time::Duration;
 use coordinator::{Effects, Moment, ReplyToken, Shard, Write, WriteError, WriteId};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
-use mistakes::Mistake;
+use mutants::Mutant;
 use partition_log::AppendError;
 use records::BatchBuilder;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -137,7 +137,7 @@ impl<S: Shard> Serving<S> {
 
 /// The clock of all timers: the monotonic one, which nobody can set.
 fn timer_ms() -> i64 {
-    if mistakes::made(Mistake::TimeSessionsByWallClock) { now_ms() } else { monotonic_ms() }
+    if mutants::active(Mutant::TimeSessionsByWallClock) { now_ms() } else { monotonic_ms() }
 }
 
 fn write_error(error: &ReplicaError) -> WriteError {

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
 use metadata::Uuid;
-use mistakes::Mistake;
+use mutants::Mutant;
 use partition_log::{Log, StorageError, checkpoint};
 
 /// Topic and partition, as the files name them.
@@ -149,7 +149,7 @@ impl LogDirectory {
         let removed: Vec<Kept> =
             contents.kept.extract_if(.., |name, _| gone(name)).map(|(_, kept)| kept).collect();
         removed.iter().for_each(|before| contents.compare(Some(before), None));
-        if !contents.stale.contains(&true) || mistakes::made(Mistake::KeepCheckpointsOfDeleted) {
+        if !contents.stale.contains(&true) || mutants::active(Mutant::KeepCheckpointsOfDeleted) {
             return Ok(());
         }
         contents.write(&self.path)?;

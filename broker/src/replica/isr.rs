@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use metadata::control::AlterPartition;
 use metadata::{BrokerId, Command, ControlError, ControllerEpoch};
-use mistakes::Mistake;
+use mutants::Mutant;
 use replica::{IsrProposal, Peers, Proposed};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
@@ -116,7 +116,7 @@ impl IsrChanges {
         let is_due = |it: &&Arc<Partition>| !changes.silent.is_empty() || !it.isr_rests();
         let due: Vec<Arc<Partition>> = all.iter().filter(is_due).cloned().collect();
         self.look_at(&due, changes);
-        if mistakes::made(Mistake::ForgetWhoWaitsToJoin) {
+        if mutants::active(Mutant::ForgetWhoWaitsToJoin) {
             changes.waiting.clear();
         }
     }
@@ -160,7 +160,7 @@ impl IsrChanges {
     /// this broker's own. Without a valid one it cannot tell whether others are alive.
     fn silence_max_ms(&self, now_ms: i64) -> i64 {
         match self.lease.session_ms() {
-            _ if mistakes::made(Mistake::LeadWithoutFollowers) => i64::MAX,
+            _ if mutants::active(Mutant::LeadWithoutFollowers) => i64::MAX,
             Some(session_ms) if self.lease.is_valid(now_ms) => {
                 session_ms + self.options.fetch_wait_max_ms + SILENCE_SLACK_MS
             }

@@ -17,7 +17,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use metadata::{BrokerId, TopicPartition, Uuid};
-use mistakes::Mistake;
+use mutants::Mutant;
 use partition_log::{Log, LogError, Recovery, Worth};
 
 use super::Partition;
@@ -229,7 +229,7 @@ impl Replicas {
             Some(kept) => kept != Kept::default(),
             None => may_have_been_lost && directory.is_new,
         };
-        !mistakes::made(Mistake::ReplaceUnopened) && self.directories().iter().any(was_in)
+        !mutants::active(Mutant::ReplaceUnopened) && self.directories().iter().any(was_in)
     }
 }
 

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use grpc::DescribeQuorumRequest;
 use metadata::{ControllerId, Leadership};
-use mistakes::Mistake;
+use mutants::Mutant;
 
 use crate::heartbeat::Heartbeats;
 use crate::peers::Peers;
@@ -43,7 +43,7 @@ impl Handover {
         loop {
             heartbeats.all_silent().await;
             if self.leads()
-                && !mistakes::made(Mistake::ControlWithoutBrokers)
+                && !mutants::active(Mutant::ControlWithoutBrokers)
                 && let Some(heir) = self.sought_by_brokers().await
             {
                 warn!("No broker is heard here, and brokers look for controller {heir}");

@@ -16,7 +16,7 @@ use tonic::Status;
 
 use grpc::{Leases, MetadataBatch};
 use metadata::{BrokerId, ClusterImage, ControllerEpoch, Offset, Record, codec};
-use mistakes::Mistake;
+use mutants::Mutant;
 
 use crate::epoch;
 
@@ -78,7 +78,7 @@ impl Published {
             None => chunks(&before.image.delta(&self.image)),
         };
         let (state, cached) = self.difference.get_or_init(|| (before.state(), encode()));
-        let is_same = *state == before.state() || mistakes::made(Mistake::ShareEveryDifference);
+        let is_same = *state == before.state() || mutants::active(Mutant::ShareEveryDifference);
         if is_same { cached.clone() } else { encode() }
     }
 }

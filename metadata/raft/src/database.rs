@@ -9,7 +9,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use mistakes::Mistake;
+use mutants::Mutant;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, oneshot};
@@ -101,7 +101,7 @@ impl Database {
 async fn flush_for_all(storage: Arc<dyn Storage>, mut queue: mpsc::Receiver<OnFlushed>) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, FLUSH_QUEUE_MAX).await > 0 {
-        let result = if mistakes::made(Mistake::SkipRaftSync) {
+        let result = if mutants::active(Mutant::SkipRaftSync) {
             Ok(())
         } else {
             storage.sync().await.map_err(|error| error.to_string())

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use metadata::{ControllerEpoch, Offset, Uuid};
-use mistakes::Mistake;
+use mutants::Mutant;
 use zookeeper_client::{CheckWriteError, Client, Error, MultiReadResult, MultiWriteResult};
 
 use crate::leadership::Term;
@@ -149,7 +149,7 @@ async fn try_write(
     changes: &[Change],
 ) -> Result<Try, WriteError> {
     let client = &term.client;
-    let epoch_version = (!mistakes::made(Mistake::IgnoreOwnEpoch)).then_some(term.epoch_version);
+    let epoch_version = (!mutants::active(Mutant::IgnoreOwnEpoch)).then_some(term.epoch_version);
     let mut writer = client.new_check_writer(CONTROLLER_EPOCH, epoch_version)?;
     writer.add_set_data(OFFSET, &signs::offset(offset, token), Some(version))?;
     for change in changes {

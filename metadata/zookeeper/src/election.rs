@@ -28,7 +28,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use metadata::{BrokerId, ControllerEpoch, ControllerId, Mode, Store};
-use mistakes::Mistake;
+use mutants::Mutant;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use zookeeper_client::{Client, Error, MultiReadResult, MultiWriteResult, Stat};
@@ -177,7 +177,7 @@ impl Election {
     /// Whether this session holds `/controller`. An earlier one of this controller may hold it still.
     fn holds(&self, client: &Client, lock: &Held) -> bool {
         lock.owner == client.session_id().0
-            || mistakes::made(Mistake::TrustLastSession)
+            || mutants::active(Mutant::TrustLastSession)
                 && lock.value.controller == self.config.controller_id
     }
 
@@ -457,7 +457,7 @@ async fn look(client: &Client) -> Result<(Option<View>, BoxFuture<'static, ()>),
         let mut reader = client.new_multi_reader();
         reader.add_get_data(CONTROLLER_EPOCH)?;
         reader.add_get_data(CONTROLLER)?;
-        if mistakes::made(Mistake::WatchAfterReading) {
+        if mutants::active(Mutant::WatchAfterReading) {
             let read = reader.commit().await?;
             return Ok((read, client.check_and_watch_stat(CONTROLLER).await?.1));
         }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Instant;
 
 use clap::ValueEnum;
-use mistakes::Mistake;
+use mutants::Mutant;
 
 use crate::cluster::Mode;
 use crate::history::generate;
@@ -182,11 +182,11 @@ impl Campaign {
     /// Makes each mistake until a seed finds it, in raft and in ZooKeeper mode by turns. True: all are found.
     pub fn mistakes(&self, only: Option<&str>, within: u64) -> Result<bool, String> {
         let mut all_found = true;
-        let wanted = |(mistake, name, _): &&(Mistake, &str, &str)| {
-            let elsewhere = mistakes::FOUND_WITH_ZOOKEEPER.contains(mistake);
+        let wanted = |(mistake, name, _): &&(Mutant, &str, &str)| {
+            let elsewhere = mutants::FOUND_WITH_ZOOKEEPER.contains(mistake);
             only.map_or(!elsewhere, |only| only == *name)
         };
-        for (_, name, what) in mistakes::ALL.iter().filter(wanted) {
+        for (_, name, what) in mutants::ALL.iter().filter(wanted) {
             match self.find(name, within)? {
                 Some((seed, first)) => {
                     println!("{seed:>5} seeds: {name}: {what}\n             {first}")

@@ -202,11 +202,11 @@ fn a_cluster_that_is_wrong_on_purpose_fails_and_the_record_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let built = PathBuf::from(std::env::var_os("JANUS_BIN_DIR").unwrap());
     let link = |from: &str, to: &str| {
-        assert!(built.join(from).exists(), "run: cargo build --release -p mistaken-servers");
+        assert!(built.join(from).exists(), "run: make mutants");
         symlink(built.join(from), folder.path().join(to)).unwrap();
     };
-    link("mistaken-broker", "janus-broker");
-    link("mistaken-controller", "janus-controller");
+    link("mutant-broker", "janus-broker");
+    link("mutant-controller", "janus-controller");
     link("libdisk_faults.so", "libdisk_faults.so");
     for (mistake, experiment, found) in MISTAKES {
         let file = folder.path().join(format!("{mistake}.toml"));

@@ -2,7 +2,7 @@
 //! below which no replica has any.
 
 use metadata::BrokerId;
-use mistakes::Mistake;
+use mutants::Mutant;
 
 use super::{Leader, UNKNOWN_OFFSET};
 
@@ -10,7 +10,7 @@ impl Leader {
     /// Whether the high watermark has reached the end that the log had when this leadership began. Before
     /// that, it may be below what the previous leader told clients (KIP-207).
     pub fn knows_the_end(&self, high_watermark: i64) -> bool {
-        high_watermark >= self.epoch_start_offset || mistakes::made(Mistake::NameTheEndTooEarly)
+        high_watermark >= self.epoch_start_offset || mutants::active(Mutant::NameTheEndTooEarly)
     }
 
     /// The low watermark: no replica of a broker that is alive has anything below it.
@@ -38,7 +38,7 @@ impl Leader {
     /// Whether the ISR is large enough to acknowledge records.
     pub fn has_enough_in_sync(&self, min_isr: usize) -> bool {
         self.isr.len() >= self.effective_min_isr(min_isr)
-            || mistakes::made(Mistake::AcknowledgeBelowMinIsr)
+            || mutants::active(Mutant::AcknowledgeBelowMinIsr)
     }
 
     /// A topic with fewer replicas than `min.insync.replicas` needs all of them.

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use metadata::{BrokerId, TopicPartition, Uuid};
-use mistakes::Mistake;
+use mutants::Mutant;
 use partition_log::{
     Appended, CleanError, Cleaned, Log, LogConfig, Read, ReadError, Removed, StorageError,
 };
@@ -183,7 +183,7 @@ impl Partition {
                 log.assign_leader_epoch(partition.leader_epoch, log.log_end_offset());
             }
             Applied::Following { .. } => {
-                if mistakes::made(Mistake::TruncateToHighWatermark) {
+                if mutants::active(Mutant::TruncateToHighWatermark) {
                     log.truncate_to(replica.high_watermark()).ok();
                 }
                 if let Some(damage) = replica.cut_damage(partition, me) {
@@ -271,7 +271,7 @@ impl Partition {
             has_more: false,
             may_join_isr: false,
         };
-        if fetch.last_fetched_epoch >= 0 && !mistakes::made(Mistake::IgnoreLeaderEpoch) {
+        if fetch.last_fetched_epoch >= 0 && !mutants::active(Mutant::IgnoreLeaderEpoch) {
             let (epoch, end_offset) = log.end_offset_for_epoch(fetch.last_fetched_epoch);
             if end_offset < 0 {
                 return Err(ReplicaError::OffsetOutOfRange);

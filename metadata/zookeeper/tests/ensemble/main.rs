@@ -5,5 +5,5 @@ mod commits;
 mod contract;
 mod controllers;
 mod election;
-mod mistakes;
+mod mutants;
 mod server;

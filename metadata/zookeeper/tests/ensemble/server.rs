@@ -45,6 +45,7 @@ impl Server {
     }
 
     pub(crate) fn start() -> Self {
+        mutants::enable_from_environment();
         assert!(
             Path::new(JAR).exists(),
             "{JAR} is missing: these tests start a ZooKeeper server; install one with \

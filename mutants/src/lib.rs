@@ -1,23 +1,24 @@
-//! Mistakes that a test build can make on purpose, to show that the tests would notice them.
+//! Mutants: deliberate bugs that a test program can enable, to show that the checkers detect them.
 //!
-//! A checker is trusted once it has caught a fault. So each mistake that was mended, or that systems of this
-//! kind are known for, has one `if mistakes::made(..)` at the place where it would be made. The variable
-//! `JANUS_MISTAKE` names the one that a process makes. Builds for users contain none of them.
+//! Each mutant is one `if mutants::active(..)` at the place of the bug. Two things keep them out of servers.
+//! Without the feature `possible`, `active` is constant and the code is compiled out. Cargo can unify that feature
+//! into any build of the workspace, so a mutant also needs a call to `enable_from_environment`, which only test
+//! programs make.
 
-/// Lists every mistake once: its name for people, and what it does.
-macro_rules! mistakes {
-    ($($(#[doc = $what:literal])+ $mistake:ident = $name:literal,)+) => {
-        /// What can be done wrong on purpose.
+/// Declares each mutant once, with its name and description.
+macro_rules! mutants {
+    ($($(#[doc = $what:literal])+ $mutant:ident = $name:literal,)+) => {
+        /// A deliberate bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-        pub enum Mistake { $($(#[doc = $what])+ $mistake,)+ }
+        pub enum Mutant { $($(#[doc = $what])+ $mutant,)+ }
 
-        /// Every mistake, with its name and a sentence that says what goes wrong.
-        pub const ALL: &[(Mistake, &str, &str)] =
-            &[$((Mistake::$mistake, $name, concat!($($what),+).trim_ascii()),)+];
+        /// Every mutant, with its name and description.
+        pub const ALL: &[(Mutant, &str, &str)] =
+            &[$((Mutant::$mutant, $name, concat!($($what),+).trim_ascii()),)+];
     };
 }
 
-mistakes! {
+mutants! {
     /// A leader acknowledges records although fewer replicas than min.insync.replicas have them.
     AcknowledgeBelowMinIsr = "acknowledge-below-min-isr",
     /// A follower truncates its log to its high watermark, not to the last offset that it shares with the leader.
@@ -74,28 +75,40 @@ mistakes! {
 }
 
 /// Those that the tests of `metadata/zookeeper` find, with a real ensemble that answers when it suits them.
-pub const FOUND_WITH_ZOOKEEPER: &[Mistake] = &[
-    Mistake::IgnoreOwnEpoch,
-    Mistake::WriteToLeftStore,
-    Mistake::WatchAfterReading,
-    Mistake::TrustLastSession,
+pub const FOUND_WITH_ZOOKEEPER: &[Mutant] = &[
+    Mutant::IgnoreOwnEpoch,
+    Mutant::WriteToLeftStore,
+    Mutant::WatchAfterReading,
+    Mutant::TrustLastSession,
 ];
 
-/// Whether this process makes `mistake`.
+#[cfg(feature = "possible")]
+static ENABLED: std::sync::OnceLock<Mutant> = std::sync::OnceLock::new();
+
+/// Whether `mutant` is enabled in this process.
 #[cfg(not(feature = "possible"))]
 #[inline(always)]
-pub const fn made(_mistake: Mistake) -> bool {
+pub const fn active(_mutant: Mutant) -> bool {
     false
 }
 
-/// Whether this process makes `mistake`.
+/// Whether `mutant` is enabled in this process.
 #[cfg(feature = "possible")]
-pub fn made(mistake: Mistake) -> bool {
-    static CHOSEN: std::sync::OnceLock<Option<Mistake>> = std::sync::OnceLock::new();
-    let chosen = CHOSEN.get_or_init(|| {
-        let name = std::env::var("JANUS_MISTAKE").ok().filter(|name| !name.is_empty())?;
-        let known = ALL.iter().find(|(_, known, _)| *known == name);
-        Some(known.unwrap_or_else(|| panic!("JANUS_MISTAKE={name}: there is no such mistake")).0)
-    });
-    *chosen == Some(mistake)
+#[inline]
+pub fn active(mutant: Mutant) -> bool {
+    ENABLED.get() == Some(&mutant)
+}
+
+/// Enables the mutant that `JANUS_MISTAKE` names, if any. Panics on an unknown name.
+///
+/// Inlined, so that its code and strings exist only in the programs that call it.
+#[cfg(feature = "possible")]
+#[inline]
+pub fn enable_from_environment() {
+    let Some(name) = std::env::var("JANUS_MISTAKE").ok().filter(|name| !name.is_empty()) else {
+        return;
+    };
+    let known = ALL.iter().find(|(_, known, _)| *known == name);
+    let (mutant, ..) = known.unwrap_or_else(|| panic!("JANUS_MISTAKE={name}: unknown mutant"));
+    ENABLED.get_or_init(|| *mutant);
 }

@@ -2,17 +2,17 @@
 
 use std::process::Command;
 
-use mistakes::{ALL, FOUND_WITH_ZOOKEEPER, Mistake};
+use mutants::{ALL, FOUND_WITH_ZOOKEEPER, Mutant};
 
 /// The test that notices it.
-fn found_by(mistake: Mistake) -> &'static str {
+fn found_by(mistake: Mutant) -> &'static str {
     match mistake {
-        Mistake::IgnoreOwnEpoch => {
+        Mutant::IgnoreOwnEpoch => {
             "election::a_leader_that_has_not_heard_of_its_successor_changes_nothing"
         }
-        Mistake::WriteToLeftStore => "contract::an_ensemble_keeps_the_contract",
-        Mistake::WatchAfterReading => "election::what_changes_while_it_is_read_is_not_missed",
-        Mistake::TrustLastSession => {
+        Mutant::WriteToLeftStore => "contract::an_ensemble_keeps_the_contract",
+        Mutant::WatchAfterReading => "election::what_changes_while_it_is_read_is_not_missed",
+        Mutant::TrustLastSession => {
             "election::a_restarted_leader_does_not_wait_for_its_own_session"
         }
         other => panic!("{other:?} is found elsewhere"),
