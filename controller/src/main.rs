@@ -2,7 +2,6 @@
 //! the metadata now, and runs one controller until it is told to stop.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +21,6 @@ use grpc::auth::Secret;
 use janus_controller::{ControllerStores, Failure, positive};
 use metadata::{Controller, ControllerId, Defaults, Uuid};
 use metadata_raft::Groups;
-use telemetry::{LogFormat, Logging};
 use tikv_jemallocator::Jemalloc;
 
 /// See `docs/decisions/007-memory-goes-back.md`.
@@ -36,28 +34,15 @@ static ALLOCATOR: Jemalloc = Jemalloc;
     after_help = "Example:\n  janus-controller controller.properties --override node.id=101"
 )]
 struct Arguments {
-    /// A server.properties file with Kafka's keys
-    file: PathBuf,
-    /// Sets one key, whatever the file says
-    #[arg(long = "override", value_name = "KEY=VALUE")]
-    overrides: Vec<String>,
+    #[command(flatten)]
+    server: startup::ServerArguments,
 }
 
 pub(crate) fn main() -> ExitCode {
-    let arguments = Arguments::parse();
-    let variables = config::environment();
-    let server = Server::load(Role::Controller, &arguments.file, &arguments.overrides, variables);
-    let server = match server {
-        Ok(server) => server,
-        Err(errors) => {
-            eprintln!("{errors}");
-            return ExitCode::from(2);
-        }
-    };
-    if let Err(error) = telemetry::init_logging(&logging(&server.settings)) {
-        eprintln!("janus-controller: open the log in janus.log.dir: {error}");
-        return ExitCode::FAILURE;
-    }
+    let server = match Arguments::parse().server.initialize(Role::Controller) {
+ Ok(server) => server,
+ Err(code) => return code,
+ };
     // One thread: what takes a disk's time, the log's syncs and the snapshots, has others.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = match runtime {
@@ -171,17 +156,6 @@ fn node(
         session_timeout: milliseconds(settings, "broker.session.timeout.ms"),
         secret,
         watched,
-    }
-}
-
-fn logging(settings: &Settings) -> Logging {
-    let json = settings.str("janus.log.format") == "json";
-    Logging {
-        format: if json { LogFormat::Json } else { LogFormat::Text },
-        directory: settings.string("janus.log.dir").filter(|it| !it.is_empty()).map(Into::into),
-        name: format!("controller-{}.log", settings.node_id()),
-        file_bytes_max: settings.i64("janus.log.file.bytes").unsigned_abs(),
-        files: settings.i32("janus.log.files").unsigned_abs(),
     }
 }
 

@@ -16,7 +16,7 @@ const MAY_USE_ALL: [&str; 3] = ["tests", "simulation", "mutant-servers"];
 ///
 /// Metadata knows no wire, the broker knows no quorum (no openraft, no RocksDB), the tools know
 /// brokers and controllers only from outside.
-const DEPENDENCIES: [(&str, &[&str]); 32] = [
+const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("ensemble", &[]),
     ("ahash", &[]),
     ("async-io", &[]),
@@ -29,6 +29,7 @@ const DEPENDENCIES: [(&str, &[&str]); 32] = [
     ("mutants", &[]),
     ("disk-faults", &[]),
     ("telemetry", &[]),
+    ("startup", &["config", "telemetry"]),
     ("metadata", &["config"]),
     ("switch-model", &["metadata"]),
     ("probe", &[]),
@@ -44,6 +45,7 @@ const DEPENDENCIES: [(&str, &[&str]); 32] = [
             "metadata",
             "metadata-raft",
             "metadata-zookeeper",
+            "startup",
             "telemetry",
         ],
     ),
@@ -64,6 +66,7 @@ const DEPENDENCIES: [(&str, &[&str]); 32] = [
             "partition-log",
             "records",
             "replica",
+            "startup",
             "telemetry",
         ],
     ),
@@ -91,7 +94,7 @@ const OWNED: [(&str, &str); 3] = [
 ];
 
 /// Imports that close a circle between modules of one crate, and why they stay: (folder, from, to, why).
-const CIRCLES: [(&str, &str, &str, &str); 17] = [
+const CIRCLES: &[(&str, &str, &str, &str)] = &[
     ("broker/group", "context", "group", "a step may look at the whole group that it changes"),
     ("broker/group", "request", "reply", "every request knows its refusal"),
     ("broker/group", "reply", "group", "a description names the state of the group"),
@@ -123,7 +126,7 @@ const LINES_MAX: usize = 700;
 fn crates_depend_only_downwards() {
     let packages = packages();
     let ours: Vec<&str> = packages.keys().map(String::as_str).collect();
-    let allowed: BTreeMap<&str, &[&str]> = DEPENDENCIES.into();
+    let allowed: BTreeMap<&str, &[&str]> = DEPENDENCIES.iter().copied().collect();
     let judged = packages.iter().filter(|(name, _)| !MAY_USE_ALL.contains(&name.as_str()));
     for (name, dependencies) in judged {
         let Some(allowed) = allowed.get(name.as_str()) else {

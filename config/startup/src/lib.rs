@@ -1,0 +1,44 @@
+//! What both servers do first: parse the command line, load the configuration and start logging.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use config::{Role, Server, Settings};
+use telemetry::{LogFormat, Logging};
+
+/// The arguments that both servers take.
+#[derive(clap::Args, Debug)]
+pub struct ServerArguments {
+    /// Configuration file in Kafka's server.properties format
+    file: PathBuf,
+    /// Override a property of the file or the environment
+    #[arg(long = "override", value_name = "KEY=VALUE")]
+    overrides: Vec<String>,
+}
+
+impl ServerArguments {
+    /// Loads the configuration and starts logging. On failure, prints the error and returns the exit code.
+    pub fn initialize(&self, role: Role) -> Result<Server, ExitCode> {
+        let server = Server::load(role, &self.file, &self.overrides, config::environment());
+        let server = server.map_err(|errors| {
+            eprintln!("{errors}");
+            ExitCode::from(2)
+        })?;
+        telemetry::init_logging(&logging(role, &server.settings)).map_err(|error| {
+            eprintln!("cannot open the log in janus.log.dir: {error}");
+            ExitCode::FAILURE
+        })?;
+        Ok(server)
+    }
+}
+
+fn logging(role: Role, settings: &Settings) -> Logging {
+    let json = settings.str("janus.log.format") == "json";
+    Logging {
+        format: if json { LogFormat::Json } else { LogFormat::Text },
+        directory: settings.string("janus.log.dir").filter(|it| !it.is_empty()).map(Into::into),
+        name: format!("{role}-{}.log", settings.node_id()),
+        file_bytes_max: settings.i64("janus.log.file.bytes").unsigned_abs(),
+        files: settings.i32("janus.log.files").unsigned_abs(),
+    }
+}
