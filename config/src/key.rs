@@ -378,31 +378,10 @@ pub fn nearest(name: &str, keys: impl Iterator<Item = &'static Key>) -> Option<&
     }
     let bound = (name.len() / 3).clamp(1, 5);
     keys.filter(|key| key.usage != Usage::Retired)
-        .map(|key| (distance(name, key.name), key.name))
+        .map(|key| (strsim::osa_distance(name, key.name), key.name))
         .filter(|(distance, _)| *distance <= bound)
         .min()
         .map(|(_, name)| name)
-}
-
-/// Edit distance: insertions, removals, replacements and swaps of neighbours.
-pub(crate) fn distance(a: &str, b: &str) -> usize {
-    let (a, b): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let mut rows = vec![vec![0; b.len() + 1]; a.len() + 1];
-    for (i, row) in rows.iter_mut().enumerate() {
-        row[0] = i;
-    }
-    rows[0] = (0..=b.len()).collect();
-    for i in 1..=a.len() {
-        for j in 1..=b.len() {
-            let replaced = rows[i - 1][j - 1] + usize::from(a[i - 1] != b[j - 1]);
-            let mut best = replaced.min(rows[i - 1][j] + 1).min(rows[i][j - 1] + 1);
-            if i > 1 && j > 1 && a[i - 1] == b[j - 2] && a[i - 2] == b[j - 1] {
-                best = best.min(rows[i - 2][j - 2] + 1);
-            }
-            rows[i][j] = best;
-        }
-    }
-    rows[a.len()][b.len()]
 }
 
 pub(crate) fn parse_bool(value: &str) -> Option<bool> {

@@ -1,6 +1,6 @@
 //! What to write instead of a value that a key cannot have.
 
-use crate::key::{distance, elements};
+use crate::key::elements;
 use crate::{Check, Key, Type};
 
 impl Key {
@@ -75,7 +75,8 @@ impl Key {
         };
         let near = |element: &str| {
             let lower = element.to_lowercase();
-            let distances = words.iter().map(|word| (distance(&lower, &word.to_lowercase()), word));
+            let distances =
+                words.iter().map(|word| (strsim::osa_distance(&lower, &word.to_lowercase()), word));
             distances.min().filter(|(distance, _)| *distance <= 2).map(|(_, word)| *word)
         };
         let short = value.len() <= 100;

@@ -40,9 +40,9 @@ struct Arguments {
 
 pub(crate) fn main() -> ExitCode {
     let server = match Arguments::parse().server.initialize(Role::Controller) {
- Ok(server) => server,
- Err(code) => return code,
- };
+        Ok(server) => server,
+        Err(code) => return code,
+    };
     // One thread: what takes a disk's time, the log's syncs and the snapshots, has others.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = match runtime {

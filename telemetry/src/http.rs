@@ -1,14 +1,21 @@
-//! `/metrics`, `/events`, `/healthz` and `/readyz` over HTTP/1.1: pages for programs, on few connections.
+//! Serves `/metrics`, `/events`, `/healthz` and `/readyz` over HTTP/1.1.
 //!
-//! Everything is bounded: connections, the size of a request, the time that an exchange may take.
-//! A connection is closed after its answer.
+//! The number of connections, the request size and the duration of an exchange are bounded. A connection is
+//! closed after one response.
 
-use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use axum::Router;
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use hyper_util::service::TowerToHyperService;
+use tokio::net::TcpListener;
 use tokio::sync::{Mutex, Semaphore};
 use tokio::time::timeout;
 
@@ -20,7 +27,7 @@ const CONNECTIONS_MAX: usize = 8;
 const REQUEST_BYTES_MAX: usize = 8 << 10;
 /// A whole exchange.
 const EXCHANGE_DEADLINE: Duration = Duration::from_secs(10);
-/// Rest when nothing can be accepted.
+/// Backoff after a failed accept.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A server that can be asked how it is.
@@ -32,10 +39,10 @@ pub trait Observed: Send + Sync + 'static {
     fn measure(&self, page: &mut Page);
 }
 
-/// Answers until the task is dropped.
+/// Serves until the task is dropped.
 pub async fn serve(listener: TcpListener, observed: Arc<dyn Observed>) {
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let scraping = Arc::new(Mutex::new(()));
+    let router = router(observed);
     loop {
         let permit = connections.clone().acquire_owned().await.expect("never closed");
         let stream = match listener.accept().await {
@@ -46,99 +53,73 @@ pub async fn serve(listener: TcpListener, observed: Arc<dyn Observed>) {
                 continue;
             }
         };
-        let (observed, scraping) = (observed.clone(), scraping.clone());
+        let service = TowerToHyperService::new(router.clone());
         tokio::spawn(async move {
-            let exchange = exchange(stream, observed, &scraping);
+            let exchange = http1::Builder::new()
+                .keep_alive(false)
+                .half_close(true)
+                .title_case_headers(true)
+                .max_buf_size(REQUEST_BYTES_MAX)
+                .serve_connection(TokioIo::new(stream), service);
             match timeout(EXCHANGE_DEADLINE, exchange).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::debug!("metrics: {error}"),
-                Err(_) => tracing::debug!("metrics: an exchange took too long"),
+                Err(_) => tracing::debug!("metrics: request timed out"),
             }
             drop(permit);
         });
     }
 }
 
-struct Response {
-    status: &'static str,
-    content_type: &'static str,
-    body: String,
-}
-
-impl Response {
-    fn plain(status: &'static str, body: impl Into<String>) -> Self {
-        Self { status, content_type: "text/plain; charset=utf-8", body: body.into() + "\n" }
-    }
-}
-
-async fn exchange(
-    mut stream: TcpStream,
+#[derive(Clone)]
+struct Site {
     observed: Arc<dyn Observed>,
-    scraping: &Mutex<()>,
-) -> io::Result<()> {
-    let head = read_head(&mut stream).await?;
-    let mut words = head.lines().next().unwrap_or_default().split(' ');
-    let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-    let path = target.split('?').next().unwrap_or_default();
-    let response = match (method, path) {
-        _ if !head.ends_with("\r\n\r\n") => {
-            Response::plain("431 Request Header Fields Too Large", "the request is too large")
-        }
-        ("GET" | "HEAD", "/metrics") => {
-            let _one_at_a_time = scraping.lock().await;
-            let page = tokio::task::spawn_blocking(move || {
-                let mut page = Page::default();
-                observed.measure(&mut page);
-                page.finish()
-            });
-            Response {
-                status: "200 OK",
-                content_type: "text/plain; version=0.0.4; charset=utf-8",
-                body: page.await.map_err(io::Error::other)?,
-            }
-        }
-        ("GET" | "HEAD", "/events") => Response {
-            status: "200 OK",
-            content_type: "application/json",
-            body: events::page() + "\n",
-        },
-        ("GET" | "HEAD", "/healthz") => Response::plain("200 OK", "ok"),
-        ("GET" | "HEAD", "/readyz") => match observed.ready() {
-            Ok(()) => Response::plain("200 OK", "ready"),
-            Err(reason) => Response::plain("503 Service Unavailable", reason),
-        },
-        ("GET" | "HEAD", _) => {
-            Response::plain("404 Not Found", "there are /metrics, /events, /healthz and /readyz")
-        }
-        _ => Response::plain("405 Method Not Allowed", "only GET and HEAD"),
-    };
-    let Response { status, content_type, body } = response;
-    let head = format!(
-        "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\nContent-Length: {}\r\n\
-         Connection: close\r\n\r\n",
-        body.len()
-    );
-    stream.write_all(head.as_bytes()).await?;
-    if method != "HEAD" {
-        stream.write_all(body.as_bytes()).await?;
-    }
-    stream.shutdown().await
+    /// Held during a scrape, also when its client has disconnected.
+    scraping: Arc<Mutex<()>>,
 }
 
-/// Reads up to the empty line that ends the headers, or as much as is allowed.
-async fn read_head(stream: &mut TcpStream) -> io::Result<String> {
-    let mut head = Vec::with_capacity(1 << 10);
-    while !head.ends_with(b"\r\n\r\n") && head.len() < REQUEST_BYTES_MAX {
-        let room = REQUEST_BYTES_MAX - head.len();
-        if stream.take(room as u64).read_buf(&mut head).await? == 0 {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+fn router(observed: Arc<dyn Observed>) -> Router {
+    let not_found = "not found; available paths: /metrics, /events, /healthz, /readyz\n";
+    Router::new()
+        .route("/metrics", get(metrics))
+        .route(
+            "/events",
+            get(async || ([(CONTENT_TYPE, "application/json")], events::page() + "\n")),
+        )
+        .route("/healthz", get("ok\n"))
+        .route("/readyz", get(readiness))
+        .fallback((StatusCode::NOT_FOUND, not_found))
+        .with_state(Site { observed, scraping: Arc::default() })
+}
+
+async fn metrics(State(Site { observed, scraping }): State<Site>) -> Response {
+    let guard = scraping.lock_owned().await;
+    let page = tokio::task::spawn_blocking(move || {
+        let _guard = guard;
+        let mut page = Page::default();
+        observed.measure(&mut page);
+        page.finish()
+    });
+    match page.await {
+        Ok(page) => {
+            ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], page).into_response()
         }
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")).into_response(),
     }
-    Ok(String::from_utf8_lossy(&head).into_owned())
+}
+
+async fn readiness(State(site): State<Site>) -> (StatusCode, String) {
+    match site.observed.ready() {
+        Ok(()) => (StatusCode::OK, "ready\n".into()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+
     use super::*;
 
     struct Sick;

@@ -1,6 +1,5 @@
 //! What the machine says of this process, under the names of Prometheus's own client libraries.
 
-use std::fs;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tokio::runtime::{Handle, RuntimeMetrics};
@@ -25,42 +24,26 @@ impl Default for Process {
 impl Process {
     /// Writes what the machine knows. Where it does not tell, the family is left out.
     pub fn write(&self, page: &mut Page) {
-        if let Some(ticks) = cpu_ticks() {
-            let seconds = ticks as f64 / rustix::param::clock_ticks_per_second() as f64;
-            page.counter(
-                "process_cpu_seconds_total",
-                "CPU time of this process, in user space and in the kernel",
-                seconds,
-            );
+        let pid = procinfo::own_pid();
+        if let Some(stat) = procinfo::stat(pid) {
+            let seconds = stat.cpu_ticks as f64 / procinfo::ticks_per_second() as f64;
+            page.counter("process_cpu_seconds_total", "User and system CPU time", seconds);
+            page.gauge("process_virtual_memory_bytes", "Virtual memory size", stat.virtual_bytes);
+            page.gauge("process_threads", "Number of threads", stat.threads);
         }
-        if let Some([virtual_pages, resident_pages]) = memory_pages() {
-            let bytes = rustix::param::page_size() as u64;
-            page.gauge(
-                "process_resident_memory_bytes",
-                "Memory of this process that is in RAM",
-                resident_pages * bytes,
-            );
-            page.gauge(
-                "process_virtual_memory_bytes",
-                "Address space of this process",
-                virtual_pages * bytes,
-            );
+        if let Some(bytes) = procinfo::resident_bytes(pid) {
+            page.gauge("process_resident_memory_bytes", "Resident memory size", bytes);
         }
-        if let Ok(files) = fs::read_dir("/proc/self/fd") {
-            // The one that lists them is not counted.
-            let open = files.count().saturating_sub(1);
-            page.gauge("process_open_fds", "Open file descriptors, sockets included", open);
+        if let Some(open) = procinfo::own_open_files() {
+            page.gauge("process_open_fds", "Open file descriptors, including sockets", open);
         }
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         if let Some(limit) = limit {
-            page.gauge("process_max_fds", "How many file descriptors may be open", limit);
-        }
-        if let Ok(threads) = fs::read_dir("/proc/self/task") {
-            page.gauge("process_threads", "Threads of this process", threads.count());
+            page.gauge("process_max_fds", "Maximum number of open file descriptors", limit);
         }
         page.gauge(
             "process_start_time_seconds",
-            "When this process started, in seconds since 1970",
+            "Start time of the process, in seconds since the Unix epoch",
             self.started,
         );
     }
@@ -73,13 +56,13 @@ impl Process {
         let busy = busy_time(&metrics);
         page.counter(
             "janus_runtime_busy_seconds_total",
-            "Time for which threads of the runtime had work, all together",
+            "Total busy time of the worker threads",
             busy.as_secs_f64(),
         );
-        page.gauge("janus_runtime_threads", "Threads of the runtime", workers);
+        page.gauge("janus_runtime_threads", "Number of worker threads", workers);
         page.gauge(
             "janus_runtime_queue_tasks",
-            "Tasks that wait for a thread of the runtime",
+            "Tasks queued for a worker thread",
             metrics.global_queue_depth(),
         );
         let (since, before) = self.busy.earlier(now, &busy);
@@ -91,21 +74,6 @@ impl Process {
 
 fn busy_time(metrics: &RuntimeMetrics) -> Duration {
     (0..metrics.num_workers()).map(|worker| metrics.worker_total_busy_duration(worker)).sum()
-}
-
-/// User and system time, from fields 14 and 15 of `stat`. The name before them may hold anything but
-/// ends with the last parenthesis.
-fn cpu_ticks() -> Option<u64> {
-    let stat = fs::read_to_string("/proc/self/stat").ok()?;
-    let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_ascii_whitespace().collect();
-    Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)
-}
-
-/// All pages, and those in RAM.
-fn memory_pages() -> Option<[u64; 2]> {
-    let statm = fs::read_to_string("/proc/self/statm").ok()?;
-    let mut fields = statm.split_ascii_whitespace();
-    Some([fields.next()?.parse().ok()?, fields.next()?.parse().ok()?])
 }
 
 #[cfg(test)]

@@ -12,6 +12,9 @@ use tests::report;
 /// What runs whole clusters.
 const MAY_USE_ALL: [&str; 3] = ["tests", "simulation", "mutant-servers"];
 
+/// Leaf crates that any other may use.
+const USABLE_BY_ALL: [&str; 2] = ["mutants", "procinfo"];
+
 /// What each other crate may use of the others.
 ///
 /// Metadata knows no wire, the broker knows no quorum (no openraft, no RocksDB), the tools know
@@ -28,6 +31,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("config", &[]),
     ("mutants", &[]),
     ("disk-faults", &[]),
+    ("procinfo", &[]),
     ("telemetry", &[]),
     ("startup", &["config", "telemetry"]),
     ("metadata", &["config"]),
@@ -133,8 +137,7 @@ fn crates_depend_only_downwards() {
             panic!("{name} is new: say in the table of this test what it may depend on");
         };
         for dependency in dependencies.iter().filter(|it| ours.contains(&it.as_str())) {
-            // Nothing is left of a mistake in a build for users.
-            let allowed = dependency == "mutants" || allowed.contains(&dependency.as_str());
+            let allowed = USABLE_BY_ALL.iter().chain(*allowed).any(|it| it == dependency);
             assert!(allowed, "{name} may not use {dependency}");
         }
         for (theirs, owner) in OWNED {

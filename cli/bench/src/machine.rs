@@ -1,7 +1,7 @@
 //! What the kernel knows: the CPU time and memory of processes, and which machine this is.
 
+use std::fmt;
 use std::time::Instant;
-use std::{fmt, fs};
 
 use anyhow::{Context, Result};
 use serde::Serialize;
@@ -26,14 +26,11 @@ pub struct Machine {
 impl Machine {
     /// This one.
     pub(crate) fn this() -> Self {
-        let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
-        let memory = fs::read_to_string("/proc/meminfo").unwrap_or_default();
-        let kernel = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();
         Self {
-            cpu: field(&info, "model name").unwrap_or("unknown").to_owned(),
+            cpu: procinfo::cpu_model().unwrap_or_else(|| "unknown".into()),
             cores: std::thread::available_parallelism().map_or(1, usize::from),
-            memory_gb: field(&memory, "MemTotal").and_then(kilobytes).unwrap_or(0.0) / 1e6,
-            kernel: kernel.trim().to_owned(),
+            memory_gb: procinfo::total_memory_kib().unwrap_or(0) as f64 / 1e6,
+            kernel: procinfo::kernel_release(),
         }
     }
 }
@@ -105,12 +102,11 @@ impl Reading {
             let those = servers.iter().filter(|it| (it.role == Role::ZooKeeper) == zookeeper);
             those.map(|server| process_ticks(server.pid)).sum()
         };
-        let stat = fs::read_to_string("/proc/stat").context("read /proc/stat")?;
         Ok(Self {
             servers: sum(false)?,
             zookeeper: sum(true)?,
             client: process_ticks(std::process::id() as i32)?,
-            machine: machine_ticks(&stat).context("understand /proc/stat")?,
+            machine: procinfo::machine_busy_ticks().context("read /proc/stat")?,
         })
     }
 }
@@ -120,10 +116,10 @@ impl Reading {
 pub(crate) fn memory_mb(servers: &[Server]) -> Result<(f64, f64)> {
     let (mut ours, mut zookeeper) = (0.0, 0.0);
     for server in servers {
-        let path = format!("/proc/{}/smaps_rollup", server.pid);
-        let text = fs::read_to_string(&path).with_context(|| format!("read {path}"))?;
-        let pss = field(&text, "Pss").and_then(kilobytes);
-        let megabytes = pss.with_context(|| format!("{path} has no Pss"))? * 1024.0 / 1e6;
+        let pid = server.pid;
+        let pss = procinfo::proportional_bytes(pid);
+        let megabytes =
+            pss.with_context(|| format!("read the memory of process {pid}"))? as f64 / 1e6;
         match server.role {
             Role::ZooKeeper => zookeeper += megabytes,
             Role::Broker | Role::Controller => ours += megabytes,
@@ -138,43 +134,16 @@ pub(crate) fn tick_s() -> f64 {
 }
 
 fn ticks_per_second() -> f64 {
-    rustix::param::clock_ticks_per_second() as f64
+    procinfo::ticks_per_second() as f64
 }
 
 fn process_ticks(pid: i32) -> Result<u64> {
     cpu_ticks(pid).with_context(|| format!("process {pid}, a server of the cluster, has ended"))
 }
 
-/// Ticks in which a core worked, or was taken from this machine by its host.
-fn machine_ticks(stat: &str) -> Option<u64> {
-    let fields = stat.lines().next()?.strip_prefix("cpu ")?.split_ascii_whitespace();
-    let ticks: Vec<u64> = fields.map_while(|field| field.parse().ok()).collect();
-    // user nice system idle iowait irq softirq steal
-    let [user, nice, system, _, _, irq, softirq, steal, ..] = ticks[..] else { return None };
-    Some(user + nice + system + irq + softirq + steal)
-}
-
-/// The value of the first line `name: value`.
-fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
-    text.lines().find_map(|line| {
-        let (key, value) = line.split_once(':')?;
-        (key.trim() == name).then(|| value.trim())
-    })
-}
-
-fn kilobytes(value: &str) -> Option<f64> {
-    value.strip_suffix(" kB")?.trim().parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn waiting_is_not_working() {
-        let stat = "cpu  1 2 4 1000 1000 8 16 32 0 0\ncpu0 1 2 4 1000 1000 8 16 32 0 0\n";
-        assert_eq!(machine_ticks(stat), Some(63));
-    }
 
     #[test]
     fn this_process_uses_cpu_and_memory() {

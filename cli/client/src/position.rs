@@ -3,9 +3,10 @@
 use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use jiff::Timestamp;
 use jiff::civil::DateTime;
+use jiff::fmt::friendly::SpanParser;
 use jiff::tz::TimeZone;
+use jiff::{SpanRelativeTo, Timestamp};
 
 /// A place in a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,25 +72,8 @@ fn time_ms(text: &str) -> Option<i64> {
 
 /// Numbers with units, such as `90s` or `1h30m`.
 fn duration(text: &str) -> Option<Duration> {
-    let mut total = Duration::ZERO;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let (number, behind) = rest.split_at(rest.find(|it: char| !it.is_ascii_digit())?);
-        let unit = behind.find(|it: char| it.is_ascii_digit()).unwrap_or(behind.len());
-        let (unit, next) = behind.split_at(unit);
-        let seconds = match unit {
-            "s" => 1,
-            "m" => 60,
-            "h" => 3600,
-            "d" => 24 * 3600,
-            "w" => 7 * 24 * 3600,
-            _ => return None,
-        };
-        let seconds = number.parse::<u64>().ok()?.checked_mul(seconds)?;
-        total = total.checked_add(Duration::from_secs(seconds))?;
-        rest = next;
-    }
-    Some(total).filter(|_| !text.is_empty())
+    let span = SpanParser::new().parse_span(text).ok()?;
+    span.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?.try_into().ok()
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@
 //! and acting.
 
 use std::ffi::{OsStr, OsString};
-use std::fs::{self, File};
+use std::fs::File;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -142,57 +142,24 @@ impl Process {
 
 struct Stat {
     state: char,
-    threads: u32,
+    threads: u64,
     started: String,
 }
 
 fn read_stat(pid: i32) -> Option<Stat> {
-    let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    let (state, threads, ticks) = parse_stat(&stat)?;
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    Some(Stat { state, threads, started: format!("{}/{ticks}", boot.trim()) })
+    let procinfo::ProcessStat { state, threads, start_ticks, .. } = procinfo::stat(pid)?;
+    Some(Stat { state, threads, started: format!("{}/{start_ticks}", procinfo::boot_id()?) })
 }
 
 /// User and system time that a process has used since it started, all its threads, in clock ticks. `None` when it
 /// has ended.
 pub fn cpu_ticks(pid: i32) -> Option<u64> {
-    parse_cpu_ticks(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
-}
-
-/// Fields 14 and 15 of proc(5).
-fn parse_cpu_ticks(stat: &str) -> Option<u64> {
-    let mut fields = fields_from_state(stat)?.skip(11);
-    let (user, system): (u64, u64) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
-    Some(user + system)
-}
-
-/// From the third field of proc(5) on. The second one, the name in parentheses, may contain anything, so counting
-/// starts behind its end.
-fn fields_from_state(stat: &str) -> Option<impl Iterator<Item = &str>> {
-    Some(stat[stat.rfind(')')? + 1..].split_ascii_whitespace())
-}
-
-/// The state of a process, how many threads it has, and when it started (fields 3, 20 and 22 of proc(5)).
-fn parse_stat(stat: &str) -> Option<(char, u32, u64)> {
-    let mut fields = fields_from_state(stat)?;
-    let state = fields.next()?.chars().next()?;
-    let threads = fields.nth(16)?.parse().ok()?;
-    let ticks = fields.nth(1)?.parse().ok()?;
-    Some((state, threads, ticks))
+    Some(procinfo::stat(pid)?.cpu_ticks)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn stat_is_read_behind_a_name_with_parentheses() {
-        let stat = "71 (a) b (c)) T 1 71 71 0 -1 4194304 0 0 0 0 30 4 0 0 20 0 5 0 4242 9 9";
-        assert_eq!(parse_stat(stat), Some(('T', 5, 4242)));
-        assert_eq!(parse_cpu_ticks(stat), Some(34));
-        assert_eq!(parse_stat("71 (broken"), None);
-        assert_eq!(parse_cpu_ticks("71 (broken"), None);
-    }
 
     #[tokio::test]
     async fn a_process_is_paused_resumed_ended_and_then_gone() {

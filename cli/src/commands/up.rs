@@ -245,10 +245,7 @@ impl Interrupts {
 
 /// Whether this process was started so that SIGHUP, the first signal, does nothing.
 fn ignores_hangup() -> bool {
-    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_some_and(|mask| mask & 1 == 1)
+    procinfo::stat(procinfo::own_pid()).is_some_and(|stat| stat.ignores_sighup)
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ impl ServerArguments {
 
 fn logging(role: Role, settings: &Settings) -> Logging {
     let json = settings.str("janus.log.format") == "json";
+    let role = if role == Role::Broker { "broker" } else { "controller" };
     Logging {
         format: if json { LogFormat::Json } else { LogFormat::Text },
         directory: settings.string("janus.log.dir").filter(|it| !it.is_empty()).map(Into::into),

@@ -1,7 +1,6 @@
 //! What the processes of a cluster use: processor time, memory, bytes written.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -61,7 +60,7 @@ impl Meter {
                 .sum()
         };
         Cost {
-            cpu_s: sum(|it| it.cpu_ticks) / rustix::param::clock_ticks_per_second() as f64,
+            cpu_s: sum(|it| it.cpu_ticks) / procinfo::ticks_per_second() as f64,
             memory_mb: seen.resident_bytes_max as f64 / 1e6,
             written_mb: sum(|it| it.written_bytes) / 1e6,
             seconds: self.begin.elapsed().as_secs_f64(),
@@ -85,16 +84,10 @@ fn look(system: &dyn System, seen: &Mutex<Seen>, first: bool) {
 
 /// `None` when it has ended.
 fn usage(pid: i32) -> Option<Usage> {
-    // The size of the process and how much of it is in memory, in pages (proc(5)).
-    let sizes = fs::read_to_string(format!("/proc/{pid}/statm")).ok()?;
-    let resident_pages: u64 = sizes.split(' ').nth(1)?.parse().ok()?;
-    // Only its own user may read this.
-    let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap_or_default();
-    let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: "));
     Some(Usage {
         cpu_ticks: cluster::cpu_ticks(pid)?,
-        resident_bytes: resident_pages * rustix::param::page_size() as u64,
-        written_bytes: written.and_then(|bytes| bytes.parse().ok()).unwrap_or(0),
+        resident_bytes: procinfo::resident_bytes(pid)?,
+        written_bytes: procinfo::written_bytes(pid).unwrap_or(0),
     })
 }
 

@@ -25,16 +25,11 @@ pub struct Host {
 impl Host {
     /// This one, now.
     pub fn now() -> Self {
-        let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
-        let memory = read("/proc/meminfo");
-        let kilobytes =
-            memory.split_ascii_whitespace().nth(1).and_then(|it| it.parse::<u64>().ok());
-        let load = read("/proc/loadavg");
         Self {
             cores: std::thread::available_parallelism().map_or(1, usize::from),
-            memory_mb: kilobytes.unwrap_or(0) / 1000,
-            kernel: read("/proc/sys/kernel/osrelease").trim().to_owned(),
-            load_before: load.split(' ').next().and_then(|it| it.parse().ok()).unwrap_or(0.0),
+            memory_mb: procinfo::total_memory_kib().unwrap_or(0) / 1000,
+            kernel: procinfo::kernel_release(),
+            load_before: procinfo::load_average().unwrap_or(0.0),
         }
     }
 

@@ -1,0 +1,124 @@
+//! What `/proc` reports about processes and the machine, for metrics, the lab and benchmarks.
+//!
+//! Every function returns `None` if the value cannot be read, for example because the process has exited.
+
+use procfs::process::Process;
+use procfs::{CpuInfo, Current, CurrentSI, KernelStats, LoadAverage, Meminfo};
+
+pub use procfs::ticks_per_second;
+
+/// The state and resource usage of a process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProcessStat {
+    /// The state letter of proc(5).
+    pub state: char,
+    pub threads: u64,
+    /// Clock ticks from boot to the start of the process.
+    pub start_ticks: u64,
+    /// User and system time of all threads.
+    pub cpu_ticks: u64,
+    pub virtual_bytes: u64,
+    pub ignores_sighup: bool,
+}
+
+impl From<procfs::process::Stat> for ProcessStat {
+    fn from(stat: procfs::process::Stat) -> Self {
+        Self {
+            state: stat.state,
+            threads: stat.num_threads.unsigned_abs(),
+            start_ticks: stat.starttime,
+            cpu_ticks: stat.utime + stat.stime,
+            virtual_bytes: stat.vsize,
+            ignores_sighup: stat.sigignore & 1 == 1,
+        }
+    }
+}
+
+pub fn own_pid() -> i32 {
+    std::process::id().cast_signed()
+}
+
+pub fn stat(pid: i32) -> Option<ProcessStat> {
+    Some(Process::new(pid).ok()?.stat().ok()?.into())
+}
+
+pub fn resident_bytes(pid: i32) -> Option<u64> {
+    Some(Process::new(pid).ok()?.statm().ok()?.resident * procfs::page_size())
+}
+
+/// Resident memory, with each shared page divided among its users (PSS).
+pub fn proportional_bytes(pid: i32) -> Option<u64> {
+    let rollup = Process::new(pid).ok()?.smaps_rollup().ok()?.memory_map_rollup;
+    rollup.iter().next()?.extension.map.get("Pss").copied()
+}
+
+/// Bytes sent to storage. Only the user of the process may read this.
+pub fn written_bytes(pid: i32) -> Option<u64> {
+    Some(Process::new(pid).ok()?.io().ok()?.write_bytes)
+}
+
+/// Open file descriptors of this process.
+pub fn own_open_files() -> Option<usize> {
+    // `Process` holds one itself.
+    Some(Process::myself().ok()?.fd_count().ok()?.saturating_sub(1))
+}
+
+/// Ticks in which a core worked, or was taken from this machine by its hypervisor.
+pub fn machine_busy_ticks() -> Option<u64> {
+    Some(busy_ticks(&KernelStats::current().ok()?))
+}
+
+fn busy_ticks(stats: &KernelStats) -> u64 {
+    let time = &stats.total;
+    let optional: u64 = [time.irq, time.softirq, time.steal].into_iter().flatten().sum();
+    time.user + time.nice + time.system + optional
+}
+
+pub fn cpu_model() -> Option<String> {
+    CpuInfo::current().ok()?.model_name(0).map(str::to_owned)
+}
+
+pub fn total_memory_kib() -> Option<u64> {
+    Some(Meminfo::current().ok()?.mem_total / 1024)
+}
+
+/// The one-minute load average.
+pub fn load_average() -> Option<f64> {
+    // The kernel reports two decimals; widening an f32 would add more.
+    Some((f64::from(LoadAverage::current().ok()?.one) * 100.0).round() / 100.0)
+}
+
+pub fn boot_id() -> Option<String> {
+    Some(procfs::sys::kernel::random::boot_id().ok()?.trim().to_owned())
+}
+
+/// The full release string, with the distribution's suffix.
+pub fn kernel_release() -> String {
+    rustix::system::uname().release().to_string_lossy().into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use procfs::{FromRead, FromReadSI};
+
+    use super::*;
+
+    #[test]
+    fn a_process_name_may_contain_parentheses() {
+        let parse = |text: &str| procfs::process::Stat::from_read(text.as_bytes());
+        let start = "71 (a) b (c)) T 1 71 71 0 -1 4194304 0 0 0 0 30 4 0 0 20 0 5 0 4242";
+        let stat = ProcessStat::from(parse(&format!("{start}{}", " 9".repeat(30))).unwrap());
+        assert_eq!(
+            (stat.state, stat.threads, stat.start_ticks, stat.cpu_ticks),
+            ('T', 5, 4242, 34)
+        );
+        assert!(parse("71 (broken").is_err());
+    }
+
+    #[test]
+    fn idle_and_io_wait_are_not_busy_time() {
+        let text = "cpu  1 2 4 1000 1000 8 16 32 0 0\nctxt 1\nbtime 1\nprocesses 1\n";
+        let stats = KernelStats::from_read(text.as_bytes(), procfs::current_system_info());
+        assert_eq!(busy_ticks(&stats.unwrap()), 63);
+    }
+}
