@@ -1,6 +1,6 @@
 //! Three controller processes with a raft quorum: killed, stopped, and started again.
 
-#[path = "../core/tests/support/mod.rs"]
+#[path = "../core/tests/controller/support/mod.rs"]
 mod support;
 
 use std::fs::{self, File};

@@ -1,6 +1,6 @@
 //! A broker's session with real controllers, over the loopback interface and a store in memory.
 
-#[path = "../../../controller/core/tests/support/mod.rs"]
+#[path = "../../../controller/core/tests/controller/support/mod.rs"]
 mod support;
 
 use std::collections::BTreeMap;

@@ -1,11 +1,9 @@
 //! Three controllers over real gRPC and real disks: elect, commit, fail over, restart.
 
-mod support;
-
 use std::time::Instant;
 
+use crate::support::{Cluster, applied, record, value};
 use metadata::{CommitError, ControllerEpoch, MetadataStore};
-use support::{Cluster, applied, record, value};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn three_controllers_started_together_elect_and_commit() {

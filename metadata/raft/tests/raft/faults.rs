@@ -1,16 +1,14 @@
 //! What a quorum must survive: partitions, lagging and wiped members, damaged files, hand-overs.
 
-mod support;
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
+use crate::support::{Cluster, applied, eventually, record, until, value};
 use futures::FutureExt;
 use metadata::{CommitError, MetadataStore};
 use metadata_raft::memory::MemoryDisk;
 use metadata_raft::{OpenError, QuorumError};
-use support::{Cluster, applied, eventually, record, until, value};
 
 /// For tests in which a timer has to run out. A machine that stands still for longer changes the leader by itself.
 fn quick(config: &mut metadata_raft::RaftConfig) {

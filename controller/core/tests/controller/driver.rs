@@ -1,11 +1,10 @@
 //! The driver alone, over a store in memory and on virtual time: no sockets, no waiting.
 
-mod support;
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::{CLUSTER, create_topic, listener, registration};
 use controller_core::batch::Request;
 use controller_core::driver::{Balance, Driver, ForeignStore, Options};
 use controller_core::heartbeat::Heartbeats;
@@ -17,7 +16,6 @@ use metadata::{
     BrokerId, ClusterImage, Command, ControlError, ControllerEpoch, ControllerId, MetadataStore,
     Outcome, Record, TopicPartition, Uuid,
 };
-use support::{CLUSTER, create_topic, listener, registration};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -34,7 +32,7 @@ struct Running {
 }
 
 fn options(id: ControllerId) -> Options {
-    support::options(id, "localhost:9093")
+    crate::support::options(id, "localhost:9093")
 }
 
 /// Starts controller 101. `live` replaces heartbeats as the proof of life.

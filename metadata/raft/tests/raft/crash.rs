@@ -2,15 +2,13 @@
 //!
 //! The controller is this test binary itself, started once more with a directory to work in.
 
-mod support;
-
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
 
+use crate::support::{eventually, record, value};
 use metadata::MetadataStore;
 use metadata_raft::{RaftConfig, RaftStore, Voter};
-use support::{eventually, record, value};
 
 const DIRECTORY: &str = "JANUS_TEST_CRASH_DIRECTORY";
 const COMMITS: usize = 40;
@@ -60,7 +58,7 @@ async fn what_was_acknowledged_survives_a_kill() {
     let (mut acknowledged, mut terms) = (Vec::new(), Vec::new());
     for _ in 0..3 {
         let mut child = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "child", "--nocapture", "--test-threads", "1"])
+            .args(["--exact", "crash::child", "--nocapture", "--test-threads", "1"])
             .env(DIRECTORY, directory.path())
             .stdout(Stdio::piped())
             .spawn()

@@ -1,11 +1,10 @@
 //! Controllers over real gRPC on the loopback interface, with a store in memory.
 
-mod support;
-
 use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::{CLUSTER, Ensemble, TestBroker, TestController, create_topic, submit};
 use controller_core::batch::BATCH_COMMANDS_MAX;
 use grpc::auth::{Credentials, Role, Secret};
 use grpc::change_quorum_request::Change;
@@ -16,7 +15,6 @@ use grpc::{
 };
 use metadata::memory::Interruption;
 use metadata::{ClusterImage, Command, ControlError, MetadataStore, Record, codec};
-use support::{CLUSTER, Ensemble, TestBroker, TestController, create_topic, submit};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -271,8 +269,8 @@ async fn a_connection_over_which_nobody_calls_is_closed() {
     let ensemble = Ensemble::new();
     let controller = ensemble.start(101).await;
     let mut silent = TcpStream::connect(&controller.endpoint).await.unwrap();
-    let closed = timeout(support::PATIENCE, silent.read_to_end(&mut Vec::new())).await;
-    assert!(closed.is_ok(), "it is still open after {:?}", support::PATIENCE);
+    let closed = timeout(crate::support::PATIENCE, silent.read_to_end(&mut Vec::new())).await;
+    assert!(closed.is_ok(), "it is still open after {:?}", crate::support::PATIENCE);
 }
 
 #[tokio::test]
@@ -404,7 +402,7 @@ async fn a_restarted_broker_replaces_its_dead_incarnation() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(support::PATIENCE, registered).await.unwrap();
+    timeout(crate::support::PATIENCE, registered).await.unwrap();
     assert!(restarted.epoch > old_epoch);
     restarted.serve().await;
     assert!(broker.beat(false, false).await.stale_broker_epoch);

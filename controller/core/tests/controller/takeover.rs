@@ -1,14 +1,12 @@
 //! What brokers notice when controllers change, or should.
 
-mod support;
-
 use std::time::Duration;
 
+use crate::support::{CLUSTER, Ensemble, PATIENCE, create_topic, submit};
 use grpc::DescribeQuorumRequest;
 use grpc::auth::Credentials;
 use grpc::client::ControllerClient;
 use metadata::{Command, ControllerId, MetadataStore};
-use support::{CLUSTER, Ensemble, PATIENCE, create_topic, submit};
 use tokio::time::timeout;
 
 /// Asks like a broker that hears nothing from an active controller.

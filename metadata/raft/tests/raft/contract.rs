@@ -1,14 +1,12 @@
 //! The contract of every store, on three controllers.
 
-mod support;
-
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::support::Cluster;
 use async_trait::async_trait;
 use metadata::contract::{Contenders, contract};
 use metadata::{ControllerId, MetadataStore};
-use support::Cluster;
 
 /// Leaders leave by turns in every way there is.
 struct Quorum {

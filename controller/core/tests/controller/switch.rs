@@ -1,14 +1,13 @@
 //! The live switch from one store in memory to another, with real controllers and brokers that are only
 //! gRPC clients.
 
-mod support;
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::support::{CLUSTER, GatedStore, PATIENCE, TestBroker, create_topic, options, voters};
 use async_trait::async_trait;
 use controller_core::node::Node;
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState};
@@ -21,7 +20,6 @@ use grpc::{
 use metadata::memory::Interruption;
 use metadata::switch::{FIRST_GENERATION, Hint};
 use metadata::{BrokerId, ClusterImage, ControllerId, MetadataStore, Mode, Record, Store, Uuid};
-use support::{CLUSTER, GatedStore, PATIENCE, TestBroker, create_topic, options, voters};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;

@@ -1,0 +1,10 @@
+//! Integration tests of this crate, in one program so that their support code is compiled once.
+
+mod batch;
+mod driver;
+mod liveness;
+mod service;
+mod support;
+mod switch;
+mod takeover;
+mod watch;
