@@ -101,7 +101,7 @@ e2e: build build-test-programs tools-test
 # What 1,000, 10,000 and 100,000 partitions cost in each mode, and how long they are without leaders: 20 minutes.
 scale: build
 	@tests/setup/packages openjdk-17-jre-headless zookeeper
-	$(CARGO_TARGET_DIR)/release/janus bench scale --out docs/results/scale.md
+	$(CARGO_TARGET_DIR)/release/janus bench scale --out docs/benchmarks/scale.md
 
 # Builds the image of deploy/docker and runs it in real containers, in both modes; as root. The stage that
 # compiles takes the binaries of `make build`; COMPILE=1 has it compile, which takes ten minutes and more.
@@ -120,13 +120,13 @@ gaps: build tools-test
 # CAMPAIGNS is where results are kept one by one.
 CAMPAIGNS ?= $(HOME)/.cache/janus/campaigns
 campaigns: build tools-test
-	$(CARGO_TARGET_DIR)/release/janus lab run campaigns --resume --out $(CAMPAIGNS) --table docs/results/campaigns.md
+	$(CARGO_TARGET_DIR)/release/janus lab run campaigns --resume --out $(CAMPAIGNS) --table docs/benchmarks/campaigns.md
 
 # Janus beside Apache Kafka on this machine: about 40 minutes, and it wants the machine for itself. The
-# table goes to docs/results/. MODE=zookeeper: beside Kafka 3.9. MODE=modes: one mode beside the other,
+# table goes to docs/benchmarks/. MODE=zookeeper: beside Kafka 3.9. MODE=modes: one mode beside the other,
 # which is a matter of a few per cent and takes many turns.
 bench: build tools-test
-	$(CARGO_TARGET_DIR)/release/janus bench run --out docs/results/$(MODE).md $(BENCH_FLAGS) \
+	$(CARGO_TARGET_DIR)/release/janus bench run --out docs/benchmarks/$(MODE).md $(BENCH_FLAGS) \
 	    --mode $(if $(filter modes,$(MODE)),zookeeper --peer raft,$(MODE))
 
 # Read-only checks; `make fix` is the twin that changes files.

@@ -1,4 +1,4 @@
-//! `docs/configuration.md`, rendered from the table of keys.
+//! `docs/reference/configuration.md`, rendered from the table of keys.
 
 use std::fmt::Write;
 

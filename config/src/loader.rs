@@ -156,7 +156,8 @@ impl Loader {
                 self.fail(place, reason, format!("did you mean '{near}'?"));
             }
             None => {
-                let suggestion = "remove it, or see docs/configuration.md for the keys there are";
+                let suggestion =
+                    "remove it, or see docs/reference/configuration.md for the keys there are";
                 self.fail(place, reason, suggestion);
             }
         }

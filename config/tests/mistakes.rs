@@ -55,7 +55,7 @@ macro_rules! mistakes {
 mistakes! {
     // What the lines say.
     "an unknown key": Broker 5 "zzzzzz=1"
-        => 5 "unknown key 'zzzzzz'"; "remove it, or see docs/configuration.md"
+        => 5 "unknown key 'zzzzzz'"; "remove it, or see docs/reference/configuration.md"
     "a mistyped key": Broker 5 "log.retentoin.ms=1"
         => 5 "unknown key 'log.retentoin.ms'"; "did you mean 'log.retention.ms'?"
     "a mistyped key that is needed": Broker 1 "nodeid=1"

@@ -23,7 +23,7 @@ use metadata::{Controller, ControllerId, Defaults, Uuid};
 use metadata_raft::Groups;
 use tikv_jemallocator::Jemalloc;
 
-/// See `docs/decisions/007-memory-goes-back.md`.
+/// See `docs/internals/decisions/007-memory-goes-back.md`.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 

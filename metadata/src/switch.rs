@@ -2,7 +2,7 @@
 //!
 //! A switch is a failover into the next generation. One store serves while the other one is prepared as
 //! its copy; then one record in the store that serves names the other as its successor. Nothing else
-//! decides. `docs/switching.md` tells the steps, and `tests/switch-model` walks through every order of
+//! decides. `docs/operations/switching.md` tells the steps, and `tests/switch-model` walks through every order of
 //! them with the functions of this file.
 //!
 //! ```text

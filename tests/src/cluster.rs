@@ -63,7 +63,7 @@ pub fn with_cluster_in(mode: Mode, settings: &[&str], test: impl FnOnce(&Cluster
     judge(Instant::now(), Cluster::start(mode, settings), test);
 }
 
-/// Runs a test on the cluster that an earlier version left behind in `tests/folders`, in every mode.
+/// Runs a test on the cluster that an earlier version left behind in `tests/fixtures`, in every mode.
 /// All its servers were killed at once.
 pub fn with_old_cluster(version: &str, test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_wanted) {
@@ -101,13 +101,13 @@ impl Cluster {
         Self::in_folder(mode).up(&format!("--port {} --mode {mode}{settings}", next_port()))
     }
 
-    /// Starts what an earlier version left in `tests/folders`. It has ports of its own, and stands for
+    /// Starts what an earlier version left in `tests/fixtures`. It has ports of its own, and stands for
     /// its folder as `@DATA@`.
     fn unpack(mode: Mode, version: &str) -> Self {
         let cluster = Self::in_folder(mode);
         let data = cluster.data();
         std::fs::create_dir(&data).unwrap();
-        let archive = format!("folders/{version}-{mode}.tar.gz");
+        let archive = format!("fixtures/{version}-{mode}.tar.gz");
         Program::new("tar")
             .words("--extract --gzip --file")
             .argument(archive)

@@ -9,7 +9,7 @@
 //!  └─ ip netns machine-3  192.0.2.3  eth0 ── port-3 ──────────────────────────┘
 //! ```
 //!
-//! The machines are set up by the commands of `docs/deployment.md` with the files of `deploy/`, and
+//! The machines are set up by the commands of `docs/operations/deployment.md` with the files of `deploy/`, and
 //! run the `ExecStart` lines of its units as the users that these name. What is written to a machine's
 //! file system stays in memory and is gone with the test.
 
@@ -198,7 +198,7 @@ impl Machines {
 
     /// Types the commands below `<!-- test: NAME -->` in the how-to.
     pub fn follow(&self, number: usize, name: &str) {
-        let path = repository().join("docs/deployment.md");
+        let path = repository().join("docs/operations/deployment.md");
         let text = fs::read_to_string(&path).unwrap();
         let marked = text.split_once(&format!("<!-- test: {name} -->\n```sh\n"));
         let block = marked.and_then(|(_, rest)| rest.split_once("\n```"));

@@ -51,7 +51,7 @@ fn files_of_page(page: &str) -> Vec<String> {
 
 #[test]
 fn the_smallest_configuration_is_understood() {
-    let files = files_of_page("one-server.md");
+    let files = files_of_page("operations/single-node.md");
     let folder = tempfile::tempdir().unwrap();
     for (role, text) in ["controller", "broker"].into_iter().zip(&files) {
         let file = folder.path().join(role);

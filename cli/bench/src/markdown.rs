@@ -1,4 +1,4 @@
-//! A report as Markdown: what stands in `docs/results/`, and what people see.
+//! A report as Markdown: what stands in `docs/benchmarks/`, and what people see.
 
 use std::fmt::{self, Write};
 

@@ -39,7 +39,7 @@ pub(crate) struct List {}
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus bench run\n  \
     janus bench run throughput latency-5000 --turns 2 --warm-up 60\n  \
-    janus bench run --mode zookeeper --peer kafka-3.9 --out docs/results/zookeeper.md\n  \
+    janus bench run --mode zookeeper --peer kafka-3.9 --out docs/benchmarks/zookeeper.md\n  \
     janus bench run --quick --peer none -o json")]
 pub(crate) struct Run {
     /// What to measure: names of `janus bench list`, or their first words [default: all]
@@ -77,7 +77,7 @@ pub(crate) struct Run {
 /// Each cluster is made for it and thrown away. 100,000 partitions take a few minutes in each mode and 2 GB of disk.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus bench scale\n  \
-    janus bench scale --partitions 1000,10000 --mode raft --out docs/results/scale.md")]
+    janus bench scale --partitions 1000,10000 --mode raft --out docs/benchmarks/scale.md")]
 pub(crate) struct Scale {
     /// How the controllers coordinate
     #[arg(

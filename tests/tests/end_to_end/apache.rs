@@ -1,5 +1,5 @@
 //! Apache Kafka beside Janus. The way back: version 3.9.1, the last one with ZooKeeper, goes on with the ensemble and
-//! the folders of a Janus cluster; `docs/apache-kafka.md` tells people how. And `janus console` of a cluster of its own.
+//! the folders of a Janus cluster; `docs/operations/migrate-to-kafka.md` tells people how. And `janus console` of a cluster of its own.
 
 use std::collections::BTreeSet;
 use std::fs;

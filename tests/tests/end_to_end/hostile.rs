@@ -1,7 +1,7 @@
 //! Bad input on every port, while an honest load runs beside it.
 //!
 //! What is asked: the right error or a closed connection, no process dies, memory stays within its
-//! bound (`docs/limits.md`), and the honest load loses nothing. How long it waited is printed, and how
+//! bound (`docs/reference/limits.md`), and the honest load loses nothing. How long it waited is printed, and how
 //! long one honest client waits for each of its answers.
 
 use std::io::{ErrorKind, Read, Write};
@@ -36,7 +36,7 @@ const ALTER_CONFIGS_VERSION: i16 = 1;
 /// Kafka's number for subscriptions of client metrics.
 const CLIENT_METRICS: i8 = 16;
 
-/// What a broker may take at the worst of these tests; `docs/limits.md` adds it up.
+/// What a broker may take at the worst of these tests; `docs/reference/limits.md` adds it up.
 const BROKER_BYTES_MAX: u64 = 704 << 20;
 const IDLE_CONNECTIONS: usize = 10_000;
 /// Fetches of one connection that reads none of the answers.

@@ -1,4 +1,4 @@
-//! Three machines as `docs/deployment.md` sets them up. One of them, with everything on it, is cut
+//! Three machines as `docs/operations/deployment.md` sets them up. One of them, with everything on it, is cut
 //! off: no port refuses, so only sessions tell.
 
 use std::fs;

@@ -35,7 +35,7 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
     let mut text = format!(
         "# Campaigns\n\n\
          Faults on purpose, one cycle after the other in one life of a cluster: load, fault, health, everything read \
-         back, judged. `janus lab run campaigns --resume` goes on; `docs/lab.md` explains.\n\n\
+         back, judged. `janus lab run campaigns --resume` goes on; `docs/lab/experiments.md` explains.\n\n\
          {} cycles, {passed} passed, {acknowledged} records acknowledged. ",
         runs().count()
     );

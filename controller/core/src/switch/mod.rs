@@ -9,7 +9,7 @@
 //!
 //! `service::mode` answers those who ask for a switch.
 //!
-//! `docs/switching.md` tells the whole story.
+//! `docs/operations/switching.md` tells the whole story.
 
 pub(crate) mod coordination;
 pub(crate) mod copy;
