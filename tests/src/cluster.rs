@@ -1,6 +1,7 @@
 //! A cluster of three brokers and three controllers, for one test in one mode.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -9,17 +10,20 @@ use std::time::Instant;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{Program, eventually, kafka_tool, kcat, logs, python, report};
+use crate::{Program, eventually, http, kafka_tool, kcat, logs, python, report};
 
 /// Tests have all members of a group at once: nobody waits for more.
 const QUICK: [&str; 1] = ["group.initial.rebalance.delay.ms=0"];
+
+/// Among the settings of a test that breaks the ensemble: three ZooKeeper servers instead of one.
+pub const FULL_ENSEMBLE: &str = "--zookeepers 3";
 
 /// How the controllers coordinate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     /// A quorum of their own.
     Raft,
-    /// An ensemble of three ZooKeeper servers.
+    /// A ZooKeeper ensemble: one server, unless the test asks for [`FULL_ENSEMBLE`].
     ZooKeeper,
 }
 
@@ -86,19 +90,26 @@ pub(crate) fn is_wanted(mode: &Mode) -> bool {
         || std::env::var_os("JANUS_TEST_MODE").is_none()
 }
 
-/// Where the next cluster looks for ports. Tests run at the same time, and a cluster that is down for a moment must find
-/// its ports free: none begins where another one did lately, nor where `janus up --port 0` does.
+/// The base port of the next cluster. A cluster that is down for a moment must find its ports free again, so
+/// concurrent tests start from different blocks, and none from a block of `janus up --port 0`.
 fn next_port() -> u16 {
     static CLUSTERS: AtomicU16 = AtomicU16::new(0);
-    10_050 + CLUSTERS.fetch_add(1, Ordering::Relaxed) % 20 * 1000
+    let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |it| it.parse().unwrap());
+    10_050 + (slot * 4 + CLUSTERS.fetch_add(1, Ordering::Relaxed)) % 20 * 1000
 }
 
 impl Cluster {
     /// Starts one without the help of [`with_cluster`], for a test of one mode.
     pub fn start(mode: Mode, settings: &[&str]) -> Self {
-        let settings = QUICK.iter().chain(settings);
+        let ensemble = match mode {
+            Mode::Raft => "",
+            Mode::ZooKeeper if settings.contains(&FULL_ENSEMBLE) => FULL_ENSEMBLE,
+            Mode::ZooKeeper => "--zookeepers 1",
+        };
+        let settings = QUICK.iter().chain(settings).filter(|it| **it != FULL_ENSEMBLE);
         let settings: String = settings.map(|setting| format!(" --set {setting}")).collect();
-        Self::in_folder(mode).up(&format!("--port {} --mode {mode}{settings}", next_port()))
+        Self::in_folder(mode)
+            .up(&format!("--port {} --mode {mode} {ensemble}{settings}", next_port()))
     }
 
     /// Starts what an earlier version left in `tests/fixtures`. It has ports of its own, and stands for
@@ -193,6 +204,22 @@ impl Cluster {
         self.json(&format!(
             "topics create {name} --partitions {partitions} --replication-factor 3{configs}"
         ));
+        self.wait_for_metadata();
+    }
+
+    /// Waits until all running brokers have applied the same metadata. After an admin request, any of them
+    /// then shows its effect.
+    pub fn wait_for_metadata(&self) {
+        eventually("all running brokers have the same metadata", || {
+            let status = self.status();
+            let running =
+                status["brokers"].as_array()?.iter().filter(|it| it["state"] == "running");
+            let offsets = running.map(|broker| {
+                let (_, page) = http(broker["metrics"].as_str()?, "GET", "/metrics", &[], "");
+                page.lines().find_map(|it| it.strip_prefix("janus_metadata_offset ")?.parse().ok())
+            });
+            (offsets.collect::<Option<BTreeSet<u64>>>()?.len() == 1).then_some(())
+        });
     }
 
     /// `janus status -o json`, of a cluster in any state.
@@ -283,7 +310,7 @@ impl Drop for Cluster {
 }
 
 /// The folder of the binaries under test.
-pub(crate) fn binaries() -> PathBuf {
+pub fn binaries() -> PathBuf {
     let folder = std::env::var_os("JANUS_BIN_DIR");
     folder
         .expect("JANUS_BIN_DIR names the folder of the binaries under test; run `make e2e`")

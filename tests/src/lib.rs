@@ -24,7 +24,9 @@ mod znodes;
 
 pub use browser::{Browser, http};
 pub use clients::{kafka_tool, kcat, python};
-pub use cluster::{Cluster, Mode, janus, with_cluster, with_cluster_in, with_old_cluster};
+pub use cluster::{
+    Cluster, FULL_ENSEMBLE, Mode, binaries, janus, with_cluster, with_cluster_in, with_old_cluster,
+};
 pub use machines::{FOURTH_MACHINE, Machines, with_machines};
-pub use program::{Background, Finished, Program, eventually, report};
+pub use program::{Background, Finished, Program, eventually, report, sized};
 pub use znodes::{Difference, Ensemble, Known, Tree, Znode, differences};

@@ -14,7 +14,9 @@ use tokio::io::AsyncWriteExt;
 /// How long a program may take unless a test says otherwise. Machines that are busy are slow.
 const LIMIT_DEFAULT: Duration = Duration::from_secs(120);
 
-/// How often a condition is looked at that nobody announces.
+/// Polling backs off up to this interval: most polls start a process.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(200);
+/// The first interval between two polls of a condition.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A program that is to be run.
@@ -288,13 +290,20 @@ impl Drop for Background {
 /// Looks until there is an answer, and returns it; panics when there is none in time.
 pub fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + LIMIT_DEFAULT;
+    let mut interval = POLL_INTERVAL;
     loop {
         if let Some(answer) = look() {
             return answer;
         }
         assert!(Instant::now() < deadline, "{what}: not within {} s", LIMIT_DEFAULT.as_secs());
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(interval);
+        interval = (interval * 2).min(POLL_INTERVAL_MAX);
     }
+}
+
+/// A number of repetitions or a size: `soak` under `make soak`, otherwise `quick`.
+pub fn sized(quick: usize, soak: usize) -> usize {
+    if std::env::var_os("JANUS_SOAK").is_some() { soak } else { quick }
 }
 
 /// Tells people something although the test passes: the test runner captures `print!`, not this.

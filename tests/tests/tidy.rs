@@ -1,13 +1,9 @@
-//! The order of the house: what may depend on what, what may be named where, how files begin.
-//!
-//! Sizes are printed, not asserted: a large file is a question, not a failure.
+//! Structural rules: what may depend on what, what may be named where, how files begin.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-use tests::report;
 
 /// What runs whole clusters.
 const MAY_USE_ALL: [&str; 3] = ["tests", "simulation", "mutant-servers"];
@@ -123,7 +119,7 @@ const CIRCLES: &[(&str, &str, &str, &str)] = &[
     ("tests/simulation", "judge", "client", "a judge looks at what the clients hold"),
 ];
 
-/// More lines than this are worth a look.
+/// A longer hand-written file has more than one job.
 const LINES_MAX: usize = 700;
 
 #[test]
@@ -213,7 +209,7 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
         "rand",
         "Uuid::new_v4",
     ];
-    for core in ["metadata/src/", "broker/replica/src/"] {
+    for core in ["metadata/src/", "broker/replica/src/", "broker/group/src/"] {
         let named = lines(core).filter(|(_, line)| impure.iter().any(|word| names(line, word)));
         nothing(&format!("{core} is a function of what it is given"), named);
     }
@@ -265,26 +261,63 @@ fn every_goldenscript_shows_something() {
 }
 
 #[test]
-fn large_files_are_reported() {
-    let mut large: Vec<(usize, String)> = sources("")
-        .map(|(path, text)| (text.lines().count(), path))
-        .filter(|(lines, _)| *lines > LINES_MAX)
-        .collect();
-    large.sort_by(|a, b| b.cmp(a));
-    for (lines, path) in large {
-        report(format!("  {lines} lines: {path}"));
+fn hand_written_files_are_small() {
+    let large = sources("")
+        .filter(|(path, _)| !path.starts_with("proto/kafka/src/messages/"))
+        .map(|(path, text)| (path, text.lines().count()))
+        .filter(|(_, lines)| *lines > LINES_MAX)
+        .map(|(path, lines)| (path, format!("{lines} lines")));
+    nothing("split these files", large);
+}
+
+#[test]
+fn only_test_programs_enable_mutants() {
+    let calls = lines("").filter(|(place, line)| {
+        let is_test = place.starts_with("tests/") || place.contains("/tests/");
+        !is_test && !place.starts_with("mutants/") && names(line, "enable_from_environment")
+    });
+    nothing("a shipped program must not be able to enable a mutant", calls);
+}
+
+/// The patched crates implement only what the ZooKeeper client needs.
+#[test]
+fn patched_crates_have_no_other_dependents() {
+    for (patched, dependent) in [
+        ("ahash@0.7", "hashbrown"),
+        ("hashbrown@0.12", "zookeeper-client"),
+        ("async-io", "zookeeper-client"),
+        ("async-net", "zookeeper-client"),
+        ("async-select", "asyncs"),
+        ("asyncs", "zookeeper-client"),
+    ] {
+        let tree = cargo(&format!("tree --workspace --depth 1 --prefix none --invert {patched}"));
+        let found: Vec<&str> = tree.lines().skip(1).filter_map(|it| it.split(' ').next()).collect();
+        assert_eq!(found, [dependent], "dependents of {patched}");
     }
+}
+
+#[test]
+fn no_shipped_crate_lives_under_tests() {
+    let tests = root().join("tests").canonicalize().unwrap();
+    let shipped = cargo("tree --edges no-dev --prefix none");
+    assert!(shipped.contains("janus-broker"), "{shipped}");
+    let misplaced: Vec<&str> =
+        shipped.lines().filter(|it| it.contains(tests.to_str().unwrap())).collect();
+    assert!(misplaced.is_empty(), "{misplaced:#?}");
+}
+
+fn cargo(words: &str) -> String {
+    let mut command = Command::new(env!("CARGO"));
+    let output =
+        command.args(words.split(' ')).arg("--offline").current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
 }
 
 /// The packages of the workspace, and what each needs to be built (not: to be tested).
 fn packages() -> BTreeMap<String, Vec<String>> {
-    let output = Command::new(env!("CARGO"))
-        .args(["metadata", "--format-version=1", "--no-deps", "--offline"])
-        .current_dir(root())
-        .output()
-        .unwrap();
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    let metadata: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
+    let metadata = cargo("metadata --format-version=1 --no-deps");
+    let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap();
     let name = |value: &serde_json::Value| value["name"].as_str().unwrap().to_owned();
     let array = |value: &serde_json::Value| value.as_array().unwrap().clone();
     array(&metadata["packages"])

@@ -1,5 +1,4 @@
-//! The binary `janus` as people and scripts use it: real processes, real clusters.
+//! The `janus` commands that need no cluster.
 
-mod cluster;
 mod support;
 mod usage;

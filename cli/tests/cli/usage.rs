@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use crate::support::{Folder, describe, janus};
+use crate::support::{describe, janus};
 
 fn fails(line: &str, status: i32) -> String {
     let output = janus(line).output().unwrap();
@@ -79,12 +79,13 @@ fn down_without_a_cluster_is_done_at_once() {
 
 #[test]
 fn an_ensemble_is_for_zookeeper_mode_only() {
-    let folder = Folder::new();
+    let data = tempfile::tempdir().unwrap();
+    let fail = |words, status| fails(&format!("{words} --data {}", data.path().display()), status);
     for words in ["up --zookeeper localhost:2181", "up --mode raft --zookeepers 3"] {
-        assert!(folder.fail(words, 2).contains("need --mode zookeeper"));
+        assert!(fail(words, 2).contains("need --mode zookeeper"));
     }
-    folder.fail("up --mode zookeeper --zookeeper localhost:2181 --zookeepers 3", 2);
-    assert!(!folder.data().join("cluster.json").exists());
+    fail("up --mode zookeeper --zookeeper localhost:2181 --zookeepers 3", 2);
+    assert!(!data.path().join("cluster.json").exists());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use tests::{Cluster, eventually, with_cluster};
+use tests::{Cluster, with_cluster};
 
 /// What a value of the contract's JSON must be.
 type Kind = fn(&Value) -> bool;
@@ -117,8 +117,8 @@ fn topics_records_groups_and_configuration_go_the_whole_way() {
         configuration(cluster);
         let deleted = cluster.json("topics delete orders");
         assert_eq!(deleted, json!({"deleted": ["orders"]}));
-        // Each broker hears of it in its own time.
-        eventually("it is gone", || (cluster.json("topics list") == json!([])).then_some(()));
+        cluster.wait_for_metadata();
+        assert_eq!(cluster.json("topics list"), json!([]));
     });
 }
 
@@ -129,20 +129,16 @@ fn topics(cluster: &Cluster) {
     assert_eq!(created["name"], "orders");
     assert_eq!((&created["partitions"], &created["replication_factor"]), (&json!(2), &json!(3)));
     assert_eq!(created["created"], true);
-    // Each broker hears of it in its own time, and any of them answers.
-    let listed = eventually("it is known", || {
-        let listed = cluster.json("topics list");
-        (listed != json!([])).then_some(listed)
-    });
+    cluster.wait_for_metadata();
+    let listed = cluster.json("topics list");
     assert_eq!(listed[0]["name"], "orders");
     assert_eq!((&listed[0]["partitions"], &listed[0]["id"]), (&json!(2), &created["id"]));
     cluster.json("topics alter orders --partitions 3");
-    let described = eventually("it has three partitions", || {
-        let described = cluster.json("topics describe orders")[0].clone();
-        (described["partitions"].as_array()?.len() == 3).then_some(described)
-    });
+    cluster.wait_for_metadata();
+    let described = &cluster.json("topics describe orders")[0];
     assert_eq!(described["configs"], json!({"retention.ms": "1000000"}));
     let partitions = described["partitions"].as_array().unwrap();
+    assert_eq!(partitions.len(), 3);
     for (number, partition) in partitions.iter().enumerate() {
         assert_eq!(partition["partition"], number);
         assert_eq!(partition["leader"], partition["replicas"][0]);

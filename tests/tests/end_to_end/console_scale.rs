@@ -35,8 +35,8 @@ fn cpu_percent(cluster: &Cluster) -> f64 {
 }
 
 #[test]
-#[ignore = "takes minutes: make soak"]
-fn a_record_is_found_among_five_million() {
+#[ignore = "make soak"]
+fn soak_a_record_is_found_among_five_million() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         cluster.create_topic("orders", 3, &[]);
         let path = cluster.folder().join("records");
@@ -64,8 +64,8 @@ fn a_record_is_found_among_five_million() {
 }
 
 #[test]
-#[ignore = "takes minutes: make soak"]
-fn a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
+#[ignore = "make soak"]
+fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         runtime.block_on(async {

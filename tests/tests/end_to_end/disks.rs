@@ -101,7 +101,7 @@ fn assert_logs_are_equal(cluster: &Cluster, partitions: &[&str]) {
 }
 
 #[test]
-fn a_broker_with_a_full_disk_steps_back_and_returns_when_there_is_space() {
+fn as_root_a_broker_with_a_full_disk_steps_back_and_returns_when_there_is_space() {
     with_cluster(&[], |cluster| {
         cluster.expect_error("No space left on device");
         cluster.json("stop broker 3");
@@ -229,7 +229,7 @@ fn a_damaged_batch_of_an_only_replica_is_an_error_and_all_others_are_served() {
 }
 
 #[test]
-fn a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
+fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
     with_cluster(&["replica.high.watermark.checkpoint.interval.ms=100"], |cluster| {
         cluster.expect_error("Read-only file system");
         let report = under_load(cluster, |load| {

@@ -121,7 +121,8 @@ fn print_gaps(clients: &str, report_of_load: &LoadReport) {
 }
 
 #[test]
-fn faults_of_every_kind_one_after_the_other() {
+#[ignore = "make soak"]
+fn soak_faults_of_every_kind_one_after_the_other() {
     with_cluster(&[], |cluster| {
         let runtime = Runtime::new().unwrap();
         let mut loads = runtime.block_on(Loads::start(cluster));

@@ -3,27 +3,24 @@
 //! How long clients waited is printed, not asserted: it depends on the machine.
 
 use lab::load::LoadOptions;
-use tests::{Mode, eventually, with_cluster};
+use tests::{FULL_ENSEMBLE, Mode, eventually, sized, with_cluster};
 
 use crate::load::{assert_nothing_broken, under, under_load, wait_until_it_flows};
 
-const BROKER_KILLS: usize = 10;
-const CONTROLLER_KILLS: usize = 5;
-const PAUSES: usize = 3;
-
 #[test]
 fn nothing_is_lost_when_brokers_and_controllers_are_killed_one_after_the_other() {
+    let (broker_kills, controller_kills) = (sized(3, 10), sized(2, 5));
     with_cluster(&[], |cluster| {
         let report = under_load(cluster, |load| {
-            for number in 0..BROKER_KILLS {
+            for number in 0..broker_kills {
                 load.mark_fault(&format!("{}. leader dies", number + 1));
                 let broker = cluster.kill(&format!("leader orders {}", number % 6));
                 cluster.wait_for_status("every partition is led", |it| it["offline"] == 0);
                 cluster.json(&format!("start broker {broker}"));
                 cluster.wait_until_in_sync();
                 wait_until_it_flows(load);
-                if number * CONTROLLER_KILLS / BROKER_KILLS
-                    < (number + 1) * CONTROLLER_KILLS / BROKER_KILLS
+                if number * controller_kills / broker_kills
+                    < (number + 1) * controller_kills / broker_kills
                 {
                     load.mark_fault("active controller dies");
                     let controller = cluster.kill("controller active");
@@ -35,7 +32,7 @@ fn nothing_is_lost_when_brokers_and_controllers_are_killed_one_after_the_other()
         });
         assert_nothing_broken(&report);
         let faults = report.write_gaps.iter().filter(|gap| gap.name.ends_with("dies"));
-        assert_eq!(faults.count(), BROKER_KILLS + CONTROLLER_KILLS);
+        assert_eq!(faults.count(), broker_kills + controller_kills);
     });
 }
 
@@ -61,7 +58,7 @@ fn a_broker_and_the_active_controller_may_die_together() {
 fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
     with_cluster(&[], |cluster| {
         let report = under_load(cluster, |load| {
-            for number in 0..PAUSES {
+            for number in 0..sized(1, 3) {
                 load.mark_fault(&format!("{}. leader pauses", number + 1));
                 let leader = cluster.leader("orders", number);
                 cluster.json(&format!("pause broker {leader}"));
@@ -94,7 +91,7 @@ fn paused_servers_are_replaced_and_do_no_harm_when_they_resume() {
 
 #[test]
 fn all_servers_are_restarted_one_by_one_under_load() {
-    with_cluster(&[], |cluster| {
+    with_cluster(&[FULL_ENSEMBLE], |cluster| {
         let busy = |options| LoadOptions { rate: 5_000, ..options };
         let report = under(busy, cluster, |load| {
             load.mark_fault("rolling restart");
@@ -139,7 +136,7 @@ fn a_record_that_too_few_replicas_would_have_is_refused() {
 
 #[test]
 fn everything_acknowledged_survives_the_death_of_all_processes() {
-    with_cluster(&[], |cluster| {
+    with_cluster(&[FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("numbers", 1, &[]);
         let numbers = |from: usize, to: usize| -> String {
             (from..to).map(|number| format!("{number}\n")).collect()

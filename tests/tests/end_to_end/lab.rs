@@ -148,12 +148,18 @@ fn campaigns_keep_a_table_of_what_has_passed_so_far() {
     let folder = tempfile::tempdir().unwrap();
     let out = folder.path().join("out");
     let run = janus("lab run campaigns --repeats 1 --out").argument(&out).start();
-    // Whether they have passed depends on how long this machine stands still.
     let row = |mode: Mode| format!("| A leader is killed | {mode} | 1 of 1 |");
-    eventually("both modes have done the first campaign", || {
+    let table = eventually("both modes have done the first campaign", || {
         let table = fs::read_to_string(out.join("campaigns.md")).ok()?;
-        Mode::ALL.iter().all(|mode| table.contains(&row(*mode))).then_some(())
+        Mode::ALL.iter().all(|mode| table.contains(&row(*mode))).then_some(table)
     });
+    // The verdict also depends on timing; these counts do not.
+    for mode in Mode::ALL {
+        let cells = table.lines().find_map(|line| line.strip_prefix(&row(mode))).unwrap();
+        let counts: Vec<&str> = cells.split('|').map(str::trim).collect();
+        assert!(counts[1].parse::<u64>().unwrap() > 0, "no record was acknowledged: {table}");
+        assert_eq!(counts[2..6], ["0"; 4], "lost, duplicated, reordered, divergent: {table}");
+    }
     run.interrupt();
     let (status, _) = run.finish();
     assert!(status.code().is_some(), "it ends in order");
@@ -197,7 +203,7 @@ const MISTAKES: [(&str, &str, &str); 3] = [
 const MISTAKE_RUNS: u32 = 10;
 
 #[test]
-#[ignore = "it may take half an hour: `make mistakes` runs it"]
+#[ignore = "it may take half an hour: `make mutants` runs it"]
 fn a_cluster_that_is_wrong_on_purpose_fails_and_the_record_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let built = PathBuf::from(std::env::var_os("JANUS_BIN_DIR").unwrap());

@@ -2,16 +2,13 @@
 //! else.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::path::Path;
 use std::time::Duration;
 
-use tests::{Cluster, Mode, eventually, with_cluster, with_cluster_in};
+use tests::{Cluster, FULL_ENSEMBLE, Mode, eventually, with_cluster, with_cluster_in};
 
 const RECORDS: usize = 1_000;
 /// How long a server may take to answer.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The samples of all servers, by name and labels, each server's own.
 type Samples = BTreeMap<String, f64>;
@@ -24,13 +21,7 @@ struct Scrape {
 
 /// GET: the status and the body.
 fn get(endpoint: &str, path: &str) -> (u16, String) {
-    let mut stream = TcpStream::connect(endpoint).unwrap();
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT)).unwrap();
-    write!(stream, "GET {path} HTTP/1.1\r\nHost: {endpoint}\r\n\r\n").unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap();
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
+    tests::http(endpoint, "GET", path, &[], "")
 }
 
 /// (name, where it is watched) of every broker and controller.
@@ -283,7 +274,7 @@ fn check_histograms(scrape: &Scrape) {
 
 #[test]
 fn who_cannot_prove_to_be_alive_is_healthy_but_not_ready() {
-    with_cluster(&[], |cluster| {
+    with_cluster(&[FULL_ENSEMBLE], |cluster| {
         let servers = servers(cluster);
         let ready = |endpoint: &str| {
             let (status, body) = get(endpoint, "/readyz");

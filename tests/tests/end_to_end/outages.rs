@@ -5,7 +5,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use kafka::messages::MetadataRequest;
-use tests::{Cluster, Mode, eventually, report, with_cluster, with_cluster_in};
+use tests::{Cluster, FULL_ENSEMBLE, Mode, eventually, report, with_cluster, with_cluster_in};
 
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire;
@@ -32,7 +32,7 @@ fn coordinators(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 fn brokers_serve_what_they_lead_while_nobody_coordinates() {
-    with_cluster(&[], |cluster| {
+    with_cluster(&[FULL_ENSEMBLE], |cluster| {
         let report_of_load = under_load(cluster, |load| {
             let coordinators = coordinators(cluster);
             assert_eq!(coordinators.len(), 3);
@@ -59,7 +59,7 @@ fn brokers_serve_what_they_lead_while_nobody_coordinates() {
 
 #[test]
 fn servers_of_the_ensemble_die_one_after_the_other() {
-    with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
+    with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {
         let report_of_load = under_load(cluster, |load| {
             for number in 0..ENSEMBLE_KILLS {
                 load.mark_fault(&format!("{}. ensemble's leader dies", number + 1));
@@ -77,7 +77,7 @@ fn servers_of_the_ensemble_die_one_after_the_other() {
 
 #[test]
 fn a_broker_that_knows_nothing_yet_says_nothing() {
-    with_cluster(&[], |cluster| {
+    with_cluster(&[FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         cluster.json("kill all");
         cluster.json("start --no-wait broker 1");

@@ -4,7 +4,7 @@
 use std::fs;
 
 use serde_json::{Value, json};
-use tests::{Cluster, Mode, eventually, report, with_cluster, with_cluster_in};
+use tests::{Cluster, FULL_ENSEMBLE, Mode, eventually, report, with_cluster, with_cluster_in};
 
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 
@@ -33,7 +33,7 @@ fn topics(cluster: &Cluster) -> Vec<String> {
 
 #[test]
 fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns() {
-    with_cluster(&[], |cluster| {
+    with_cluster(&[FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("before", 3, &["retention.ms=86400000"]);
         let command = match cluster.mode {
             Mode::Raft => "quorum recover --yes",
@@ -116,7 +116,7 @@ fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns(
 /// Servers whose volumes were not kept, for example. To go on with an empty cluster would delete every log.
 #[test]
 fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
-    with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
+    with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {
         cluster.expect_error("has lost what it knew");
         cluster.create_topic("orders", 1, &[]);
         cluster.kcat("-P -t orders -X acks=all").input("a record\n").success();

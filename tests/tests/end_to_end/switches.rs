@@ -16,12 +16,10 @@ use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest};
 use kafka::{ErrorCode, Request};
 use lab::load::{Load, LoadOptions};
 use serde_json::Value;
-use tests::{Cluster, Mode, eventually, janus, report, with_cluster};
+use tests::{Cluster, Mode, eventually, janus, report, sized, with_cluster};
 
 use crate::load::{assert_nothing_broken, under, wait_until_it_flows};
 
-/// Switches when nobody says how many.
-const SWITCHES: usize = 4;
 /// Records a second.
 const RATE: u32 = 10_000;
 /// Those of a quiet time, with which the switches are compared.
@@ -42,7 +40,7 @@ fn other(mode: Mode) -> Mode {
 
 fn switches() -> usize {
     let given = std::env::var("JANUS_SWITCHES").ok();
-    given.map_or(SWITCHES, |given| given.parse().expect("JANUS_SWITCHES is a number"))
+    given.map_or(sized(2, 4), |given| given.parse().expect("JANUS_SWITCHES is a number"))
 }
 
 /// The processes of brokers and controllers.

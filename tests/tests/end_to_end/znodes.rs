@@ -7,8 +7,8 @@ use std::thread;
 use cluster::{KafkaCluster, KafkaOptions, KafkaRelease, ServerId};
 use serde_json::{Value, json};
 use tests::{
-    Cluster, Ensemble, Known, Mode, Program, Tree, differences, eventually, kafka_tool,
-    with_cluster_in,
+    Cluster, Ensemble, FULL_ENSEMBLE, Known, Mode, Program, Tree, differences, eventually,
+    kafka_tool, with_cluster_in,
 };
 use tokio::runtime::Runtime;
 
@@ -234,7 +234,7 @@ fn zookeepers_own_client_reads_the_cluster_and_makes_it_elect() {
 /// Brokers hold a znode where the active controller tells them. The next one may say the same in other words.
 #[test]
 fn a_controller_that_names_the_ensemble_in_another_order_fences_nobody() {
-    with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
+    with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {
         cluster.create_topic("orders", 6, &[]);
         let file = cluster.data().join("controller-102/server.properties");
         let text = std::fs::read_to_string(&file).unwrap();

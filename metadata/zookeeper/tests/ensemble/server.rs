@@ -71,7 +71,8 @@ impl Server {
         // The shell notices when this process ends, however it does, and kills what is still ours.
         let directory = self.directory.path().display();
         let script = format!(
-            "java -Xmx128m -XX:+UseSerialGC -Dzookeeper.forceSync=no -cp /etc/zookeeper/conf:{JAR} \
+            "java -Xmx128m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
+             -Dzookeeper.forceSync=no -cp /etc/zookeeper/conf:{JAR} \
              org.apache.zookeeper.server.quorum.QuorumPeerMain {directory}/zoo.cfg & \
              read -r never; grep -q {directory}/zoo.cfg /proc/$!/cmdline && kill -9 $!"
         );

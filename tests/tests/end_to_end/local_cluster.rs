@@ -1,13 +1,14 @@
 //! A cluster from its making to its removal.
 
+mod support;
+
 use std::io::{BufRead, BufReader};
-use std::path::Path;
 use std::process::Stdio;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
-use crate::support::{Folder, describe};
+use support::{Folder, describe};
 
 /// Nobody is deposed because the machine stands still for a moment.
 const PATIENT: &str = "--set controller.quorum.election.timeout.ms=4000";
@@ -173,7 +174,7 @@ fn no_server_is_left_behind_when_a_later_one_cannot_be_started() {
     folder.run("down");
     // Controllers start first, and then there is no program for the broker.
     let binaries = tempfile::tempdir().unwrap();
-    let built = Path::new(env!("CARGO_BIN_EXE_janus")).with_file_name("janus-controller");
+    let built = tests::binaries().join("janus-controller");
     std::os::unix::fs::symlink(built, binaries.path().join("janus-controller")).unwrap();
     let up = folder.command("up --detach").env("JANUS_BIN_DIR", binaries.path()).output().unwrap();
     assert_eq!(up.status.code(), Some(1), "{}", describe(&up));
@@ -186,7 +187,7 @@ fn no_server_is_left_behind_when_a_later_one_cannot_be_started() {
 #[test]
 fn two_clusters_do_not_meet() {
     let one = Folder::new();
-    let two = Folder::beside(&one);
+    let two = Folder::new();
     let small = "--brokers 1 --controllers 1 --detach";
     let first = one.json(&format!("up --port 0 {small}"))["bootstrap"].clone();
     let port = first.as_str().unwrap().rsplit(':').next().unwrap();

@@ -1,0 +1,97 @@
+//! Runs `janus`, and clusters that are gone when the test is over.
+
+use std::io::Write;
+use std::path::PathBuf;
+use std::process::{Command, Output, Stdio};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+/// A folder for one cluster. Whatever runs in it is killed at the end, also when the test fails.
+pub(crate) struct Folder {
+    folder: TempDir,
+}
+
+impl Folder {
+    pub(crate) fn new() -> Self {
+        Self { folder: tempfile::tempdir().unwrap() }
+    }
+
+    pub(crate) fn data(&self) -> PathBuf {
+        self.folder.path().join("data")
+    }
+
+    /// `janus WORDS --data DIR`
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut command = janus(line);
+        command.arg("--data").arg(self.data());
+        command
+    }
+
+    /// Runs a command that must succeed; its stdout.
+    pub(crate) fn run(&self, line: &str) -> String {
+        let output = self.command(line).output().unwrap();
+        assert!(output.status.success(), "janus {line}: {}", describe(&output));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// The same with `-o json`.
+    pub(crate) fn json(&self, line: &str) -> Value {
+        let text = self.run(&format!("{line} -o json"));
+        serde_json::from_str(&text).unwrap_or_else(|error| panic!("janus {line}: {error}: {text}"))
+    }
+
+    /// `janus status -o json`, of a cluster in any state.
+    pub(crate) fn status(&self) -> Value {
+        let output = self.command("status -o json").output().unwrap();
+        let parsed = serde_json::from_slice(&output.stdout);
+        parsed.unwrap_or_else(|error| panic!("{error}: {}", describe(&output)))
+    }
+
+    /// Runs a command with lines for its stdin; its stdout.
+    pub(crate) fn pipe(&self, line: &str, input: &str) -> String {
+        let mut command = self.command(line);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        let mut child = command.spawn().unwrap();
+        child.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
+        let output = child.wait_with_output().unwrap();
+        assert!(output.status.success(), "janus {line}: {}", describe(&output));
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    /// Runs a command that must fail with this exit status; its stderr.
+    pub(crate) fn fail(&self, line: &str, status: i32) -> String {
+        let output = self.command(line).output().unwrap();
+        assert_eq!(output.status.code(), Some(status), "janus {line}: {}", describe(&output));
+        String::from_utf8(output.stderr).unwrap()
+    }
+
+    /// Asks for the status until it is as wanted.
+    pub(crate) fn wait_for_status(&self, wanted: impl Fn(&Value) -> bool) -> Value {
+        tests::eventually("the wanted status", || Some(self.status()).filter(&wanted))
+    }
+}
+
+impl Drop for Folder {
+    fn drop(&mut self) {
+        for target in ["kill all", "down --wipe --yes"] {
+            // Nothing may run any more, or nothing may ever have run.
+            let _ = self.command(target).output();
+        }
+    }
+}
+
+/// `janus WORDS`, untouched by the environment of whoever runs the tests.
+fn janus(line: &str) -> Command {
+    let mut command = Command::new(tests::binaries().join("janus"));
+    command.args(line.split_whitespace());
+    for variable in ["JANUS_DATA", "JANUS_BOOTSTRAP", "JANUS_BIN_DIR"] {
+        command.env_remove(variable);
+    }
+    command
+}
+
+pub(crate) fn describe(output: &Output) -> String {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    format!("{}\n{}{}", output.status, text(&output.stdout), text(&output.stderr))
+}

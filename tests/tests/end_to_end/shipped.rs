@@ -1,0 +1,20 @@
+//! Properties of the binaries that users install.
+
+use tests::{Program, binaries};
+
+/// The test build has the feature `mutants/possible`, as every build of the whole workspace does.
+#[test]
+fn no_server_build_can_enable_a_mutant() {
+    let test_program = std::env::current_exe().unwrap();
+    let test_build = test_program.ancestors().nth(2).unwrap();
+    let reads_variable = |program| {
+        Program::new("grep").words("-q JANUS_MISTAKE").argument(program).run().status.code()
+    };
+    for directory in [&binaries(), test_build] {
+        for server in ["janus-broker", "janus-controller"] {
+            let program = directory.join(server);
+            assert_eq!(reads_variable(program.clone()), Some(1), "{}", program.display());
+        }
+    }
+    assert_eq!(reads_variable(test_build.join("simulation")), Some(0));
+}
