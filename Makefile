@@ -13,16 +13,27 @@ ifeq ($(MODE),modes)
 BENCH_FLAGS ?= --turns 21 throughput records requests
 endif
 
-# Most end-to-end tests wait most of the time, and run two at once. These measure, or want the machine for themselves;
-# the clusters of earlier versions have ports that cannot be chosen.
-ALONE = bench:: gaps:: hostile:: lab:: load:: upgrades::
-END_TO_END = JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release JANUS_PYTHON=$(PYTHON_HOME)/bin/python
+TOOLS_HOME ?= $(HOME)/.cache/janus/tools
+# The commit that the programs report as their build.
+export JANUS_BUILD ?= $(shell git rev-parse --short HEAD 2>/dev/null)
+
+# Always the whole workspace: a selection of packages changes features, and compiles dependencies again.
+NEXTEST = JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release JANUS_PYTHON=$(PYTHON_HOME)/bin/python \
+    $(TOOLS_HOME)/bin/cargo-nextest nextest run --locked --workspace
+NEXTEST_SOAK = JANUS_SOAK=1 $(NEXTEST) --profile soak
+# A nextest filter expression, for example: make e2e FILTER='test(kills::)'
+FILTER ?= all()
+# Without root, tests that mount file systems or create networks are reported as skipped.
+PERMITTED = $(if $(filter 0,$(shell id -u)),all(),not test(/^machines::|as_root_/))
+SELECTED = ($(FILTER)) & ($(PERMITTED))
+# Runs every stage, even if an earlier one fails.
+STAGES = $(MAKE) --no-print-directory --keep-going -j1
 
 SIMULATION = $(CARGO_TARGET_DIR)/release/simulation
-# Where `make soak` remembers how far it came, and keeps the histories that failed.
+# Where `make soak` keeps its progress and the histories that failed.
 SOAK ?= $(HOME)/.cache/janus/soak
 SEEDS ?= 10000
-# How the controllers of simulated clusters agree.
+# The metadata stores of simulated clusters.
 SIMULATED = memory raft zookeeper
 
 BUILD_PACKAGES = gcc g++ make cmake pkg-config libclang-dev librocksdb-dev zlib1g-dev
@@ -30,73 +41,97 @@ CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-conta
     kcat podman podman-compose runc
 TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven python3-venv zookeeper iproute2 procps systemd
 
-.PHONY: build build-test-programs demo test lint fix install simulation switch-model switch-kills switches soak mistakes e2e gaps campaigns scale tools tools-test bench clean-demo containers
+.PHONY: audit bench build build-test-programs campaigns check check-histories check-tests containers crate-tests demo \
+    doc-tests e2e fix gaps install lint mistakes mutants scale simulation soak soak-model soak-seeds soak-tests \
+    switch-kills switch-model switches test tools tools-check tools-test
 
-# Builds the three binaries in release, what the image of deploy/docker has beside them, and the library by which
-# `janus lab` lets disks fail.
+# The three programs, the helpers of the container image, and the library with which the lab injects disk faults.
 build: tools
-	cargo build --release -p janus -p janus-broker -p janus-controller -p container -p disk-faults
+	cargo build --locked --release
 
-# What only tests run. Cargo is called once for all: each call with other features compiles most of it again.
+# The CLI is named so that dependencies get the features of `make build`, and are not compiled again.
 build-test-programs: tools
-	cargo build --release -p simulation -p mutant-servers -p switch-model
+	cargo build --locked --release -p janus -p simulation -p switch-model --bin simulation --bin switch-model
 
-# A cluster, the online shop on it, two faults and two switches of the mode; prints what was lost and duplicated.
-# Without ZooKeeper the mode stays as it is. The page whose address it prints first shows it all; on a terminal both
-# go on after the verdict, until Ctrl-C.
+# Runs the online shop on a cluster through two faults and two mode switches, and reports lost and duplicated records.
+# Without ZooKeeper it skips the switches. On a terminal, the shop and its console keep running until Ctrl-C.
 demo: build
 	@tests/setup/packages openjdk-17-jre-headless zookeeper || [ $(MODE) = raft ]
 	$(CARGO_TARGET_DIR)/release/janus demo --page --mode $(MODE)
 
-# Everything that has to hold: lint, unit and property tests, end-to-end tests with real clients.
-test: build tools-test lint
-	cargo test --workspace --exclude tests
-	$(MAKE) switch-model
-	$(MAKE) simulation
-	$(MAKE) e2e
+# The quick loop, from one debug build: no JVM, cluster or root.
+check:
+	@$(STAGES) lint check-tests check-histories
 
-# Histories of a simulated cluster: every one that ever failed, and the same seeds each time.
+check-tests: tools-check
+	$(NEXTEST) --profile check -E '$(SELECTED)'
+
+check-histories: tools
+	cargo build --locked --workspace --bins --tests
+	for mode in raft zookeeper; do \
+	    $(CARGO_TARGET_DIR)/debug/simulation --mode $$mode seeds --count 6 || exit 1; \
+	done
+
+# What CI runs.
+test:
+	@$(STAGES) lint crate-tests switch-model simulation e2e
+
+crate-tests: tools-test
+	$(NEXTEST) --status-level slow -E 'not binary(end_to_end) & $(SELECTED)'
+
+# Real binaries and real Kafka clients.
+e2e: build tools-test
+	cargo build --locked --workspace --bins --tests
+	$(NEXTEST) -E 'binary(end_to_end) & $(SELECTED)'
+
+# Every history that ever failed, and a fixed range of seeds.
 simulation: build-test-programs
 	for mode in $(SIMULATED); do \
 	    $(SIMULATION) --mode $$mode play tests/simulation/histories/*.txt && \
 	    $(SIMULATION) --mode $$mode seeds --count 200 --twice || exit 1; \
 	done
 
-# The live switch of the mode in every order of its steps, in small worlds; and with one rule less, which must show.
+# Explores every interleaving of a mode switch in small clusters, and checks that the model's mutants are found.
 switch-model: build-test-programs
 	$(CARGO_TARGET_DIR)/release/switch-model
 
-# New histories, from where the last run stopped. Prints and keeps those that fail. And larger worlds of the switch,
-# and the page of a cluster with very much to show.
-soak: build-test-programs
-	for mode in $(SIMULATED); do \
-	    $(SIMULATION) --mode $$mode seeds --from 100000 --count $(SEEDS) --resume $(SOAK)/$$mode --keep $(SOAK)/$$mode-histories; \
-	done
+# New seeds, full sizes and repetition: hours.
+soak:
+	@$(STAGES) soak-seeds soak-model switch-kills soak-tests doc-tests
+
+# Resumes where the last run stopped, and keeps the histories that fail.
+soak-seeds: build-test-programs
+	status=0; for mode in $(SIMULATED); do \
+	    $(SIMULATION) --mode $$mode seeds --from 100000 --count $(SEEDS) --resume $(SOAK)/$$mode \
+	        --keep $(SOAK)/$$mode-histories || status=1; \
+	done; exit $$status
+
+soak-model: build-test-programs
 	$(CARGO_TARGET_DIR)/release/switch-model --deep
-	$(MAKE) switch-kills
-	$(END_TO_END) cargo test -p tests --test end_to_end -- --ignored --test-threads=1 console_scale::a_
 
-# Something dies at every step of a live switch of the mode, on the way to either mode: 60 kills in half an hour. Goes on
-# where it was cut off; another commit begins anew. The reports lie in $(SOAK).
+soak-tests: build tools-test
+	cargo build --locked --workspace --bins --tests
+	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'
+	$(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)'
+
+doc-tests: tools
+	cargo test --locked --workspace --doc
+
+# Kills a server at every step of a mode switch, in both directions: 60 kills in half an hour. Resumes on the same commit.
 switch-kills: build tools-test
-	$(CARGO_TARGET_DIR)/release/janus lab run switch-kills --mode raft --resume \
-	    --out $(SOAK)/switch-kills-$$(git rev-parse --short HEAD)
+	$(CARGO_TARGET_DIR)/release/janus lab run switch-kills --mode raft --resume --out $(SOAK)/switch-kills-$(JANUS_BUILD)
 
-# 20 switches of the mode there and back, from each mode, with 10,000 records a second.
+# 20 mode switches from each mode, at 10,000 records per second.
 switches: build tools-test
-	JANUS_SWITCHES=20 JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release \
-	    cargo test -p tests --test end_to_end switches::a_loaded -- --test-threads=1
+	JANUS_SWITCHES=20 $(NEXTEST_SOAK) -E 'test(switches::a_loaded)'
 
-# Makes each known mistake on purpose, and says after how many histories it was found; then `janus lab` has to find some
-# of them in real clusters.
-mistakes: build build-test-programs tools-test
-	$(SIMULATION) mistakes
-	$(END_TO_END) cargo test -p tests --test end_to_end -- --ignored lab::a_cluster_that_is_wrong
+# Enables each mutant and reports how many seeds it takes to find; then the lab must find some in real clusters.
+mutants: build build-test-programs tools-test
+	$(SIMULATION) mutants
+	cargo build --locked --release -p janus -p mutant-servers --features mutant-servers/servers --bin 'mutant-*'
+	$(NEXTEST_SOAK) --run-ignored only -E 'test(lab::a_cluster_that_is_wrong)'
 
-# Starts the real binaries and real Kafka clients.
-e2e: build build-test-programs tools-test
-	$(END_TO_END) cargo test -p tests -- --test-threads=2 $(ALONE:%=--skip %)
-	$(END_TO_END) cargo test -p tests --test end_to_end -- --test-threads=1 $(ALONE)
+mistakes: mutants
 
 # What 1,000, 10,000 and 100,000 partitions cost in each mode, and how long they are without leaders: 20 minutes.
 scale: build
@@ -109,30 +144,32 @@ containers: build
 	@tests/setup/packages $(CONTAINER_PACKAGES)
 	@tests/setup/images
 	tests/setup/janus-image $(if $(COMPILE),,$(CARGO_TARGET_DIR)/release)
-	cargo test -p tests --features containers --test containers -- --test-threads=1
+	cargo test --locked -p tests --features containers --test containers -- --test-threads=1
 
 # How long clients wait when something breaks: 20 faults of each kind, in each mode.
 gaps: build tools-test
-	JANUS_FAULTS=20 JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release \
-	    cargo test -p tests --test end_to_end gaps:: -- --test-threads=1
+	JANUS_FAULTS=20 $(NEXTEST_SOAK) --run-ignored only -E 'test(gaps::)'
 
-# Hundreds of faults of every kind in both modes, each followed by a judgement: hours. Goes on where it was cut off;
-# CAMPAIGNS is where results are kept one by one.
+# Hundreds of faults of every kind in both modes, each checked: hours. Resumes from the results in CAMPAIGNS.
 CAMPAIGNS ?= $(HOME)/.cache/janus/campaigns
 campaigns: build tools-test
 	$(CARGO_TARGET_DIR)/release/janus lab run campaigns --resume --out $(CAMPAIGNS) --table docs/benchmarks/campaigns.md
 
-# Janus beside Apache Kafka on this machine: about 40 minutes, and it wants the machine for itself. The
-# table goes to docs/benchmarks/. MODE=zookeeper: beside Kafka 3.9. MODE=modes: one mode beside the other,
-# which is a matter of a few per cent and takes many turns.
+# Compares Janus with Apache Kafka: about 40 minutes on an otherwise idle machine. MODE=zookeeper compares with
+# Kafka 3.9. MODE=modes compares the two modes, which differ by a few per cent and need many rounds.
 bench: build tools-test
 	$(CARGO_TARGET_DIR)/release/janus bench run --out docs/benchmarks/$(MODE).md $(BENCH_FLAGS) \
 	    --mode $(if $(filter modes,$(MODE)),zookeeper --peer raft,$(MODE))
 
 # Read-only checks; `make fix` is the twin that changes files.
-lint:
+lint: tools-check
 	cargo fmt --all -- --check
-	cargo clippy --workspace --all-targets -- -D warnings
+	cargo clippy --locked --workspace --all-targets --features mutant-servers/servers -- -D warnings
+	$(TOOLS_HOME)/bin/cargo-deny --locked --workspace check licenses bans sources
+	tests/setup/lint-scripts
+
+audit: tools-check
+	$(TOOLS_HOME)/bin/cargo-deny --locked --workspace check advisories
 
 fix:
 	cargo fmt --all
@@ -147,7 +184,11 @@ tools:
 	@tests/setup/packages $(BUILD_PACKAGES)
 	@tests/setup/rust
 
-tools-test:
+tools-check: tools
+	@tests/setup/packages shellcheck
+	@tests/setup/cargo-tools $(TOOLS_HOME)
+
+tools-test: tools-check
 	@tests/setup/packages $(TEST_PACKAGES)
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
 	@tests/setup/kafka 3.9.1 $(KAFKA_ZOOKEEPER_HOME)
