@@ -22,7 +22,7 @@ use cluster::{LocalCluster, find_binaries};
 const DATA_DEFAULT: &str = "janus-data";
 const BOOTSTRAP_DEFAULT: &str = "localhost:9092";
 
-/// Event streaming clusters that speak the Kafka protocol
+/// Run and manage Kafka-compatible event streaming clusters
 #[derive(Debug, Parser)]
 #[command(
     name = "janus",
@@ -43,26 +43,26 @@ pub(crate) struct Arguments {
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Common options")]
 pub(crate) struct Common {
-    /// Format of what is printed [default: table on a terminal, else plain]
+    /// Output format [default: table on a terminal, otherwise plain]
     #[arg(short, long, global = true, value_enum, value_name = "FORMAT")]
     output: Option<Format>,
-    /// No progress and no advice on stderr
+    /// Suppress progress messages and hints on stderr
     #[arg(short, long, global = true)]
     quiet: bool,
-    /// Folder of the local cluster [default: JANUS_DATA, else ./janus-data]
+    /// Data directory of the local cluster [default: JANUS_DATA or ./janus-data]
     #[arg(long, global = true, value_name = "DIR")]
     data: Option<PathBuf>,
-    /// Cluster to talk to [default: JANUS_BOOTSTRAP, else the local one, else the context in use, else
-    /// localhost:9092]
+    /// Bootstrap servers to connect to [default, in order: JANUS_BOOTSTRAP, the local cluster, the
+    /// current context, localhost:9092]
     #[arg(long, global = true, value_name = "HOST:PORT,...")]
     bootstrap: Option<String>,
-    /// The same by the name that `janus context add` gave it
+    /// Connect to a cluster saved with `janus context add`
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "bootstrap")]
     context: Option<String>,
-    /// Secret of a Janus cluster that is not local: its controllers tell more to those who know it
+    /// Cluster secret file, used to authenticate to the controllers of a remote Janus cluster
     #[arg(long, global = true, value_name = "FILE", env = "JANUS_SECRET_FILE")]
     secret_file: Option<PathBuf>,
-    /// Give up when a command waits and nothing changes for so long
+    /// Maximum time to wait for an operation that makes no progress
     #[arg(long, global = true, value_name = "SECONDS", default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     timeout: u64,
 }
@@ -189,8 +189,7 @@ impl Common {
             (None, None) => return Ok(()),
         };
         let reason = format!(
-            "servers are started and stopped on their own machine, by the folder of the cluster (--data): leave out \
-             {named}"
+            "this command only manages local clusters; remove {named} and select the cluster with --data"
         );
         Err(Usage::new(reason).into())
     }
@@ -221,7 +220,7 @@ impl Common {
     /// The file of the cluster's secret, wherever this is called next time.
     pub(crate) fn named_secret_file(&self) -> Result<Option<PathBuf>> {
         let path = self.secret_file.as_deref().map(std::path::absolute).transpose();
-        path.context("find the current folder")
+        path.context("cannot determine the current directory")
     }
 
     /// A flag is stronger than the environment, and what is named is stronger than what happens to be there.
@@ -257,7 +256,7 @@ impl Common {
             Chosen::Unnamed => {
                 let data = self.data_folder();
                 self.output().note(format!(
-                    "no cluster is named and none is in {}: talking to {BOOTSTRAP_DEFAULT}",
+                    "no cluster specified and none found in {}; connecting to {BOOTSTRAP_DEFAULT}",
                     data.display()
                 ));
                 BOOTSTRAP_DEFAULT.to_owned()
@@ -324,7 +323,7 @@ pub(crate) fn key_value(text: &str) -> Result<(String, String), Usage> {
         Some((key, value)) if !key.trim().is_empty() => {
             Ok((key.trim().to_owned(), value.to_owned()))
         }
-        _ => Err(Usage::new("write it as key=value")),
+        _ => Err(Usage::new("expected key=value")),
     }
 }
 

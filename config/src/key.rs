@@ -283,12 +283,12 @@ kinds! {
 
 /// Writes a part of the table: `/// doc`, `"name": type = "default", word, word(argument);`
 macro_rules! table {
-    ($(#[doc = $doc:literal] $name:literal: $kind:ident $(= $default:literal)?
+    ($($(#[doc = $doc:literal])+ $name:literal: $kind:ident $(= $default:literal)?
         $(, $word:ident $(($($argument:expr),*))?)*;)*) => {
         pub(super) const KEYS: &[$crate::key::Key] = &[$(
             $crate::key::Key::$kind($name, $crate::key::table!(@default $($default)?))
                 $(.$word($($($argument),*)?))*
-                .doc($doc)
+                .doc(concat!($($doc),+))
         ),*];
     };
     (@default) => { None };

@@ -1,5 +1,5 @@
-# Alerts for Janus. Names and meanings are those that people know from Kafka, where there is one.
-# critical: records cannot be written or read, or may be lost. warning: one failure more and they cannot.
+# Alerting rules for Janus. Alerts use the conventional Kafka names where they exist.
+# critical: data is unavailable or at risk. warning: one more failure could cause an outage.
 groups:
   - name: janus-partitions
     rules:
@@ -8,42 +8,42 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} partitions have no leader"
-          action: "Start the brokers that hold them; `janus status` names the partitions."
+          summary: "Offline partitions: {{ $value }}"
+          action: "Run `janus status` to list the partitions, and start the brokers that host their replicas."
       - alert: UnderMinIsrPartitions
         expr: sum by (cluster, instance) (kafka_server_replicamanager_underminisrpartitioncount) > 0
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} refuses acks=all writes to {{ $value }} partitions"
-          action: "Bring followers back, or lower min.insync.replicas knowing what that risks."
+          summary: "Partitions below min.insync.replicas on {{ $labels.instance }}: {{ $value }}"
+          action: "Writes with acks=all are rejected. Restore the followers, or lower min.insync.replicas at the cost of durability."
       - alert: UncleanLeaderElection
         expr: increase(kafka_controller_controllerstats_uncleanleaderelections_total[10m]) > 0
         labels: { severity: critical }
         annotations:
-          summary: "A replica leads that may lack acknowledged records"
-          action: "Compare with what producers sent. unclean.leader.election.enable=false prevents it."
+          summary: "An unclean leader election may have lost acknowledged records"
+          action: "Check for missing records. Set unclean.leader.election.enable=false to prevent unclean elections."
       - alert: UnderReplicatedPartitions
         expr: sum by (cluster, instance) (kafka_server_replicamanager_underreplicatedpartitions) > 0
         for: 2m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} leads {{ $value }} partitions that lack a replica"
-          action: "Look for brokers that are down, fenced or slow."
+          summary: "Under-replicated partitions on {{ $labels.instance }}: {{ $value }}"
+          action: "Check for brokers that are down, fenced or slow."
       - alert: OfflineReplicas
         expr: kafka_server_replicamanager_offlinereplicacount > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} could not open {{ $value }} of its replicas"
-          action: "Its log says why: a disk, permissions, a damaged file."
+          summary: "Offline replicas on {{ $labels.instance }}: {{ $value }}"
+          action: "Check the broker log for disk failures, permission errors or corrupt files."
       - alert: FollowerLag
         expr: kafka_server_replicafetchermanager_maxlag > 100000
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "A follower on {{ $labels.instance }} is {{ $value }} records behind"
-          action: "Look at its disk, its network and its CPU."
+          summary: "A follower on {{ $labels.instance }} is {{ $value }} records behind the leader"
+          action: "Check disk, network and CPU utilization on the broker."
 
   - name: janus-room
     rules:
@@ -58,24 +58,24 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.directory }} of {{ $labels.instance }} has {{ $value | humanizePercentage }} left"
-          action: "Lower retention.ms or retention.bytes of the largest topics, add a disk, or move partitions away."
+          summary: "{{ $labels.directory }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free space"
+          action: "Lower retention.ms or retention.bytes for the largest topics, add a disk, or reassign partitions."
       - alert: DiskFullSoon
         expr: predict_linear(janus_disk_free_bytes[6h], 24 * 3600) < 0
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.directory }} of {{ $labels.instance }} is full within a day if it goes on like this"
-          action: "`janus topics describe` shows the size of each partition."
+          summary: "{{ $labels.directory }} on {{ $labels.instance }} is predicted to be full within 24 hours"
+          action: "Run `janus topics describe` to find the largest partitions."
       - alert: ConsumerGroupFallsBehind
-        # Behind the leader's end by more than it can be for a moment, and by more than ten minutes ago.
+        # Fires when lag is both high and greater than it was 10 minutes ago.
         expr: >-
           (janus:consumergroup_lag > 10000) and (janus:consumergroup_lag > janus:consumergroup_lag offset 10m)
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind on {{ $labels.topic }}, and falls further back"
-          action: "`janus groups describe GROUP` names its members; add some, or make them faster."
+          summary: "Lag of group {{ $labels.consumergroup }} on {{ $labels.topic }} is {{ $value }} records and growing"
+          action: "Inspect the group with `janus groups describe GROUP`. Add consumers or increase their throughput."
 
   - name: janus-control
     rules:
@@ -84,35 +84,35 @@ groups:
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} controllers are active instead of one"
-          action: "With none, metadata cannot change: look at the controllers and, in ZooKeeper mode, the ensemble."
+          summary: "The cluster has {{ $value }} active controllers; expected 1"
+          action: "Metadata cannot change without an active controller. Check the controllers and, in ZooKeeper mode, the ensemble."
       - alert: BrokersFenced
         expr: max by (cluster) (kafka_controller_kafkacontroller_fencedbrokercount) > 0
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} brokers are registered but fenced"
-          action: "Start them, or remove them for good: `janus brokers drain N`, then `janus brokers remove N`."
+          summary: "Fenced brokers: {{ $value }}"
+          action: "Start the brokers, or decommission them with `janus brokers drain N` and `janus brokers remove N`."
       - alert: BrokerLeaseLost
         expr: janus_broker_lease_valid == 0 and janus_broker_epoch >= 0
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} cannot prove that it is alive, and stops serving by itself"
-          action: "Look at its way to the controllers and, in ZooKeeper mode, to the ensemble."
+          summary: "{{ $labels.instance }} cannot renew its lease and is fencing itself"
+          action: "Check connectivity from the broker to the controllers and, in ZooKeeper mode, to the ensemble."
       - alert: ServerNotReady
         expr: janus_ready == 0
         for: 2m
         labels: { severity: warning }
         annotations:
           summary: "{{ $labels.instance }} is not ready"
-          action: "GET /readyz there says why."
+          action: "Request /readyz on the server to see the reason."
       - alert: ControllersChangeOften
         expr: sum by (cluster) (increase(janus_controller_elections_total[10m])) > 5
         labels: { severity: warning }
         annotations:
-          summary: "{{ $value }} elections of a controller in ten minutes"
-          action: "Look for slow disks, pauses and lost connections between controllers."
+          summary: "{{ $value }} controller elections in the last 10 minutes"
+          action: "Check the controllers for slow disks, process pauses and network failures."
       - alert: MetadataCommitsSlow
         expr: >-
           histogram_quantile(0.99, sum by (cluster, le) (rate(janus_controller_commit_seconds_bucket[5m])))
@@ -120,8 +120,8 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "One commit of metadata in a hundred takes {{ $value }} s or more"
-          action: "Look at the disks of the controllers or of the ensemble."
+          summary: "p99 metadata commit latency is {{ $value }} s"
+          action: "Check disk latency on the controllers or the ZooKeeper servers."
       - alert: BrokerBehindOnMetadata
         expr: >-
           max by (cluster) (kafka_controller_kafkacontroller_lastappliedrecordoffset)
@@ -130,8 +130,8 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has not applied the newest metadata for a minute"
-          action: "Look at its log and its connection to the active controller."
+          summary: "Metadata on {{ $labels.instance }} has lagged behind the controller for 1 minute"
+          action: "Check the broker log and the broker's connection to the active controller."
 
   - name: janus-servers
     rules:
@@ -140,22 +140,22 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          action: "Is the process there? Is janus.metrics.listener set?"
+          summary: "{{ $labels.instance }} cannot be scraped"
+          action: "Check that the process is running and that janus.metrics.listener is set."
       - alert: FailedProduceRequests
         expr: rate(kafka_server_brokertopicmetrics_failedproducerequests_total{topic=""}[5m]) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} refuses {{ $value }} produce requests a second"
-          action: "kafka_network_requestmetrics_errors_total says with which errors."
+          summary: "Failed produce requests per second on {{ $labels.instance }}: {{ $value }}"
+          action: "See kafka_network_requestmetrics_errors_total for the error codes."
       - alert: FailedFetchRequests
         expr: rate(kafka_server_brokertopicmetrics_failedfetchrequests_total{topic=""}[5m]) > 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} fails {{ $value }} fetch requests a second"
-          action: "kafka_network_requestmetrics_errors_total says with which errors."
+          summary: "Failed fetch requests per second on {{ $labels.instance }}: {{ $value }}"
+          action: "See kafka_network_requestmetrics_errors_total for the error codes."
       - alert: ProduceSlow
         expr: >-
           histogram_quantile(0.99,
@@ -164,25 +164,25 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "One produce request in a hundred takes {{ $value }} s or more on {{ $labels.instance }}"
-          action: "With acks=all it waits for followers: look at their lag first."
+          summary: "p99 produce latency on {{ $labels.instance }} is {{ $value }} s"
+          action: "Check follower lag first, because requests with acks=all wait for replication."
       - alert: RequestThreadsBusy
         expr: kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent < 0.1
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "The threads of {{ $labels.instance }} are busy all the time"
-          action: "Raise num.network.threads, move leaders away, or add brokers."
+          summary: "Request threads on {{ $labels.instance }} are more than 90% busy"
+          action: "Increase num.network.threads, move leadership to other brokers, or add brokers."
       - alert: FileDescriptorsScarce
         expr: process_open_fds / process_max_fds > 0.85
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors"
-          action: "Raise the limit (LimitNOFILE), or look for clients that open many connections."
+          summary: "{{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptor limit"
+          action: "Increase LimitNOFILE, or check for clients that open too many connections."
       - alert: ServerRestartsOften
         expr: changes(process_start_time_seconds{job=~"janus-.*"}[15m]) > 2
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} was started {{ $value }} times in a quarter of an hour"
-          action: "The end of its log says why it stopped."
+          summary: "{{ $labels.instance }} restarted {{ $value }} times in the last 15 minutes"
+          action: "Check the server log for the cause of each exit."

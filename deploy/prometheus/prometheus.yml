@@ -1,7 +1,7 @@
-# Prometheus for a cluster that `janus up` started with its defaults:
+# Prometheus configuration for a local cluster started by `janus up` with the default ports:
 #   prometheus --config.file=deploy/prometheus/prometheus.yml
-# Elsewhere: set janus.metrics.listener on every server and list those addresses here. A label `cluster`
-# keeps several clusters apart.
+# For other deployments, set janus.metrics.listener on every server and list the addresses here.
+# Use the `cluster` label to distinguish multiple clusters.
 global:
   scrape_interval: 10s
   evaluation_interval: 10s

@@ -3,94 +3,97 @@
 use crate::key::table;
 
 table! {
-    /// Some controllers, host:port, through which the others are found.
+    /// Comma-separated host:port addresses used to discover the controllers. The list does not need
+    /// to include every controller.
     "controller.quorum.bootstrap.servers": list = "", each("", "HOST:PORT"), both;
-    /// All controllers, id@host:port: the older, static way to name them.
+    /// Static list of all controllers, as comma-separated id@host:port entries.
     "controller.quorum.voters": list = "", each("@", "ID@HOST:PORT"), both;
-    /// How long a controller waits for a leader before it asks for an election.
+    /// Time that a controller waits without contact from a leader before it starts an election.
     "controller.quorum.election.timeout.ms": int = "1000", at_least(0), controller;
-    /// How long a controller goes without news from the leader before it takes part in an election.
+    /// Time without a successful fetch from the leader after which a voter becomes a candidate.
     "controller.quorum.fetch.timeout.ms": int = "2000", at_least(0), controller, unused;
-    /// Longest rest between two elections.
+    /// Maximum backoff between election attempts.
     "controller.quorum.election.backoff.max.ms": int = "1000", at_least(0), controller, unused;
-    /// How long the leader gathers writes before it syncs them.
+    /// Time that the quorum leader waits to batch writes before it flushes them.
     "controller.quorum.append.linger.ms": int = "25", at_least(0), controller, unused;
-    /// How long a controller waits for the answer of another one.
+    /// Timeout for requests between controllers.
     "controller.quorum.request.timeout.ms": int = "2000", at_least(0), controller, unused;
-    /// Rest after a failed request to another controller.
+    /// Backoff before retrying a failed request to another controller.
     "controller.quorum.retry.backoff.ms": int = "20", at_least(0), controller, unused;
-    /// Bytes of one fetch of the metadata log.
+    /// Maximum size of a fetch from the metadata log.
     "controller.quorum.fetch.max.bytes": int = "1048576", at_least(1), controller, unused;
-    /// Bytes of one fetch of a snapshot.
+    /// Maximum size of a fetch from a metadata snapshot.
     "controller.quorum.fetch.snapshot.max.bytes": int = "1048576", at_least(1), controller, unused;
-    /// Join the quorum without being told.
+    /// Whether a controller joins the quorum automatically.
     "controller.quorum.auto.join.enable": boolean = "false", controller, unused;
-    /// Timeout of connections between controllers and brokers.
+    /// Socket timeout for connections between controllers and brokers.
     "controller.socket.timeout.ms": int = "30000", both, unused;
-    /// Duration from which an event of the controller is logged.
+    /// Processing time above which a controller event is always logged.
     "controller.performance.always.log.threshold.ms": long = "2000",
         at_least(0), controller, internal, unused;
-    /// Time between two log lines on the controller's performance.
+    /// Interval at which controller performance statistics are logged.
     "controller.performance.sample.period.ms": long = "60000",
         at_least(100), controller, internal, unused;
-    /// Directory of a controller's store. Default: the first of log.dirs.
+    /// Directory in which the controller stores metadata. Defaults to the first entry of log.dirs.
     "metadata.log.dir": string, controller;
-    /// Bytes of log after which a snapshot is taken.
+    /// Number of bytes appended to the metadata log before a new snapshot is taken.
     "metadata.log.max.record.bytes.between.snapshots": long = "20971520", at_least(1), controller;
-    /// Time after which a snapshot is taken.
+    /// Maximum time between metadata snapshots.
     "metadata.log.max.snapshot.interval.ms": long = "3600000", at_least(0), controller, unused;
-    /// Size of a file of the metadata log.
+    /// Maximum size of a metadata log segment.
     "metadata.log.segment.bytes": int = "1073741824", at_least(8_388_608), controller, unused;
-    /// Age of a file of the metadata log.
+    /// Maximum age of a metadata log segment before it is rolled.
     "metadata.log.segment.ms": long = "604800000", controller, unused;
-    /// Time between two empty records of an idle controller.
+    /// Interval at which an idle controller writes no-op records.
     "metadata.max.idle.interval.ms": int = "500", at_least(0), controller, unused;
-    /// Bytes of metadata log and snapshots that are kept.
+    /// Maximum total size of retained metadata log segments and snapshots.
     "metadata.max.retention.bytes": long = "104857600", controller, unused;
-    /// Time for which metadata log and snapshots are kept.
+    /// Retention time for metadata log segments and snapshots.
     "metadata.max.retention.ms": long = "604800000", controller, unused;
-    /// Delay of deletions of metadata files.
+    /// Delay before obsolete metadata files are deleted.
     "internal.metadata.delete.delay.millis": long = "60000", controller, internal, unused;
-    /// Size of a file of the metadata log, for tests.
+    /// Overrides the metadata log segment size. For testing only.
     "internal.metadata.log.segment.bytes": int, controller, internal, unused;
-    /// Largest batch of the metadata log.
+    /// Maximum size of a batch in the metadata log.
     "internal.metadata.max.batch.size.in.bytes": int = "8388608", controller, internal, unused;
-    /// The ZooKeeper ensemble: host:port,... and an optional chroot path at the end.
+    /// ZooKeeper connection string: comma-separated host:port addresses, optionally followed by a
+    /// chroot path.
     "zookeeper.connect": string, connect, both;
-    /// Session timeout that is asked of ZooKeeper. Its absence means death.
+    /// Session timeout requested from ZooKeeper. A server whose session expires is considered
+    /// failed.
     "zookeeper.session.timeout.ms": int = "18000", at_least(1), both;
-    /// How long a connection to ZooKeeper may take. Default: the session timeout.
+    /// Timeout for connecting to ZooKeeper. Defaults to the session timeout.
     "zookeeper.connection.timeout.ms": int, at_least(1), both, unused;
-    /// Requests to ZooKeeper that may be unanswered at once.
+    /// Maximum number of outstanding requests to ZooKeeper.
     "zookeeper.max.in.flight.requests": int = "10", at_least(1), both, unused;
-    /// Protect znodes with ACLs.
+    /// Whether znodes are protected with ACLs.
     "zookeeper.set.acl": boolean = "false", both, refused;
-    /// Class of ZooKeeper's Java client for TLS.
+    /// Socket class that the ZooKeeper Java client uses for TLS.
     "zookeeper.clientCnxnSocket": string, both, unused;
-    /// Use TLS towards ZooKeeper.
+    /// Enables TLS for ZooKeeper connections.
     "zookeeper.ssl.client.enable": boolean = "false", both, refused;
-    /// Cipher suites towards ZooKeeper.
+    /// TLS cipher suites enabled for ZooKeeper connections.
     "zookeeper.ssl.cipher.suites": list, both, unused;
-    /// Check revocation lists towards ZooKeeper.
+    /// Enables certificate revocation list checks for ZooKeeper connections.
     "zookeeper.ssl.crl.enable": boolean = "false", both, unused;
-    /// TLS versions towards ZooKeeper.
+    /// TLS versions enabled for ZooKeeper connections.
     "zookeeper.ssl.enabled.protocols": list, both, unused;
-    /// Host name check towards ZooKeeper.
+    /// Hostname verification algorithm for ZooKeeper connections.
     "zookeeper.ssl.endpoint.identification.algorithm": string = "HTTPS", both, unused;
-    /// Key store for ZooKeeper.
+    /// Path to the keystore for ZooKeeper connections.
     "zookeeper.ssl.keystore.location": string, both, unused;
-    /// Password of the key store for ZooKeeper.
+    /// Keystore password for ZooKeeper connections.
     "zookeeper.ssl.keystore.password": password, both, unused;
-    /// Type of the key store for ZooKeeper.
+    /// Keystore format for ZooKeeper connections.
     "zookeeper.ssl.keystore.type": string, both, unused;
-    /// Check certificates online towards ZooKeeper.
+    /// Enables OCSP certificate checks for ZooKeeper connections.
     "zookeeper.ssl.ocsp.enable": boolean = "false", both, unused;
-    /// TLS version towards ZooKeeper.
+    /// Preferred TLS version for ZooKeeper connections.
     "zookeeper.ssl.protocol": string = "TLSv1.2", both, unused;
-    /// Trust store for ZooKeeper.
+    /// Path to the truststore for ZooKeeper connections.
     "zookeeper.ssl.truststore.location": string, both, unused;
-    /// Password of the trust store for ZooKeeper.
+    /// Truststore password for ZooKeeper connections.
     "zookeeper.ssl.truststore.password": password, both, unused;
-    /// Type of the trust store for ZooKeeper.
+    /// Truststore format for ZooKeeper connections.
     "zookeeper.ssl.truststore.type": string, both, unused;
 }

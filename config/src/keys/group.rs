@@ -3,98 +3,100 @@
 use crate::key::table;
 
 table! {
-    /// How long a new group waits for more members before its first rebalance.
+    /// Time that the coordinator delays the first rebalance of a new group so that more members can
+    /// join.
     "group.initial.rebalance.delay.ms": int = "3000", broker;
-    /// Longest session timeout that a member may ask for.
+    /// Maximum session timeout that a group member can request.
     "group.max.session.timeout.ms": int = "1800000", broker;
-    /// Shortest session timeout that a member may ask for.
+    /// Minimum session timeout that a group member can request.
     "group.min.session.timeout.ms": int = "6000", broker;
-    /// Members of one group.
+    /// Maximum number of members in a group.
     "group.max.size": int = "2147483647", at_least(1), broker;
-    /// How long writes of the coordinator are gathered. -1: adaptive.
+    /// Time that the group coordinator waits to batch writes. Set to -1 for an adaptive delay.
     "group.coordinator.append.linger.ms": int = "-1", at_least(-1), broker, unused;
-    /// Threads for background work of the coordinator.
+    /// Number of background threads in the group coordinator.
     "group.coordinator.background.threads": int = "2", at_least(1), broker, unused;
-    /// Largest write buffer that the coordinator keeps.
+    /// Maximum size of a write buffer that the group coordinator retains for reuse.
     "group.coordinator.cached.buffer.max.bytes": int = "1048588",
         at_least(524_288), broker, cluster_wide, unused;
-    /// Group protocols that are served.
+    /// Rebalance protocols enabled on the group coordinator.
     "group.coordinator.rebalance.protocols": list = "classic,consumer,streams",
         one_of(&["consumer", "classic", "share", "streams"]), broker, unused;
-    /// Threads of the coordinator.
+    /// Number of group coordinator threads.
     "group.coordinator.threads": int = "4", at_least(1), broker, unused;
-    /// Time between two assignments of a group.
+    /// Interval between assignment updates for a consumer group.
     "group.consumer.assignment.interval.ms": int = "1000",
         at_least(0), broker, cluster_wide, unused;
-    /// Assignors of the server, the default one first.
+    /// Server-side assignors available to consumer groups. The first is the default.
     "group.consumer.assignors": list = "uniform,range", broker, unused;
-    /// Heartbeat interval given to members.
+    /// Default heartbeat interval for consumer group members.
     "group.consumer.heartbeat.interval.ms": int = "5000", at_least(1), broker, unused;
-    /// Longest assignment interval of a group.
+    /// Maximum assignment interval allowed for a consumer group.
     "group.consumer.max.assignment.interval.ms": int = "15000", at_least(0), broker, unused;
-    /// Longest heartbeat interval of a group.
+    /// Maximum heartbeat interval allowed for a consumer group.
     "group.consumer.max.heartbeat.interval.ms": int = "15000", at_least(1), broker, unused;
-    /// Longest session timeout of a group.
+    /// Maximum session timeout allowed for a consumer group.
     "group.consumer.max.session.timeout.ms": int = "60000", at_least(1), broker, unused;
-    /// Members of one group of the consumer protocol.
+    /// Maximum number of members in a group that uses the consumer protocol.
     "group.consumer.max.size": int = "2147483647", at_least(1), broker, unused;
-    /// Which groups may change between the classic and the consumer protocol.
+    /// Directions in which groups can migrate between the classic and consumer protocols.
     "group.consumer.migration.policy": string = "bidirectional",
         one_of_ignoring_case(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]),
         broker, unused;
-    /// Shortest assignment interval of a group.
+    /// Minimum assignment interval allowed for a consumer group.
     "group.consumer.min.assignment.interval.ms": int = "0", at_least(0), broker, unused;
-    /// Shortest heartbeat interval of a group.
+    /// Minimum heartbeat interval allowed for a consumer group.
     "group.consumer.min.heartbeat.interval.ms": int = "5000", at_least(1), broker, unused;
-    /// Shortest session timeout of a group.
+    /// Minimum session timeout allowed for a consumer group.
     "group.consumer.min.session.timeout.ms": int = "45000", at_least(1), broker, unused;
-    /// Time between two evaluations of subscribed patterns.
+    /// Interval at which regular expression subscriptions are refreshed.
     "group.consumer.regex.refresh.interval.ms": int = "600000",
         at_least(10_000), broker, internal, unused;
-    /// Session timeout of members of the consumer protocol.
+    /// Default session timeout for members that use the consumer protocol.
     "group.consumer.session.timeout.ms": int = "45000", at_least(1), broker, unused;
-    /// Longest metadata of a committed offset.
+    /// Maximum size of the metadata attached to a committed offset.
     "offset.metadata.max.bytes": int = "4096", broker;
-    /// How long a commit waits for the replicas of the offsets topic.
+    /// Maximum time to wait for an offset commit to be replicated.
     "offsets.commit.timeout.ms": int = "5000", at_least(1), broker;
-    /// Bytes read at once when offsets are loaded.
+    /// Size of the read buffer used to load committed offsets.
     "offsets.load.buffer.size": int = "5242880", at_least(1), broker, unused;
-    /// Time between two searches for expired offsets.
+    /// Interval between checks for expired offsets.
     "offsets.retention.check.interval.ms": long = "600000", at_least(1), broker;
-    /// How long the offsets of an empty group are kept.
+    /// Time to retain committed offsets after a group becomes empty.
     "offsets.retention.minutes": int = "10080", at_least(1), broker;
-    /// Compression of the offsets topic, as a number.
+    /// Numeric ID of the compression codec for the offsets topic.
     "offsets.topic.compression.codec": int = "0", broker, unused;
-    /// Partitions of the offsets topic. Do not change it later.
+    /// Number of partitions in the offsets topic. Do not change it after the topic is created.
     "offsets.topic.num.partitions": int = "50", at_least(1), broker;
-    /// Replicas of the offsets topic. It is not created with fewer brokers.
+    /// Replication factor of the offsets topic. The topic is not created until this many brokers
+    /// are available.
     "offsets.topic.replication.factor": short = "3", at_least(1), broker;
     /// Segment size of the offsets topic.
     "offsets.topic.segment.bytes": int = "104857600", at_least(1), broker;
-    /// Time between two assignments of a streams group.
+    /// Interval between assignment updates for a streams group.
     "group.streams.assignment.interval.ms": int = "1000", at_least(0), broker, cluster_wide, unused;
-    /// Heartbeat interval of streams groups.
+    /// Default heartbeat interval for streams group members.
     "group.streams.heartbeat.interval.ms": int = "5000", at_least(1), broker, unused;
-    /// How long a new streams group waits for more members.
+    /// Time to delay the first rebalance of a streams group so that more members can join.
     "group.streams.initial.rebalance.delay.ms": int = "3000", at_least(0), broker, unused;
-    /// Longest assignment interval of a streams group.
+    /// Maximum assignment interval allowed for a streams group.
     "group.streams.max.assignment.interval.ms": int = "15000", at_least(0), broker, unused;
-    /// Longest heartbeat interval of a streams group.
+    /// Maximum heartbeat interval allowed for a streams group.
     "group.streams.max.heartbeat.interval.ms": int = "15000", at_least(1), broker, unused;
-    /// Longest session timeout of a streams group.
+    /// Maximum session timeout allowed for a streams group.
     "group.streams.max.session.timeout.ms": int = "60000", at_least(1), broker, unused;
-    /// Members of one streams group.
+    /// Maximum number of members in a streams group.
     "group.streams.max.size": int = "2147483647", at_least(1), broker, unused;
-    /// Most standby replicas of a streams group.
+    /// Maximum number of standby replicas allowed for a streams group.
     "group.streams.max.standby.replicas": int = "2", at_least(0), broker, unused;
-    /// Shortest assignment interval of a streams group.
+    /// Minimum assignment interval allowed for a streams group.
     "group.streams.min.assignment.interval.ms": int = "0", at_least(0), broker, unused;
-    /// Shortest heartbeat interval of a streams group.
+    /// Minimum heartbeat interval allowed for a streams group.
     "group.streams.min.heartbeat.interval.ms": int = "5000", at_least(1), broker, unused;
-    /// Shortest session timeout of a streams group.
+    /// Minimum session timeout allowed for a streams group.
     "group.streams.min.session.timeout.ms": int = "45000", at_least(1), broker, unused;
-    /// Standby replicas of each task.
+    /// Number of standby replicas per task.
     "group.streams.num.standby.replicas": int = "0", at_least(0), broker, unused;
-    /// Session timeout of streams groups.
+    /// Default session timeout for streams group members.
     "group.streams.session.timeout.ms": int = "45000", at_least(1), broker, unused;
 }

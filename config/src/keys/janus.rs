@@ -3,30 +3,33 @@
 use crate::key::table;
 
 table! {
-    /// File with the secret that proves this cluster's servers to each other.
+    /// Path to the shared secret that brokers and controllers use to authenticate to each other.
     "janus.cluster.secret.file": string, both;
-    /// Allow listeners beyond the loopback interface without a cluster secret.
+    /// Allows listeners on non-loopback interfaces without a cluster secret.
     "janus.insecure": boolean = "false", both;
-    /// Where to reach brokers and controllers instead of where they say they are.
+    /// Overrides the addresses used to connect to brokers and controllers, by node ID.
     "janus.peer.address.map": list = "", each("=", "ID=HOST:PORT"), both;
-    /// Where to reach servers of ZooKeeper instead of where the connect string says they are.
+    /// Overrides the addresses used to connect to the servers in the ZooKeeper connection string.
     "janus.zookeeper.address.map": list = "", address_map, both;
-    /// Fence a broker at once when its connection breaks and its port refuses.
+    /// Whether to fence a broker immediately when its connection closes and its port refuses
+    /// connections, without waiting for the session timeout.
     "janus.fence.on.process.death": boolean = "true", controller;
-    /// Have a new active controller probe brokers that do not reconnect.
+    /// Whether a newly elected controller probes brokers that have not reconnected.
     "janus.probe.brokers.on.takeover": boolean = "true", controller;
-    /// Have a broker stop serving by its own clock when it cannot renew its lease.
+    /// Whether a broker fences itself when it cannot renew its lease before it expires.
     "janus.self.fencing": boolean = "true", broker;
-    /// Where /metrics, /events, /healthz and /readyz are served, to whoever asks; off when empty.
+    /// Address of the unauthenticated HTTP listener for /metrics, /events, /healthz and /readyz. If
+    /// empty, the listener is disabled.
     "janus.metrics.listener": list = "", each("", "HOST:PORT"), both;
-    /// A partition that nobody writes to for this long is synced, so that no start reads it again.
+    /// Idle time after which a partition is flushed to disk, so that it does not need log recovery
+    /// at the next startup.
     "janus.log.rest.ms": long = "15000", at_least(0), broker;
-    /// Where log files are kept; without it the log goes to stderr.
+    /// Directory for server log files. If not set, the server logs to stderr.
     "janus.log.dir": string, both;
-    /// Size at which a log file is full and the next one begins.
+    /// Size at which the server log file is rotated.
     "janus.log.file.bytes": long = "104857600", at_least(1024), both;
-    /// How many log files are kept, the one that is written included.
+    /// Number of server log files to retain, including the current file.
     "janus.log.files": int = "10", between(1, 1000), both;
-    /// How log lines look: text as Kafka's, or a JSON object each.
+    /// Format of the server log: Kafka-style text, or one JSON object per line.
     "janus.log.format": string = "text", one_of(&["text", "json"]), both;
 }

@@ -30,7 +30,7 @@ pub(crate) const SERVER: &[(&str, &[Key])] = &[
     ("Transactions", transaction::KEYS),
     ("Security", security::KEYS),
     ("Tiered storage and share groups", absent::KEYS),
-    ("Retired", retired::KEYS),
+    ("Removed keys", retired::KEYS),
 ];
 
 /// The keys of topics.

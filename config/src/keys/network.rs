@@ -3,75 +3,80 @@
 use crate::key::table;
 
 table! {
-    /// Where this server listens: NAME://host:port,... Without a host: on every interface.
+    /// Comma-separated listeners, each in the form NAME://host:port. Omit the host to bind to all
+    /// interfaces.
     "listeners": list = "PLAINTEXT://:9092", both, per_broker;
-    /// Where clients and other brokers reach this broker, if different from listeners.
+    /// Addresses that clients and other brokers use to connect to this broker. Defaults to
+    /// listeners.
     "advertised.listeners": list, broker;
-    /// The security protocol of each listener name.
+    /// Maps each listener name to a security protocol.
     "listener.security.protocol.map": string =
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
         both, per_broker;
-    /// The listener on which brokers talk to each other.
+    /// Name of the listener for inter-broker traffic.
     "inter.broker.listener.name": string, broker;
-    /// The protocol of the inter-broker listener, where inter.broker.listener.name is not set.
+    /// Security protocol for inter-broker traffic. Used if inter.broker.listener.name is not set.
     "security.inter.broker.protocol": string = "PLAINTEXT",
         one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), broker;
-    /// Names of the listeners of controllers.
+    /// Comma-separated names of the controller listeners.
     "controller.listener.names": list = "CONTROLLER", both;
-    /// Listeners that open before the authorizer is ready.
+    /// Listeners that start before the authorizer is initialized.
     "early.start.listeners": list, controller, unused;
-    /// Connections that the kernel holds before they are accepted.
+    /// Maximum number of connections waiting to be accepted.
     "socket.listen.backlog.size": int = "50", at_least(1), both, unused;
-    /// Largest request. A longer one closes the connection before anything is allocated for it.
+    /// Maximum size of a request. The broker closes a connection that sends a larger request.
     "socket.request.max.bytes": int = "104857600", at_least(1), broker;
-    /// Receive buffer of a socket. -1: the system's default.
+    /// Size of the socket receive buffer. Set to -1 for the operating system default.
     "socket.receive.buffer.bytes": int = "102400", broker, unused;
-    /// Send buffer of a socket. -1: the system's default.
+    /// Size of the socket send buffer. Set to -1 for the operating system default.
     "socket.send.buffer.bytes": int = "102400", broker, unused;
-    /// First timeout of a connection attempt to another server.
+    /// Initial timeout for connecting to another server.
     "socket.connection.setup.timeout.ms": long = "10000", both, unused;
-    /// Longest timeout of a connection attempt; it doubles up to this.
+    /// Maximum timeout for connecting to another server. The timeout doubles after each failure, up
+    /// to this value.
     "socket.connection.setup.timeout.max.ms": long = "30000", both, unused;
-    /// A connection that is idle for this long is closed.
+    /// Time after which the broker closes an idle connection.
     "connections.max.idle.ms": long = "600000", broker;
-    /// Lifetime of an authenticated session, after which the client must authenticate again.
+    /// Maximum lifetime of an authenticated session before the client must reauthenticate.
     "connections.max.reauth.ms": long = "0", broker, unused;
-    /// Delay before a connection that failed to authenticate is closed.
+    /// Delay before closing a connection after authentication fails.
     "connection.failed.authentication.delay.ms": int = "100", at_least(0), broker, unused;
-    /// Connections of this broker on the listener of other brokers, and as many on all others.
+    /// Maximum number of connections to the broker. The limit applies separately to the
+    /// inter-broker listener and to all other listeners combined.
     "max.connections": int = "2147483647", at_least(0), broker;
-    /// Connections from one address.
+    /// Maximum number of connections per IP address.
     "max.connections.per.ip": int = "2147483647", at_least(0), broker, cluster_wide, unused;
-    /// Connections from single addresses: host:count, separated by commas.
+    /// Per-host overrides of max.connections.per.ip, as comma-separated host:count entries.
     "max.connections.per.ip.overrides": string = "", broker, cluster_wide, unused;
-    /// New connections per second.
+    /// Maximum number of new connections per second.
     "max.connection.creation.rate": int = "2147483647", at_least(0), broker, cluster_wide, unused;
-    /// Requests that wait before sockets are no longer read.
+    /// Maximum number of queued requests before the broker stops reading from sockets.
     "queued.max.requests": int = "500", at_least(1), broker, unused;
-    /// Bytes of clients' requests, not yet answered, beyond which sockets wait. -1: no limit.
+    /// Maximum total size of in-flight client requests before the broker stops reading from
+    /// sockets. Set to -1 for no limit.
     "queued.max.request.bytes": long = "268435456", between_or(1, i64::MAX, -1), broker;
-    /// Partitions described in one answer.
+    /// Maximum number of partitions described in one response.
     "max.request.partition.size.limit": int = "2000", at_least(1), broker, unused;
-    /// Incremental fetch sessions kept at once.
+    /// Maximum number of cached incremental fetch sessions.
     "max.incremental.fetch.session.cache.slots": int = "1000", at_least(0), broker;
-    /// Most bytes in the answer to one fetch.
+    /// Maximum size of a fetch response.
     "fetch.max.bytes": int = "57671680", at_least(1024), broker;
-    /// Requests between two cleanings of the fetch purgatory.
+    /// Number of requests between purges of the fetch purgatory.
     "fetch.purgatory.purge.interval.requests": int = "1000", broker, unused;
-    /// Requests between two cleanings of the produce purgatory.
+    /// Number of requests between purges of the produce purgatory.
     "producer.purgatory.purge.interval.requests": int = "1000", broker, unused;
-    /// Requests between two cleanings of the delete-records purgatory.
+    /// Number of requests between purges of the delete records purgatory.
     "delete.records.purgatory.purge.interval.requests": int = "1", broker, unused;
-    /// Requests between two cleanings of the share-fetch purgatory.
+    /// Number of requests between purges of the share fetch purgatory.
     "share.fetch.purgatory.purge.interval.requests": int = "1000", broker, unused;
     /// Class that computes client quotas.
     "client.quota.callback.class": class, broker, refused;
-    /// Samples kept for client quotas.
+    /// Number of samples retained for client quotas.
     "quota.window.num": int = "11", at_least(1), broker, unused;
-    /// Length of one sample of client quotas.
+    /// Duration of each sample for client quotas.
     "quota.window.size.seconds": int = "1", at_least(1), broker, unused;
-    /// Samples kept for controller mutation quotas.
+    /// Number of samples retained for controller mutation quotas.
     "controller.quota.window.num": int = "11", at_least(1), broker, unused;
-    /// Length of one sample of controller mutation quotas.
+    /// Duration of each sample for controller mutation quotas.
     "controller.quota.window.size.seconds": int = "1", at_least(1), broker, unused;
 }

@@ -3,45 +3,45 @@
 use crate::key::table;
 
 table! {
-    /// Connections over which one broker fetches from another.
+    /// Number of replica fetchers per source broker.
     "num.replica.fetchers": int = "1", at_least(1), broker, cluster_wide, unused;
-    /// Rest after a failed fetch.
+    /// Backoff before retrying a failed replica fetch.
     "replica.fetch.backoff.ms": int = "1000", at_least(0), broker, unused;
-    /// Bytes of one partition that a follower asks for at once.
+    /// Maximum number of bytes per partition that a follower requests in one fetch.
     "replica.fetch.max.bytes": int = "1048576", at_least(0), broker;
-    /// Bytes for which a follower's fetch waits.
+    /// Minimum number of bytes that a follower fetch waits for, up to replica.fetch.wait.max.ms.
     "replica.fetch.min.bytes": int = "1", broker;
-    /// Bytes of all partitions that a follower asks for at once.
+    /// Maximum number of bytes that a follower requests in one fetch, across all partitions.
     "replica.fetch.response.max.bytes": int = "10485760", at_least(0), broker;
-    /// How long a follower's fetch waits for new records.
+    /// Maximum time that a follower fetch waits for new records.
     "replica.fetch.wait.max.ms": int = "500", broker;
-    /// Time between two writes of the high watermarks.
+    /// Interval between high watermark checkpoints.
     "replica.high.watermark.checkpoint.interval.ms": long = "5000", broker;
-    /// A follower that has not caught up for this long leaves the ISR.
+    /// Time after which a follower that has not caught up with the leader is removed from the ISR.
     "replica.lag.time.max.ms": long = "30000", broker;
-    /// Class that chooses the replica from which a consumer reads.
+    /// Class that selects the preferred read replica for a consumer.
     "replica.selector.class": string, broker, unused;
-    /// Receive buffer of a follower's connection.
+    /// Size of the socket receive buffer for replication.
     "replica.socket.receive.buffer.bytes": int = "65536", broker, unused;
-    /// How long a follower waits for an answer.
+    /// Timeout for replica fetch requests.
     "replica.socket.timeout.ms": int = "30000", broker, unused;
-    /// Samples kept for replication quotas.
+    /// Number of samples retained for replication quotas.
     "replication.quota.window.num": int = "11", at_least(1), broker, unused;
-    /// Length of one sample of replication quotas.
+    /// Duration of each sample for replication quotas.
     "replication.quota.window.size.seconds": int = "1", at_least(1), broker, unused;
-    /// Samples kept for the quota of moves between directories.
+    /// Number of samples retained for the quota on moves between log directories.
     "alter.log.dirs.replication.quota.window.num": int = "11", at_least(1), broker, unused;
-    /// Length of one sample of that quota.
+    /// Duration of each sample for the quota on moves between log directories.
     "alter.log.dirs.replication.quota.window.size.seconds": int = "1", at_least(1), broker, unused;
-    /// Let an empty follower start at the last tiered offset.
+    /// Whether an empty follower starts replicating from the last tiered offset.
     "follower.fetch.last.tiered.offset.enable": boolean = "false", broker, cluster_wide, unused;
-    /// Bytes per second that a leader sends of throttled replicas.
+    /// Maximum rate at which a leader sends data for throttled replicas, in bytes per second.
     "leader.replication.throttled.rate": long = "9223372036854775807",
         at_least(0), broker, cluster_wide, unused;
-    /// Bytes per second that a follower fetches of throttled replicas.
+    /// Maximum rate at which a follower fetches data for throttled replicas, in bytes per second.
     "follower.replication.throttled.rate": long = "9223372036854775807",
         at_least(0), broker, cluster_wide, unused;
-    /// Bytes per second of moves between directories.
+    /// Maximum rate of replica moves between log directories, in bytes per second.
     "replica.alter.log.dirs.io.max.bytes.per.second": long = "9223372036854775807",
         at_least(0), broker, cluster_wide, unused;
 }

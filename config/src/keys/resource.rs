@@ -3,45 +3,45 @@
 use crate::key::table;
 
 table! {
-    /// Time between two assignments of this group.
+    /// Interval between assignment updates for this consumer group.
     "consumer.assignment.interval.ms": int = "1000", at_least(0), group, unused;
-    /// Heartbeat interval of this group's members.
+    /// Heartbeat interval for members of this consumer group.
     "consumer.heartbeat.interval.ms": int = "5000", at_least(1), group, unused;
-    /// Session timeout of this group's members.
+    /// Session timeout for members of this consumer group.
     "consumer.session.timeout.ms": int = "45000", at_least(1), group, unused;
-    /// Time between two assignments of this share group.
+    /// Interval between assignment updates for this share group.
     "share.assignment.interval.ms": int = "1000", at_least(0), group, unused;
-    /// Where a new share group begins.
+    /// Strategy that determines the initial offset of this share group.
     "share.auto.offset.reset": string = "latest", group, unused;
-    /// Deliveries of one record in this share group.
+    /// Maximum number of times that a record is delivered to this share group.
     "share.delivery.count.limit": int = "5", at_least(2), group, unused;
-    /// Heartbeat interval of this share group.
+    /// Heartbeat interval for members of this share group.
     "share.heartbeat.interval.ms": int = "5000", at_least(1), group, unused;
-    /// Whether this share group reads open transactions.
+    /// Whether this share group reads uncommitted transactional records.
     "share.isolation.level": string = "read_uncommitted",
         one_of(&["read_committed", "read_uncommitted"]), group, unused;
-    /// Records of a partition that may be locked.
+    /// Maximum number of locked records per share partition.
     "share.partition.max.record.locks": int = "2000", at_least(100), group, unused;
-    /// How long a delivered record is locked.
+    /// Time that a record stays locked after delivery to a share consumer.
     "share.record.lock.duration.ms": int = "30000", at_least(1000), group, unused;
-    /// Let members prolong a lock.
+    /// Whether members of this share group can renew record locks.
     "share.renew.acknowledge.enable": boolean = "true", group, unused;
-    /// Session timeout of this share group.
+    /// Session timeout for members of this share group.
     "share.session.timeout.ms": int = "45000", at_least(1), group, unused;
-    /// Time between two assignments of this streams group.
+    /// Interval between assignment updates for this streams group.
     "streams.assignment.interval.ms": int = "1000", at_least(0), group, unused;
-    /// Heartbeat interval of this streams group.
+    /// Heartbeat interval for members of this streams group.
     "streams.heartbeat.interval.ms": int = "5000", at_least(1), group, unused;
-    /// How long this streams group waits for more members.
+    /// Time to delay the first rebalance of a streams group so that more members can join.
     "streams.initial.rebalance.delay.ms": int = "3000", at_least(0), group, unused;
-    /// Standby replicas of each task.
+    /// Number of standby replicas per task.
     "streams.num.standby.replicas": int = "0", at_least(0), group, unused;
-    /// Session timeout of this streams group.
+    /// Session timeout for members of this streams group.
     "streams.session.timeout.ms": int = "45000", at_least(1), group, unused;
-    /// Time between two pushes of this subscription.
+    /// Interval at which clients push metrics for this subscription.
     "interval.ms": int = "300000", between(100, 3_600_000), client_metrics, unused;
-    /// Which clients this subscription is for.
+    /// Criteria that select the clients for this subscription.
     "match": list = "", client_metrics, unused;
-    /// Which metrics this subscription asks for.
+    /// Name prefixes of the metrics that this subscription collects.
     "metrics": list = "", client_metrics, unused;
 }

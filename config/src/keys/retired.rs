@@ -3,62 +3,63 @@
 use crate::key::table;
 
 table! {
-    /// Gone. Use advertised.listeners.
+    /// Removed. Use advertised.listeners instead.
     "advertised.host.name": string, broker, retired;
-    /// Gone. Use advertised.listeners.
+    /// Removed. Use advertised.listeners instead.
     "advertised.port": string, broker, retired;
-    /// Gone: there is no JMX here.
+    /// Removed. Janus does not use JMX.
     "auto.include.jmx.reporter": string, both, retired;
-    /// Gone: give every server a node.id.
+    /// Removed. IDs are not generated; set node.id on every server.
     "broker.id.generation.enable": string, broker, retired;
-    /// Gone: brokers and controllers talk gRPC.
+    /// Removed. Brokers and controllers communicate over gRPC.
     "control.plane.listener.name": string, broker, retired;
-    /// Gone: a controlled shutdown is asked for with heartbeats.
+    /// Removed. Brokers request a controlled shutdown through heartbeats.
     "controlled.shutdown.max.retries": string, broker, retired;
-    /// Gone: a controlled shutdown is asked for with heartbeats.
+    /// Removed. Brokers request a controlled shutdown through heartbeats.
     "controlled.shutdown.retry.backoff.ms": string, broker, retired;
-    /// Gone. Use delegation.token.secret.key.
+    /// Removed. Use delegation.token.secret.key instead.
     "delegation.token.master.key": string, both, retired;
-    /// Gone: eligible leader replicas are always kept.
+    /// Removed. Eligible leader replicas are always enabled.
     "eligible.leader.replicas.enable": string, controller, retired;
-    /// Gone: there is one group coordinator.
+    /// Removed. Janus has a single group coordinator implementation.
     "group.coordinator.new.enable": string, broker, retired;
-    /// Gone. Use listeners.
+    /// Removed. Use listeners instead.
     "host.name": string, broker, retired;
-    /// Gone: the protocol has one version.
+    /// Removed. The inter-broker protocol version is not configurable.
     "inter.broker.protocol.version": string, broker, retired;
-    /// Gone: only message format 2 is stored.
+    /// Removed. Only message format v2 is supported.
     "log.message.downconversion.enable": string, broker, retired;
-    /// Gone: only message format 2 is stored.
+    /// Removed. Only message format v2 is supported.
     "log.message.format.version": string, broker, retired;
-    /// Gone. Use log.message.timestamp.before.max.ms and after.max.ms.
+    /// Removed. Use log.message.timestamp.before.max.ms and log.message.timestamp.after.max.ms
+    /// instead.
     "log.message.timestamp.difference.max.ms": string, broker, retired;
-    /// Gone: commits always wait for all in-sync replicas.
+    /// Removed. Offset commits always wait for all in-sync replicas.
     "offsets.commit.required.acks": string, broker, retired;
-    /// Gone: passwords are not kept in the metadata.
+    /// Removed. Passwords are not stored in the cluster metadata.
     "password.encoder.cipher.algorithm": string, broker, retired;
-    /// Gone: passwords are not kept in the metadata.
+    /// Removed. Passwords are not stored in the cluster metadata.
     "password.encoder.iterations": string, broker, retired;
-    /// Gone: passwords are not kept in the metadata.
+    /// Removed. Passwords are not stored in the cluster metadata.
     "password.encoder.key.length": string, broker, retired;
-    /// Gone: passwords are not kept in the metadata.
+    /// Removed. Passwords are not stored in the cluster metadata.
     "password.encoder.keyfactory.algorithm": string, broker, retired;
-    /// Gone: passwords are not kept in the metadata.
+    /// Removed. Passwords are not stored in the cluster metadata.
     "password.encoder.old.secret": string, broker, retired;
-    /// Gone: passwords are not kept in the metadata.
+    /// Removed. Passwords are not stored in the cluster metadata.
     "password.encoder.secret": string, broker, retired;
-    /// Gone. Use listeners.
+    /// Removed. Use listeners instead.
     "port": string, broker, retired;
-    /// Gone: set quotas with the tools.
+    /// Removed. Static default quotas are not supported.
     "quota.consumer.default": string, broker, retired;
-    /// Gone: set quotas with the tools.
+    /// Removed. Static default quotas are not supported.
     "quota.producer.default": string, broker, retired;
-    /// Gone: ids are never generated.
+    /// Removed. IDs are not generated; set node.id on every server.
     "reserved.broker.max.id": string, broker, retired;
-    /// Gone. Use janus mode switch.
+    /// Removed. Use janus mode switch instead.
     "zookeeper.metadata.migration.enable": string, both, retired;
-    /// Gone. Use janus mode switch.
+    /// Removed. Use janus mode switch instead.
     "zookeeper.metadata.migration.min.batch.size": string, both, retired;
-    /// Gone.
+    /// Removed without a replacement.
     "zookeeper.sync.time.ms": string, both, retired;
 }

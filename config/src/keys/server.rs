@@ -3,88 +3,91 @@
 use crate::key::table;
 
 table! {
-    /// The id of this server. Brokers and controllers share one number space.
+    /// ID of this server. It must be unique across all brokers and controllers in the cluster.
     "node.id": int, at_least(0), both;
-    /// Older name of node.id.
+    /// Legacy alias for node.id.
     "broker.id": int = "-1", both;
-    /// What this server is, in files that say so: the binary that reads one for the other refuses it.
+    /// Roles of this server. If set, it must include broker for janus-broker and controller for
+    /// janus-controller.
     "process.roles": list, one_of(&["broker", "controller"]), both;
-    /// The rack or zone of this broker. Replicas are spread over racks.
+    /// Rack or availability zone of this broker. Replicas are distributed across racks.
     "broker.rack": string, broker;
-    /// Directory of the log data, where log.dirs is not set.
+    /// Directory that stores partition data. Used if log.dirs is not set.
     "log.dir": list = "/tmp/kafka-logs", broker;
-    /// Directories of the log data.
+    /// Comma-separated directories that store partition data.
     "log.dirs": list, broker;
-    /// Log directories that receive no new partitions.
+    /// Log directories that are excluded from new partition assignments.
     "cordoned.log.dirs": list = "", broker, per_broker, unused;
-    /// How long a broker may run with a failed log directory that leads partitions before it stops.
+    /// Time after which a broker shuts down if it still leads partitions in a failed log directory.
     "log.dir.failure.timeout.ms": long = "30000", at_least(1), broker, unused;
-    /// Time between two heartbeats of a broker to the active controller.
+    /// Interval at which a broker sends heartbeats to the active controller.
     "broker.heartbeat.interval.ms": int = "2000", both;
-    /// A broker that is silent for this long is fenced.
+    /// Time without a heartbeat after which the controller fences a broker.
     "broker.session.timeout.ms": int = "9000", controller;
-    /// How long a starting broker tries to register before it gives up.
+    /// Maximum time that a broker tries to register with the controller at startup.
     "initial.broker.registration.timeout.ms": int = "60000", broker, unused;
-    /// Hand leaderships over before stopping.
+    /// Whether a broker transfers partition leadership before it shuts down.
     "controlled.shutdown.enable": boolean = "true", broker;
-    /// Threads for background work.
+    /// Number of threads for background tasks.
     "background.threads": int = "10", at_least(1), broker, cluster_wide, unused;
-    /// Threads that process requests.
+    /// Number of request handler threads.
     "num.io.threads": int = "8", at_least(1), broker, cluster_wide, unused;
-    /// Threads that serve clients; half of the cores at most.
+    /// Number of threads that handle client requests, capped at half the number of CPU cores.
     "num.network.threads": int = "3", at_least(1), broker;
-    /// Logs of one directory that are opened, recovered or closed at the same time.
+    /// Number of logs per data directory that are loaded, recovered or closed concurrently.
     "num.recovery.threads.per.data.dir": int = "2", at_least(1), broker;
-    /// Threads that move replicas between directories.
+    /// Number of threads that move replicas between log directories.
     "num.replica.alter.log.dirs.threads": int, broker, unused;
-    /// How long a server waits for the answer of another one.
+    /// Timeout for requests to other servers.
     "request.timeout.ms": int = "30000", both, unused;
-    /// Create a topic when a client asks for one that does not exist.
+    /// Whether a topic is created automatically when a client requests one that does not exist.
     "auto.create.topics.enable": boolean = "true", broker;
-    /// Allow clients to delete topics.
+    /// Whether clients can delete topics.
     "delete.topic.enable": boolean = "true", broker;
-    /// Give leadership back to preferred replicas from time to time.
+    /// Whether the controller periodically moves leadership back to preferred replicas.
     "auto.leader.rebalance.enable": boolean = "true", controller;
-    /// Time between two checks of the leader balance.
+    /// Interval between checks for leader imbalance.
     "leader.imbalance.check.interval.seconds": long = "300", at_least(1), controller;
-    /// Share of misplaced leaders per broker from which leadership is moved back.
+    /// Percentage of leader imbalance per broker that triggers a preferred leader election.
     "leader.imbalance.per.broker.percentage": int = "10", between(0, 100), controller;
-    /// Let a replica outside the ISR lead when no other is left. Acknowledged records may be lost.
+    /// Whether an out-of-sync replica can become leader when no in-sync replica is available.
+    /// Enabling this can lose acknowledged records.
     "unclean.leader.election.enable": boolean = "false", both, cluster_wide;
-    /// Time between two searches for partitions that only an unclean election can bring back.
+    /// Interval between checks for offline partitions that require an unclean leader election.
     "unclean.leader.election.interval.ms": long = "300000", at_least(1), controller, internal;
-    /// Replicas of a topic that is created without a number.
+    /// Default replication factor for new topics.
     "default.replication.factor": int = "1", both;
-    /// Partitions of a topic that is created without a number.
+    /// Default number of partitions for new topics.
     "num.partitions": int = "1", at_least(1), both;
-    /// In-sync replicas, the leader included, below which a write with acks=all is refused.
+    /// Minimum number of in-sync replicas, including the leader, required to accept a write with
+    /// acks=all.
     "min.insync.replicas": int = "1", at_least(1), both, cluster_wide;
-    /// Providers of values that stand outside this file.
+    /// Providers that resolve configuration values from external sources.
     "config.providers": list = "", both, cluster_wide, refused;
-    /// Classes that report metrics. Janus serves Prometheus metrics.
+    /// Metrics reporter classes. Janus exposes Prometheus metrics instead.
     "metric.reporters": list = "org.apache.kafka.common.metrics.JmxReporter",
         both, cluster_wide, unused;
-    /// Samples kept for a metric.
+    /// Number of samples retained for each metric.
     "metrics.num.samples": int = "2", at_least(1), both, unused;
-    /// Highest level of metrics that are recorded.
+    /// Most detailed level at which metrics are recorded.
     "metrics.recording.level": string = "INFO", both, unused;
-    /// Length of one sample of a metric.
+    /// Duration of each metrics sample.
     "metrics.sample.window.ms": long = "30000", at_least(1), both, unused;
-    /// Interval of the metrics reporters.
+    /// Polling interval for the reporters in kafka.metrics.reporters.
     "kafka.metrics.polling.interval.secs": int = "10", at_least(1), both, unused;
-    /// Classes that report metrics.
+    /// Reporter classes for Yammer metrics.
     "kafka.metrics.reporters": list = "", both, unused;
-    /// Largest set of client metrics that a client may push.
+    /// Maximum size of the metrics that a client can push in one request.
     "telemetry.max.bytes": int = "1048576", at_least(1), broker, unused;
-    /// Class that checks changes of configuration.
+    /// Policy class that validates configuration changes.
     "alter.config.policy.class.name": class, controller, refused;
-    /// Class that checks new topics.
+    /// Policy class that validates topic creation requests.
     "create.topic.policy.class.name": class, controller, refused;
-    /// Serve versions of requests that are not final.
+    /// Enables unstable API versions.
     "unstable.api.versions.enable": boolean = "false", both, internal, unused;
-    /// Allow feature levels that are not final.
+    /// Enables unstable feature versions.
     "unstable.feature.versions.enable": boolean = "false", both, internal, unused;
-    /// Longest time that a start may take.
+    /// Maximum time allowed for server startup.
     "server.max.startup.time.ms": long = "9223372036854775807",
         at_least(0), broker, internal, unused;
 }

@@ -3,91 +3,96 @@
 use crate::key::table;
 
 table! {
-    /// What happens to old records: delete, compact, or both. Empty: nothing.
+    /// Cleanup policy for old records: delete, compact, or both. An empty list disables cleanup.
     "cleanup.policy": list = "delete",
         one_of(&["compact", "delete"]), synonyms(&["log.cleanup.policy"]);
-    /// Level where the broker compresses with gzip.
+    /// Compression level that the broker uses for gzip.
     "compression.gzip.level": int = "-1",
         between_or(1, 9, -1), synonyms(&["compression.gzip.level"]), unused;
-    /// Level where the broker compresses with lz4.
+    /// Compression level that the broker uses for lz4.
     "compression.lz4.level": int = "9", between(1, 17), synonyms(&["compression.lz4.level"]), unused;
-    /// Compression of stored batches. producer: as they came.
+    /// Compression codec for stored batches. The value producer keeps the producer's codec.
     "compression.type": string = "producer",
         one_of(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
         synonyms(&["compression.type"]);
-    /// Level where the broker compresses with zstd.
+    /// Compression level that the broker uses for zstd.
     "compression.zstd.level": int = "3",
         between(-131_072, 22), synonyms(&["compression.zstd.level"]), unused;
-    /// How long markers of deletion stay in a compacted topic.
+    /// Time to retain tombstones in a compacted topic.
     "delete.retention.ms": long = "86400000",
         at_least(0), synonyms(&["log.cleaner.delete.retention.ms"]);
-    /// How long the files of a deleted segment stay.
+    /// Delay before the files of a deleted segment are removed from disk.
     "file.delete.delay.ms": long = "60000", at_least(0), synonyms(&["log.segment.delete.delay.ms"]);
-    /// Records after which a partition is synced to disk.
+    /// Number of records appended to a partition before it is flushed to disk.
     "flush.messages": long = "9223372036854775807",
         at_least(1), synonyms(&["log.flush.interval.messages"]);
-    /// Age of unsynced records at which a partition is synced to disk.
+    /// Maximum time that a record remains unflushed before its partition is flushed to disk.
     "flush.ms": long = "9223372036854775807",
         at_least(0), synonyms(&["log.flush.interval.ms", "log.flush.scheduler.interval.ms"]);
-    /// Replicas throttled on the follower: partition:broker, separated by commas, or *.
+    /// Replicas to throttle on the follower, as comma-separated partition:broker entries, or * for
+    /// all.
     "follower.replication.throttled.replicas": list = "", throttled_replicas, unused;
-    /// Bytes of records between two entries of the offset index.
+    /// Number of bytes appended to the log between offset index entries.
     "index.interval.bytes": int = "4096", at_least(0), synonyms(&["log.index.interval.bytes"]);
-    /// Segment size for tests, below what segment.bytes allows.
+    /// Overrides segment.bytes without enforcing its minimum. For testing only.
     "internal.segment.bytes": int, internal;
-    /// Replicas throttled on the leader: partition:broker, separated by commas, or *.
+    /// Replicas to throttle on the leader, as comma-separated partition:broker entries, or * for
+    /// all.
     "leader.replication.throttled.replicas": list = "", throttled_replicas, unused;
-    /// Bytes kept on local disk with tiered storage.
+    /// Maximum size of a partition on local disk when tiered storage is enabled.
     "local.retention.bytes": long = "-2",
         at_least(-2), synonyms(&["log.local.retention.bytes"]), unused;
-    /// Time kept on local disk with tiered storage.
+    /// Retention time on local disk when tiered storage is enabled.
     "local.retention.ms": long = "-2", at_least(-2), synonyms(&["log.local.retention.ms"]), unused;
-    /// Age at which a record must have been offered to compaction.
+    /// Maximum time before a record becomes eligible for compaction.
     "max.compaction.lag.ms": long = "9223372036854775807",
         at_least(1), synonyms(&["log.cleaner.max.compaction.lag.ms"]);
-    /// Largest record batch, as it is compressed.
+    /// Maximum size of a record batch, after compression.
     "max.message.bytes": int = "1048588", at_least(0), synonyms(&["message.max.bytes"]);
-    /// How far a record's timestamp may lie in the future.
+    /// Maximum amount by which a record's timestamp can be later than the broker's clock.
     "message.timestamp.after.max.ms": long = "3600000",
         at_least(0), synonyms(&["log.message.timestamp.after.max.ms"]);
-    /// How far a record's timestamp may lie in the past.
+    /// Maximum amount by which a record's timestamp can be earlier than the broker's clock.
     "message.timestamp.before.max.ms": long = "9223372036854775807",
         at_least(0), synonyms(&["log.message.timestamp.before.max.ms"]);
-    /// Whether a record carries the time of its creation or of its append.
+    /// Whether record timestamps are set by the producer (CreateTime) or by the broker
+    /// (LogAppendTime).
     "message.timestamp.type": string = "CreateTime",
         one_of(&["CreateTime", "LogAppendTime"]), synonyms(&["log.message.timestamp.type"]);
-    /// Share of uncompacted bytes from which a partition is compacted.
+    /// Fraction of a log that must be uncompacted before it is eligible for compaction.
     "min.cleanable.dirty.ratio": double = "0.5",
         fraction(0.0, 1.0), synonyms(&["log.cleaner.min.cleanable.ratio"]);
-    /// Age before which a record is never compacted away.
+    /// Minimum age of a record before compaction can remove it.
     "min.compaction.lag.ms": long = "0",
         at_least(0), synonyms(&["log.cleaner.min.compaction.lag.ms"]);
-    /// In-sync replicas, the leader included, below which a write with acks=all is refused.
+    /// Minimum number of in-sync replicas, including the leader, required to accept a write with
+    /// acks=all.
     "min.insync.replicas": int = "1", at_least(1), synonyms(&["min.insync.replicas"]);
-    /// Give a new segment its full size at once.
+    /// Whether to preallocate disk space for new segments.
     "preallocate": boolean = "false", synonyms(&["log.preallocate"]), unused;
-    /// Stop copying to tiered storage.
+    /// Whether to stop copying segments to remote storage.
     "remote.log.copy.disable": boolean = "false", unused;
-    /// Delete tiered data when tiered storage is turned off.
+    /// Whether to delete remote data when tiered storage is disabled.
     "remote.log.delete.on.disable": boolean = "false", unused;
-    /// Use tiered storage.
+    /// Enables tiered storage for this topic.
     "remote.storage.enable": boolean = "false", unused;
-    /// How many bytes of a partition are kept. -1: no limit.
+    /// Size of a partition above which its oldest segments are deleted. Set to -1 for no limit.
     "retention.bytes": long = "-1", synonyms(&["log.retention.bytes"]);
-    /// How long records are kept. -1: for ever.
+    /// Time to retain records before they become eligible for deletion. Set to -1 for no limit.
     "retention.ms": long = "604800000",
         at_least(-1),
         synonyms(&["log.retention.ms", "log.retention.minutes", "log.retention.hours"]);
-    /// Size at which a segment is closed and a new one begun.
+    /// Maximum size of a log segment before a new segment is rolled.
     "segment.bytes": int = "1073741824", at_least(1_048_576), synonyms(&["log.segment.bytes"]);
-    /// Largest offset index of a segment.
+    /// Maximum size of a segment's offset index.
     "segment.index.bytes": int = "10485760", at_least(4), synonyms(&["log.index.size.max.bytes"]);
-    /// Largest random amount taken off the age at which a segment is closed.
+    /// Upper bound of the random jitter that shortens the segment roll time.
     "segment.jitter.ms": long = "0",
         at_least(0), synonyms(&["log.roll.jitter.ms", "log.roll.jitter.hours"]);
-    /// Age at which a segment is closed even when it is not full.
+    /// Maximum age of a log segment before a new segment is rolled, even if it is not full.
     "segment.ms": long = "604800000", at_least(1), synonyms(&["log.roll.ms", "log.roll.hours"]);
-    /// Allow a replica outside the ISR to lead when no other is left.
+    /// Whether an out-of-sync replica can become leader when no in-sync replica is available.
+    /// Enabling this can lose acknowledged records.
     "unclean.leader.election.enable": boolean = "false",
         synonyms(&["unclean.leader.election.enable"]);
 }
