@@ -15,7 +15,7 @@ use libc::{c_void, ssize_t};
 
 use crate::kernel::{Errno, Kernel};
 
-/// Makes the real system call.
+/// Makes the real system call. Use only calls that every architecture has: arm64 lacks the legacy ones, such as `mkdir`.
 macro_rules! real {
     ($number:ident, $($argument:expr),*) => {{
         // SAFETY: the arguments are the caller's own, and the kernel checks them.

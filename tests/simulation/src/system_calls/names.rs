@@ -63,7 +63,7 @@ unsafe extern "C" fn mkdir(path: *const c_char, mode: mode_t) -> c_int {
     });
     match made {
         Some(made) => answer(made.map(|()| 0)) as c_int,
-        None => real!(SYS_mkdir, path, mode) as c_int,
+        None => real!(SYS_mkdirat, AT_FDCWD, path, mode) as c_int,
     }
 }
 
@@ -97,6 +97,6 @@ unsafe extern "C" fn rename(from: *const c_char, to: *const c_char) -> c_int {
         on_disk(|kernel| unsafe { kernel.rename(place(AT_FDCWD, from)?, place(AT_FDCWD, to)?) });
     match renamed {
         Some(renamed) => answer(renamed.map(|()| 0)) as c_int,
-        None => real!(SYS_rename, from, to) as c_int,
+        None => real!(SYS_renameat2, AT_FDCWD, from, AT_FDCWD, to, 0) as c_int,
     }
 }

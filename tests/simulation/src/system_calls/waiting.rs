@@ -12,7 +12,10 @@ unsafe extern "C" fn epoll_wait(
     timeout_ms: c_int,
 ) -> c_int {
     match kernel(|kernel| kernel.wait(max as usize, timeout_ms)) {
-        None => real!(SYS_epoll_wait, epoll, to, max, timeout_ms) as c_int,
+        None => {
+            let no_mask = std::ptr::null::<libc::sigset_t>();
+            real!(SYS_epoll_pwait, epoll, to, max, timeout_ms, no_mask, 0_usize) as c_int
+        }
         Some(Ok(events)) => {
             for (at, (token, flags)) in events.iter().enumerate() {
                 let event = epoll_event { events: *flags, u64: *token };
