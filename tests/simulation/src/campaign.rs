@@ -1,4 +1,4 @@
-//! Many histories, each in a process of its own: seeds, files, and mistakes made on purpose.
+//! Many histories, each in a process of its own: seeds, files, and mutants.
 
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
@@ -37,8 +37,10 @@ impl Played {
         if ours == theirs {
             return self;
         }
-        let text = format!("seed {seed}: BROKEN unrepeatable: {ours}, and then {theirs}\n");
-        Self { holds: false, kind: Some("unrepeatable".into()), text }
+        let text = format!(
+            "seed {seed}: FAILED nondeterministic: first run {ours}, second run {theirs}\n"
+        );
+        Self { holds: false, kind: Some("nondeterministic".into()), text }
     }
 
     /// The digest of everything that was sent, as [`crate::story`] prints it.
@@ -57,12 +59,12 @@ impl Campaign {
         &self,
         worker: &mut Worker,
         arguments: &[&str],
-        mistake: Option<&str>,
+        mutant: Option<&str>,
     ) -> Result<Played, String> {
         let mode = self.mode_name();
         let arguments = [&["--mode", &*mode], arguments].concat();
-        let (ended_well, text) = worker.run(&arguments, mistake.unwrap_or_default())?;
-        let kind = text.split_once(": BROKEN ").and_then(|(_, what)| what.split_once(':'));
+        let (ended_well, text) = worker.run(&arguments, mutant.unwrap_or_default())?;
+        let kind = text.split_once(": FAILED ").and_then(|(_, what)| what.split_once(':'));
         let kind = kind.map(|(kind, _)| kind.to_owned());
         Ok(Played { holds: ended_well && kind.is_none(), kind, text })
     }
@@ -157,7 +159,7 @@ impl Campaign {
             let kept = std::fs::create_dir_all(keep)
                 .and_then(|()| std::fs::write(&file, history.to_string()));
             let kept = kept.map_or_else(|error| error.to_string(), |()| file.display().to_string());
-            println!("{text}  kept: {kept}");
+            println!("{text}  saved: {kept}");
             broken.lock().expect("nothing panics while it holds the lock").push((kind, seed));
             true
         })?;
@@ -165,7 +167,7 @@ impl Campaign {
         let mut broken = broken.into_inner().expect("nothing panics while it holds the lock");
         broken.sort();
         println!(
-            "{} mode, seeds {from} to {}: {} of {done} broken, {:.0} a minute",
+            "{} mode, seeds {from} to {}: {} of {done} failed, {:.0} per minute",
             self.mode_name(),
             from + done.saturating_sub(1),
             broken.len(),
@@ -179,11 +181,16 @@ impl Campaign {
         Ok(broken.is_empty())
     }
 
-    /// Makes each mistake until a seed finds it, in raft and in ZooKeeper mode by turns. True: all are found.
-    pub fn mistakes(&self, only: Option<&str>, within: u64) -> Result<bool, String> {
+    /// Runs seeds with each mutant until one fails, alternating between raft and ZooKeeper mode. Returns whether all
+    /// mutants were detected.
+    pub fn mutants(&self, only: Option<&str>, within: u64) -> Result<bool, String> {
+        if let Some(only) = only.filter(|only| mutants::ALL.iter().all(|it| it.1 != *only)) {
+            let names: Vec<&str> = mutants::ALL.iter().map(|it| it.1).collect();
+            return Err(format!("unknown mutant {only}; use one of {}", names.join(", ")));
+        }
         let mut all_found = true;
-        let wanted = |(mistake, name, _): &&(Mutant, &str, &str)| {
-            let elsewhere = mutants::FOUND_WITH_ZOOKEEPER.contains(mistake);
+        let wanted = |(mutant, name, _): &&(Mutant, &str, &str)| {
+            let elsewhere = mutants::FOUND_WITH_ZOOKEEPER.contains(mutant);
             only.map_or(!elsewhere, |only| only == *name)
         };
         for (_, name, what) in mutants::ALL.iter().filter(wanted) {
@@ -193,26 +200,26 @@ impl Campaign {
                 }
                 None => {
                     all_found = false;
-                    println!("NOT FOUND by {within} seeds: {name}: {what}");
+                    println!("NOT DETECTED by {within} seeds: {name}: {what}");
                 }
             }
         }
         Ok(all_found)
     }
 
-    /// The first seed that fails because of a mistake, and what it says.
-    fn find(&self, mistake: &str, within: u64) -> Result<Option<(u64, String)>, String> {
+    /// The first seed that fails because of a mutant, and what it says.
+    fn find(&self, mutant: &str, within: u64) -> Result<Option<(u64, String)>, String> {
         let found = Mutex::new(None::<(u64, String)>);
         self.each(1, within, |worker, seed| {
             let campaign = Campaign { mode: REAL_MODES[seed as usize % REAL_MODES.len()], jobs: 1 };
             let arguments = ["run", &seed.to_string()];
-            let mut holds = |mistake| match campaign.run(worker, &arguments, mistake) {
+            let mut holds = |mutant| match campaign.run(worker, &arguments, mutant) {
                 Ok(played) if played.holds => None,
                 Ok(played) => Some(headline(&played.text)),
                 Err(error) => Some(error),
             };
-            let Some(said) = holds(Some(mistake)) else { return true };
-            // A seed that fails without the mistake, too, does not prove that the mistake is found.
+            let Some(said) = holds(Some(mutant)) else { return true };
+            // A seed that fails without the mutant, too, does not prove that the mutant is found.
             if holds(None).is_some() {
                 return true;
             }
@@ -228,6 +235,6 @@ impl Campaign {
 
 /// The line that says what is broken.
 fn headline(text: &str) -> String {
-    let broken = text.lines().find(|line| line.contains(": BROKEN "));
+    let broken = text.lines().find(|line| line.contains(": FAILED "));
     broken.or(text.lines().next()).unwrap_or_default().to_owned()
 }

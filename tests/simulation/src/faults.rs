@@ -106,7 +106,7 @@ impl Faults {
             match self.end(&trouble, cluster) {
                 true => {
                     self.newest = None;
-                    evidence.tell("fault", format!("{trouble}: over"));
+                    evidence.tell("fault", format!("{trouble}: ended"));
                 }
                 // The process is still stopping in order.
                 false => self.active.push((until.max(now) + RETRY, trouble)),
@@ -186,7 +186,7 @@ impl Faults {
                 });
                 if is_needed {
                     cluster.kill(node);
-                    return "; the power stays on: a partition has no other replica".to_owned();
+                    return "; killed instead: a partition has no other replica".to_owned();
                 }
                 self.lossy |= matches!(at, Place::Broker(_));
                 return format!("; {} bytes were not synced", cluster.cut_power(node));
@@ -198,7 +198,8 @@ impl Faults {
                 cluster.kill(node);
                 if is_only_one && self.bad_disks.contains(&id_of(node)) {
                     // A full disk takes no checkpoint, and without one a broker takes damage for a half-written append.
-                    return "; nothing is damaged: what was synced may not be written down".into();
+                    return "; nothing corrupted: the recovery point may not be checkpointed"
+                        .into();
                 }
                 self.lossy = true;
                 evidence.damaged.insert(id_of(node));
@@ -209,7 +210,7 @@ impl Faults {
                 let directory = cluster.data(node).join(of.directory());
                 return match damage(&mut cluster.world, &directory) {
                     Some(damaged) => format!("; {damaged}"),
-                    None => "; there is nothing to damage".into(),
+                    None => "; no data to corrupt".into(),
                 };
             }
             Trouble::Terminate(at) => {
@@ -309,7 +310,7 @@ impl Faults {
             let at = |trouble| process_of(trouble).map(|it| node_of(it, &cluster.layout));
             let meant = self.active.iter().any(|(_, it)| at(it) == Some(node));
             if !cluster.world.runs(node) && !meant {
-                evidence.tell("fault", format!("{place} has ended by itself"));
+                evidence.tell("fault", format!("{place} exited"));
                 self.stops(node, cluster);
                 self.active.push((now + RESTART_PAUSE_MS * MILLISECOND, Trouble::Kill(place)));
             }

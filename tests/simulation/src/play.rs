@@ -84,7 +84,7 @@ impl Play {
     fn run(&mut self) {
         self.cluster.start_all();
         if !self.becomes_whole(START_MAX) {
-            return self.object("start", "the cluster does not come up");
+            return self.object("start", "the cluster did not start");
         }
         let (began, finished) = self.start_clients();
         if !self.cluster.world.run_until(START_MAX, || began.get().is_some()) {
@@ -174,7 +174,7 @@ impl Play {
                 break;
             }
             if now() > began + CLIENTS_MAX {
-                let what = format!("clients wait for ever: {} s", CLIENTS_MAX / SECOND);
+                let what = format!("clients did not finish within {} s", CLIENTS_MAX / SECOND);
                 self.object("stuck", &what);
                 break;
             }
@@ -185,7 +185,7 @@ impl Play {
                 let subject = image.partitions.values().find(|it| it.isr.len() < it.replicas.len());
                 let subject = subject.map(|it| it.id.topic.to_string()).unwrap_or_default();
                 let what = format!(
-                    "{} s after the last fault the cluster is not whole: {deficits}",
+                    "{} s after the last fault the cluster has not recovered: {deficits}",
                     RECOVERY_MAX / SECOND
                 );
                 self.evidence.borrow_mut().object("recovery", subject, what);
@@ -208,7 +208,7 @@ impl Play {
         for Leaver { at, partition, broker } in self.cluster.metadata.take_leavers() {
             if !self.faults.explain_leaving(broker, at, lag_max_ms * MILLISECOND) {
                 let what = format!(
-                    "broker {broker} left the ISR of {partition}, but has not lagged for {lag_max_ms} ms and was not cut off"
+                    "broker {broker} left the ISR of {partition}, but has not lagged for {lag_max_ms} ms and there was no network partition"
                 );
                 self.evidence.borrow_mut().object("isr", &partition.topic, what);
             }
@@ -246,7 +246,7 @@ impl Play {
     fn check_unanswered_broker(&self, broker: i32) {
         if self.cluster.metadata.with(|image| image.is_active(broker)) {
             let what = format!(
-                "broker {broker} is active, although no controller could answer it for {} s",
+                "broker {broker} is active, although it received no controller response for {} s",
                 HANDOVER_MAX / SECOND
             );
             self.object("isolated", &what);
@@ -261,7 +261,7 @@ impl Play {
             .with(|image| image.brokers.values().filter(|it| image.is_active(it.id)).count());
         if active < brokers {
             let what = format!(
-                "{active} of {brokers} brokers are active, although only one controller has lost them, for {} s",
+                "{active} of {brokers} brokers are active, although only one controller has been partitioned from them for {} s",
                 HANDOVER_MAX / SECOND
             );
             self.object("isolated", &what);
@@ -296,7 +296,7 @@ impl Play {
             waiting.into_iter().find(|(topic, id)| long(*topic, id.partition)).map(|it| it.1);
         if let Some(id) = stuck {
             let what = format!(
-                "{id} still needs broker {isolated}, which no other broker has reached for {} s",
+                "the ISR of {id} still contains broker {isolated}, which has been partitioned from the other brokers for {} s",
                 HANDOVER_MAX / SECOND
             );
             self.evidence.borrow_mut().object("isolated", &id.topic, what);
@@ -318,7 +318,7 @@ impl Play {
             tell_finished.set(true);
         });
         if !self.cluster.world.run_until(4 * PATIENCE, || finished.get()) {
-            self.object("stuck", "the last reader does not come to an end");
+            self.object("stuck", "the final consumer did not finish");
         }
     }
 

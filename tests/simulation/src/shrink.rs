@@ -16,7 +16,8 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
         Ok(campaign.run(&mut worker, &["play", &trial.display().to_string()], None)?.kind)
     };
     let mut history = read_history(file)?;
-    let kind = kind_of(&history)?.ok_or_else(|| format!("{} holds", file.display()))?;
+    let kind = kind_of(&history)?
+        .ok_or_else(|| format!("{} passes, so there is nothing to shrink", file.display()))?;
     let mut tries = 1;
     loop {
         let mut shorter = false;
@@ -37,7 +38,7 @@ pub fn shrink(file: &Path, campaign: &Campaign) -> Result<(), String> {
     std::fs::remove_file(&trial).ok();
     std::fs::write(file, history.to_string()).map_err(|error| error.to_string())?;
     println!(
-        "{}: {kind}, {} lines are left after {tries} tries",
+        "{}: {kind}, {} lines remain after {tries} runs",
         file.display(),
         history.to_string().lines().count()
     );

@@ -13,7 +13,7 @@ const EVENTS_MAX: usize = 60;
 /// `again` is the command that plays the history once more.
 pub fn tell(name: &str, outcome: &Outcome, took: Duration, again: &str) -> String {
     let figures = format!(
-        "{} acknowledged, whole after {} ms, {} ms simulated, {} packets, trace {:016x}, {} ms",
+        "{} acknowledged, recovered in {} ms, {} ms simulated, {} packets, trace {:016x}, {} ms",
         outcome.acknowledged,
         outcome.recovery_ms,
         outcome.simulated_ms,
@@ -21,14 +21,17 @@ pub fn tell(name: &str, outcome: &Outcome, took: Duration, again: &str) -> Strin
         outcome.trace,
         took.as_millis()
     );
-    let Some(violation) = &outcome.violation else { return format!("{name}: holds, {figures}\n") };
-    let mut story = format!("{name}: BROKEN {}: {}\n", violation.kind, violation.what);
+    let Some(violation) = &outcome.violation else { return format!("{name}: passed, {figures}\n") };
+    let mut story = format!("{name}: FAILED {}: {}\n", violation.kind, violation.what);
     let all: Vec<&Event> = outcome.events.iter().collect();
     let concerned: Vec<&Event> = match all.len() > EVENTS_MAX {
         false => all.clone(),
         true => all
             .iter()
-            .filter(|event| event.who == "fault" || event.what.contains(&violation.subject))
+            .filter(|event| {
+                matches!(&*event.who, "fault" | "operator")
+                    || event.what.contains(&violation.subject)
+            })
             .copied()
             .collect(),
     };
@@ -40,8 +43,8 @@ pub fn tell(name: &str, outcome: &Outcome, took: Duration, again: &str) -> Strin
         writeln!(story, "  {line}").expect("a string takes everything");
     }
     if shown.len() < all.len() {
-        writeln!(story, "  ({} other events are left out)", all.len() - shown.len())
+        writeln!(story, "  ({} other events omitted)", all.len() - shown.len())
             .expect("a string takes everything");
     }
-    story + &format!("  {figures}\n  again: {again}\n")
+    story + &format!("  {figures}\n  reproduce: {again}\n")
 }

@@ -30,10 +30,10 @@ impl Worker {
         Ok(Self { process, output: BufReader::new(output) })
     }
 
-    /// Runs this program with these arguments, making `mistake`. Returns whether it ended well, and what it said.
-    pub fn run(&mut self, arguments: &[&str], mistake: &str) -> Result<(bool, String), String> {
-        let request = [&[mistake], arguments].concat().join(&SEPARATOR.to_string());
-        self.exchange(&request).map_err(|error| format!("a worker has ended: {error}"))
+    /// Runs this program with these arguments, with `mutant` enabled. Returns whether it ended well, and what it said.
+    pub fn run(&mut self, arguments: &[&str], mutant: &str) -> Result<(bool, String), String> {
+        let request = [&[mutant], arguments].concat().join(&SEPARATOR.to_string());
+        self.exchange(&request).map_err(|error| format!("a worker exited: {error}"))
     }
 
     fn exchange(&mut self, request: &str) -> std::io::Result<(bool, String)> {
@@ -67,13 +67,13 @@ pub fn work(perform: impl Fn(Vec<String>) -> i32) -> Result<bool, String> {
             return Ok(true);
         }
         let mut parts = request.trim_end_matches('\n').split(SEPARATOR).map(str::to_owned);
-        let mistake = parts.next().unwrap_or_default();
+        let mutant = parts.next().unwrap_or_default();
         // SAFETY: a worker has one thread.
         let code = match unsafe { libc::fork() } {
             0 => {
                 // SAFETY: as above. Standard error goes to standard output, so that panics are part of the result.
                 unsafe {
-                    std::env::set_var("JANUS_MISTAKE", mistake);
+                    std::env::set_var("JANUS_MISTAKE", mutant);
                     libc::dup2(1, 2);
                     let limit =
                         libc::rlimit { rlim_cur: CPU_SECONDS_MAX, rlim_max: CPU_SECONDS_MAX };
@@ -94,7 +94,7 @@ fn wait_for(child: libc::pid_t) -> i32 {
     match unsafe { libc::waitpid(child, &mut status, 0) } {
         pid if pid == child && libc::WIFEXITED(status) => libc::WEXITSTATUS(status),
         pid if pid == child && [libc::SIGXCPU, libc::SIGKILL].contains(&libc::WTERMSIG(status)) => {
-            println!("history: BROKEN endless: stopped after {CPU_SECONDS_MAX} s of CPU time");
+            println!("history: FAILED timeout: stopped after {CPU_SECONDS_MAX} s of CPU time");
             1
         }
         _ => 255,

@@ -53,7 +53,7 @@ impl Client {
             let failure = match code.and_then(accept) {
                 Ok(()) => return self.tell(format!("created topic {name}")),
                 Err(Failure::Refused(ErrorCode::TopicAlreadyExists)) => {
-                    return self.tell(format!("topic {name} is there already"));
+                    return self.tell(format!("topic {name} already exists"));
                 }
                 Err(failure) => failure,
             };
@@ -164,7 +164,7 @@ impl Client {
             accept(answer.map_or(0, |it| it.error_code))
         });
         if done.await.is_some() {
-            self.tell(format!("{of} is to move to brokers {to:?}"));
+            self.tell(format!("started reassigning {of} to brokers {to:?}"));
         }
     }
 }

@@ -52,7 +52,7 @@ impl Client {
     }
 
     pub(super) async fn ask_committed(&mut self, group: &str, of: &Partition) {
-        let wish = format!("learn what group {group} has committed of {of}");
+        let wish = format!("fetch the committed offset of group {group} for {of}");
         let told = self.insist(&wish, &of.topic, async |it: &mut Self| {
             let coordinator = it.wire.coordinator(group).await?;
             let before = it.topic_id(&of.topic);

@@ -112,7 +112,7 @@ impl Client {
 
     fn tell(&self, what: impl Into<String>) {
         let who = match self.number {
-            LAST_READER => "the last reader".to_owned(),
+            LAST_READER => "final consumer".to_owned(),
             number => format!("client {number}"),
         };
         self.evidence.borrow_mut().tell(who, what);
@@ -160,7 +160,7 @@ impl Client {
         let overdue = evidence.is_overdue(since);
         if overdue && !evidence.beyond_the_model.contains(of) {
             let what = format!(
-                "client {} still cannot {wish}, although nothing has been wrong for long: {failure}",
+                "client {} still cannot {wish} long after the last fault: {failure}",
                 self.number
             );
             evidence.object("stuck", of, what);

@@ -70,8 +70,7 @@ impl Client {
         if let Some(first) = fetched.out_of_range {
             if position >= first && known.is_some() {
                 let what = format!(
-                    "client {} has read {from} up to {position}, and now broker {leader} says that it ends before \
-                     that",
+                    "client {} has read {from} up to {position}, and now broker {leader} reports a lower log end offset",
                     self.number
                 );
                 self.evidence.borrow_mut().object("lost", from, what);
@@ -99,7 +98,7 @@ impl Client {
         self.positions.insert(place, fetched.next);
         if fetched.next == position && position < fetched.end {
             return Err(Failure::Silence(format!(
-                "nothing comes at {position}, before the end at {}",
+                "empty fetch at offset {position}, below the high watermark {}",
                 fetched.end
             )));
         }
@@ -137,7 +136,7 @@ impl Client {
         let answer = self.wire.ask(leader, &request, 13).await?;
         accept(answer.error_code)?;
         let data = answer.responses.first().and_then(|it| it.partitions.first());
-        let data = data.ok_or_else(|| Failure::Silence("an empty answer".into()))?;
+        let data = data.ok_or_else(|| Failure::Silence("empty response".into()))?;
         let mut fetched = Fetched {
             records: Vec::new(),
             next: position,
@@ -170,7 +169,7 @@ impl Client {
     }
 
     pub(super) async fn ask_end(&mut self, of: &Partition) {
-        let wish = format!("learn where {of} ends");
+        let wish = format!("list the end offset of {of}");
         let told = self.insist(&wish, &of.topic, async |it: &mut Self| {
             let before = it.topic_id(&of.topic);
             let least = before.map(|topic| it.evidence.borrow_mut().least_end(topic, of));
@@ -202,7 +201,7 @@ impl Client {
             ListOffsetsRequest { replica_id: -1, topics: vec![topic], ..Default::default() };
         let answer = self.wire.ask(leader, &request, 6).await?;
         let answer = answer.topics.first().and_then(|it| it.partitions.first());
-        let answer = answer.ok_or_else(|| Failure::Silence("an empty answer".into()))?;
+        let answer = answer.ok_or_else(|| Failure::Silence("empty response".into()))?;
         accept(answer.error_code)?;
         Ok(answer.offset)
     }

@@ -25,7 +25,7 @@ impl Client {
     /// Returns when the cluster has the mode that it did not have before, whoever asked for that.
     pub(super) async fn switch(&mut self) {
         let Some((ensemble, controllers)) = self.other_mode.clone() else {
-            return self.tell("the cluster has one mode for life");
+            return self.tell("memory mode cannot be switched");
         };
         let (since, mut left, mut told) = (now(), None, String::new());
         loop {
@@ -39,22 +39,21 @@ impl Client {
                             .tell(format!("the mode is {mode} now, in generation {generation}"));
                     }
                     match hint.target {
-                        Some(_) => "it is under way".to_owned(),
+                        Some(_) => "in progress".to_owned(),
                         None => match ask(client, &hint.home, &ensemble).await {
-                            Ok(()) => "asked for it".to_owned(),
+                            Ok(()) => "requested".to_owned(),
                             Err(problem) => problem,
                         },
                     }
                 }
             };
             if problem != told {
-                self.tell(format!("the switch of the mode: {problem}"));
+                self.tell(format!("mode switch: {problem}"));
                 told = problem;
             }
             if self.evidence.borrow().is_overdue(since) {
-                let what = format!(
-                    "the mode is not switched, although nothing has been wrong for long: {told}"
-                );
+                let what =
+                    format!("the mode switch is incomplete long after the last fault: {told}");
                 return self.evidence.borrow_mut().object("switch", "", what);
             }
             sleep(PAUSE).await;
@@ -95,7 +94,7 @@ async fn ask(mut client: ControllerClient, home: &Store, ensemble: &str) -> Resu
     let reply = client.change_mode(request).await;
     let reply = reply.map_err(|status| status.message().to_owned())?.into_inner();
     if reply.not_active.is_some() {
-        return Err("it is not active any more".into());
+        return Err("the controller is no longer active".into());
     }
     let unmet = reply.preconditions.into_iter().find(|it| !it.problem.is_empty());
     unmet.map_or(Ok(()), |it| Err(it.problem))

@@ -42,7 +42,7 @@ impl std::fmt::Display for Failure {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Refused(code) => f.write_str(code.name()),
-            Self::Silence(why) => write!(f, "no answer ({why})"),
+            Self::Silence(why) => write!(f, "no response ({why})"),
         }
     }
 }
@@ -107,7 +107,7 @@ impl Wire {
         let (stream, answer) = match timeout(ANSWER, asked).await {
             Ok(Ok(answered)) => answered,
             Ok(Err(error)) => return Err(Failure::Silence(error.to_string())),
-            Err(_) => return Err(Failure::Silence("it took too long".into())),
+            Err(_) => return Err(Failure::Silence("timed out".into())),
         };
         self.connections.insert(broker, stream);
         Ok(answer)
@@ -150,7 +150,7 @@ impl Wire {
         };
         let answer = self.ask_any(&request, 12).await?;
         let Some(topic) = answer.topics.first() else {
-            return Err(Failure::Silence("an answer without the topic".into()));
+            return Err(Failure::Silence("the response lacks the topic".into()));
         };
         if let Err(refused) = accept(topic.error_code) {
             // Another broker may know more.

@@ -99,20 +99,19 @@ impl Client {
             .await;
         let (topic, outcome, offset, said) = match written {
             Some((topic, Ok(offset))) if self.producer == Producer::Hasty => {
-                (topic, Outcome::Info, None, format!("the leader has them at {offset}"))
+                (topic, Outcome::Info, None, format!("acknowledged with acks=1 at {offset}"))
             }
             Some((topic, Ok(offset))) => {
                 // A duplicate of something older is acknowledged without its offset.
                 let offset = (offset >= 0).then_some(offset);
-                let said =
-                    offset.map_or("it was there".into(), |it| format!("acknowledged at {it}"));
+                let said = offset.map_or("duplicate".into(), |it| format!("acknowledged at {it}"));
                 (topic, Outcome::Ok, offset, said)
             }
             Some((topic, Err(failure))) => (topic, Outcome::Info, None, failure.to_string()),
             None => {
                 self.session = None;
                 let Some(topic) = doubtful else { return };
-                (topic, Outcome::Info, None, "given up".into())
+                (topic, Outcome::Info, None, "abandoned".into())
             }
         };
         self.tell(format!("{wish}: {said}"));
@@ -127,7 +126,7 @@ impl Client {
         let alone_since = self.metadata.alone_since(topic, to.index).filter(|_| in_touch);
         if wanted != Some("1") && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
             let what = format!(
-                "client {} got an acknowledgement for {to}, whose leader has long been alone in sync",
+                "client {} got an acknowledgement for {to}, whose ISR is below min.insync.replicas",
                 self.number
             );
             self.evidence.borrow_mut().object("unsafe", to, what);
@@ -181,12 +180,12 @@ impl Client {
         };
         let answer = self.wire.ask(leader, &request, 13).await?;
         let answer = answer.responses.first().and_then(|it| it.partition_responses.first());
-        let answer = answer.ok_or_else(|| Failure::Silence("an empty answer".into()))?;
+        let answer = answer.ok_or_else(|| Failure::Silence("empty response".into()))?;
         match accept(answer.error_code) {
             Ok(()) | Err(Failure::Refused(ErrorCode::DuplicateSequenceNumber)) => {}
             Err(Failure::Refused(code @ ErrorCode::OutOfOrderSequenceNumber)) => {
                 let what = format!(
-                    "broker {leader} refuses what client {} sends to {to} with {}, although everything before it \
+                    "broker {leader} rejected a batch of client {} for {to} with {}, although every earlier batch \
                      was acknowledged",
                     self.number,
                     code.name()

@@ -34,11 +34,11 @@ const CONTROLLER_PORT: u16 = 9093;
 /// How the controllers of a cluster agree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Mode {
-    /// They share a store in memory, and elections are instant: the cheapest way to test brokers.
+    /// A shared in-memory store with instant elections: the fastest way to test brokers.
     Memory,
-    /// By raft, each with a log of its own.
+    /// A raft quorum of the controllers.
     Raft,
-    /// They hold sessions with a ZooKeeper ensemble, and so do the brokers.
+    /// A simulated ZooKeeper ensemble.
     Zookeeper,
 }
 

@@ -96,7 +96,7 @@ impl Succession {
         let decides = stored.as_ref().is_none_or(|mode| name_of(&mode.serves) == store);
         if let Some(mode) = stored.filter(|mode| epoch.generation < mode.generation) {
             return Err(format!(
-                "{} took a change in epoch {epoch}, although it had been left for generation {}",
+                "{} accepted a write in epoch {epoch}, although it was superseded by generation {}",
                 describe(store),
                 mode.generation
             ));
@@ -112,7 +112,7 @@ impl Succession {
         let leaves = |record: &Record| matches!(record, Record::Mode(it) if it.generation > epoch.generation);
         if decides && epoch.generation < generation && !records.iter().any(leaves) {
             return Err(format!(
-                "{} took a change in epoch {epoch}, although {} serves in generation {generation}",
+                "{} accepted a write in epoch {epoch}, although {} serves in generation {generation}",
                 describe(store),
                 describe(serving)
             ));

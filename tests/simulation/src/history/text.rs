@@ -192,7 +192,7 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
                 "idempotent" => Producer::Idempotent,
                 "once" => Producer::Once,
                 "hasty" => Producer::Hasty,
-                other => return Err(format!("{other} is no kind of producer")),
+                other => return Err(format!("unknown producer type {other}")),
             };
             history.clients.push(Client { producer, steps: Vec::new() });
         }
@@ -204,11 +204,12 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
             let operation = words.operation(name)?;
             let times = if words.skip("times") { words.read()? } else { 1 };
             let pause_ms = if words.skip("pause") { words.read()? } else { 0 };
-            let client = history.clients.last_mut().ok_or("there is no client before it")?;
+            let client =
+                history.clients.last_mut().ok_or("an operation must follow a client line")?;
             client.steps.push(Step { operation, times, pause_ms });
         }
     }
-    words.0.next().map_or(Ok(()), |more| Err(format!("{more} is too much")))
+    words.0.next().map_or(Ok(()), |more| Err(format!("unexpected argument {more}")))
 }
 
 /// The rest of a line.
@@ -216,18 +217,18 @@ struct Words<'a>(SplitWhitespace<'a>);
 
 impl<'a> Words<'a> {
     fn word(&mut self) -> Result<&'a str, String> {
-        self.0.next().ok_or_else(|| "something is missing at the end".to_owned())
+        self.0.next().ok_or_else(|| "missing argument".to_owned())
     }
 
     fn read<T: FromStr>(&mut self) -> Result<T, String> {
         let word = self.word()?;
-        word.parse().map_err(|_| format!("{word} does not belong here"))
+        word.parse().map_err(|_| format!("invalid value {word}"))
     }
 
     fn expect(&mut self, wanted: &str) -> Result<(), String> {
         match self.word()? {
             word if word == wanted => Ok(()),
-            word => Err(format!("{word} stands where {wanted} should")),
+            word => Err(format!("expected {wanted}, found {word}")),
         }
     }
 
@@ -248,7 +249,7 @@ impl<'a> Words<'a> {
     fn list(&mut self) -> Result<Vec<i32>, String> {
         let word = self.word()?;
         let numbers = word.split(',').map(str::parse).collect::<Result<_, _>>();
-        numbers.map_err(|_| format!("{word} is no list of brokers"))
+        numbers.map_err(|_| format!("invalid broker list {word}"))
     }
 
     fn setting(&mut self) -> Result<Setting, String> {
@@ -285,7 +286,7 @@ impl<'a> Words<'a> {
             }
             "switch" => Operation::Switch,
             "wait" => Operation::Wait { until_ms: self.after("until")? },
-            other => return Err(format!("{other} is nothing that a client can do")),
+            other => return Err(format!("unknown operation {other}")),
         })
     }
 
@@ -305,7 +306,7 @@ impl<'a> Words<'a> {
             "slow-disk" => Trouble::SlowDisk { of: self.read()?, takes_ms: self.after("takes")? },
             "unreadable" => Trouble::Unreadable { of: self.read()?, on: self.after("on")? },
             "damage" => Trouble::Damage { of: self.read()?, on: self.after("on")? },
-            other => return Err(format!("{other} is no fault")),
+            other => return Err(format!("unknown fault {other}")),
         })
     }
 }
@@ -366,6 +367,6 @@ mod tests {
     #[test]
     fn an_error_names_its_line() {
         let error = parse("seed 1\nclient once\n  produce t/0 records x").unwrap_err();
-        assert_eq!(error, "line 3: produce t/0 records x: x does not belong here");
+        assert_eq!(error, "line 3: produce t/0 records x: invalid value x");
     }
 }

@@ -106,7 +106,7 @@ impl Evidence {
     /// Reports a violation. Only the first one counts.
     pub fn object(&mut self, kind: &'static str, subject: impl ToString, what: String) {
         if self.violation.is_none() {
-            self.tell("judge", what.clone());
+            self.tell("checker", what.clone());
             self.violation = Some(Violation { kind, subject: subject.to_string(), what });
         }
     }
@@ -213,9 +213,7 @@ impl Evidence {
         }
         log.latest = log.latest.max(end);
         if end < least {
-            let what = format!(
-                "the end of {partition} went back: a client was told {end}, although {least} was known before"
-            );
+            let what = format!("the end offset of {partition} decreased from {least} to {end}");
             self.object("end", partition, what);
         }
     }

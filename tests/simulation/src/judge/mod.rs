@@ -110,7 +110,7 @@ fn check_acknowledged(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut
         None => "there is nothing".to_owned(),
     };
     let what = format!(
-        "record {number} was acknowledged at {offset} of {}, and now {there} ({} of {} acknowledged records are gone)",
+        "record {number} was acknowledged at {offset} of {}, and now {there} ({} of {} acknowledged records are lost)",
         log.partition,
         missing.len(),
         log.acknowledged.len()
@@ -170,7 +170,7 @@ fn check_deleted(topic: Uuid, log: &Log, evidence: &mut Evidence) {
     let name = &log.partition.topic;
     if !evidence.deleted.contains(&topic) && !evidence.deletions_under_way.contains(name) {
         let what = format!(
-            "topic {name} is gone, or another one has its name, though nobody deleted this one"
+            "topic {name} is missing or has a different topic id, but no client deleted it"
         );
         evidence.object("vanished", name, what);
     }
