@@ -76,6 +76,13 @@ impl MemoryDisk {
         unsynced - kept
     }
 
+    /// An independent disk with the synced contents of this one.
+    pub fn backup(&self) -> Self {
+        let synced = self.lock().synced.clone();
+        let contents = Contents { written: synced.clone(), synced, ..Contents::default() };
+        Self { contents: Arc::new(Mutex::new(contents)), sync_time: self.sync_time.clone() }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Contents> {
         self.contents.lock().expect("nothing panics while holding it")
     }

@@ -20,7 +20,7 @@ pub enum Output {
 type Outputs = Vec<(ConnectionId, Output)>;
 
 /// Sessions, watches and the tree of an ensemble. Times are milliseconds of one clock that never goes back.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Ensemble {
     tick_ms: i64,
     zxid: i64,
@@ -33,7 +33,7 @@ pub struct Ensemble {
     ticked_ms: i64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Session {
     timeout_ms: i32,
     expires_ms: i64,
@@ -72,6 +72,25 @@ impl Ensemble {
             self.end_session(id, now_ms, &mut outputs);
             outputs.extend(connection.map(|it| (it, Output::Close)));
         }
+        outputs
+    }
+
+    /// What a copy of the data directory holds: znodes and sessions, but no connections or watches.
+    pub fn backup(&self) -> Self {
+        let mut copy = self.clone();
+        self.connections.keys().for_each(|connection| copy.disconnected(*connection));
+        copy
+    }
+
+    /// Deletes a znode and its descendants, like `deleteall` in ZooKeeper's shell. A missing znode is ignored.
+    pub fn delete_all(&mut self, path: &str) -> Outputs {
+        let mut outputs = Vec::new();
+        for child in self.tree.children(path).unwrap_or_default() {
+            outputs.extend(self.delete_all(&format!("{path}/{child}")));
+        }
+        let stamp = Stamp { zxid: self.zxid + 1, time_ms: self.ticked_ms, session: 0 };
+        let delete = Operation::Delete { path: path.to_owned(), version: -1 };
+        self.write(stamp, &[delete], &mut outputs).ok();
         outputs
     }
 
@@ -135,11 +154,16 @@ impl Ensemble {
         request: &Connect,
         outputs: &mut Outputs,
     ) {
+        if request.seen_zxid > self.zxid {
+            // ZooKeeper rejects a client that has seen a newer transaction than the server.
+            return outputs.push((connection, Output::Close));
+        }
         let (id, tick) = (request.session, self.tick_ms as i32);
         let timeout_ms = request.timeout_ms.clamp(2 * tick, 20 * tick);
         let id = if id == 0 {
             self.zxid += 1;
-            self.zxid << 16 | 1
+            // Unique even after a restore, which reuses zxids.
+            self.zxid << 32 | connection as i64
         } else if self.sessions.contains_key(&id) && request.password == password(id) {
             id
         } else {

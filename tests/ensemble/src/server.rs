@@ -44,6 +44,21 @@ impl Server {
         Self { bytes_per_ms, ..self }
     }
 
+    /// See [`Ensemble::backup`].
+    pub fn backup(&self) -> Ensemble {
+        self.shared().ensemble.backup()
+    }
+
+    /// Replaces all data. Every server must be stopped.
+    pub fn restore(&self, backup: Ensemble) {
+        self.shared().ensemble = backup;
+    }
+
+    /// See [`Ensemble::delete_all`].
+    pub fn delete_all(&self, path: &str) {
+        self.shared().with(|ensemble| ensemble.delete_all(path));
+    }
+
     /// Serves until it is dropped.
     pub async fn serve(self, listener: TcpListener) {
         let mut connections = JoinSet::new();

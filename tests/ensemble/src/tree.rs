@@ -29,7 +29,7 @@ pub(crate) struct Stamp {
     pub(crate) session: i64,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct Tree {
     znodes: BTreeMap<Key, Znode>,
 }
