@@ -58,7 +58,7 @@ impl ControllerStores {
             Ok(text) => {
                 let remembered: Remembered = serde_json::from_str(&text).map_err(|error| {
                     let advice =
-                        "restore it, or remove this controller's directory and add it anew";
+                        "restore it, or remove this controller's directory and add it to the quorum again";
                     Failure::Configuration(anyhow!("{}: {error}; {advice}", path.display()))
                 })?;
                 Ok(self.with_new_ensemble(remembered))
@@ -185,7 +185,7 @@ impl ControllerStores {
                 name.strip_prefix("metadata-").is_some_and(|id| Uuid::parse_str(id).is_ok());
             if is_group && !needed.contains(&path) {
                 match fs::remove_dir_all(&path) {
-                    Ok(()) => info!("Removed {}, a quorum that was left", path.display()),
+                    Ok(()) => info!("Removed {}, the log of a previous quorum", path.display()),
                     Err(error) => warn!("Cannot remove {}: {error}", path.display()),
                 }
             }

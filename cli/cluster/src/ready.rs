@@ -21,7 +21,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A server whose process is gone.
 #[derive(Debug, thiserror::Error)]
-#[error("{id} ended before it served\n{log}")]
+#[error("{id} exited before it was ready\n{log}")]
 pub(super) struct Ended {
     pub id: ServerId,
     /// The end of its log, under the name of the file.
@@ -188,6 +188,6 @@ async fn wait_until_topics_can_be_created(bootstrap: &str) -> Result<()> {
 
 async fn first_answer(bootstrap: &str, request: &CreateTopicsRequest) -> Result<ErrorCode> {
     let response = Client::connect(bootstrap).await?.call_controller(request).await?;
-    let topic = response.topics.first().context("the answer names no topic")?;
+    let topic = response.topics.first().context("the response contains no topic")?;
     Ok(topic.error_code.into())
 }

@@ -56,7 +56,7 @@ impl LocalCluster {
     /// serve once [`LocalCluster::wait_until_started`] has returned.
     pub async fn launch(&self, options: &UpOptions) -> Result<Started> {
         fs::create_dir_all(&self.data)
-            .with_context(|| format!("create the folder {}", self.data.display()))?;
+            .with_context(|| format!("create directory {}", self.data.display()))?;
         let _lock = lock(&self.data).await?;
         let (mut state, mut started) = match self.state_if_any()? {
             Some(state) => self.adopt(state, options)?,
@@ -143,14 +143,16 @@ impl LocalCluster {
             zookeepers: if own_ensemble { options.zookeepers.unwrap_or(3) } else { 0 },
         };
         let wanted = options.port.unwrap_or(9092);
-        let (servers, claims) = ports::choose(wanted, sizes)
-            .with_context(|| format!("no free ports from {wanted} on; name others with --port"))?;
+        let (servers, claims) = ports::choose(wanted, sizes).with_context(|| {
+            format!("no free ports at or above {wanted}; choose others with --port")
+        })?;
         let mut notes = Vec::new();
         let cluster_id = random_cluster_id().to_string();
         let mut state = ClusterState::new(cluster_id, mode, servers);
         if let Some(port) = first_port(&state).filter(|port| wanted != 0 && *port != wanted) {
-            notes
-                .push(format!("ports from {wanted} on are taken; this cluster uses {port} and up"));
+            notes.push(format!(
+                "ports starting at {wanted} are in use; this cluster uses {port} and up"
+            ));
         }
         state.foreign_zookeeper = options.zookeeper.clone();
         self.write_files(&state, &options.set)?;
@@ -201,7 +203,7 @@ impl LocalCluster {
         if let Some(wanted) = options.zookeeper.as_ref().filter(|it| connect.as_ref() != Some(it)) {
             let has = connect.map_or("no ensemble".into(), |connect| format!("ensemble {connect}"));
             return Err(Usage::new(format!(
-                "the cluster in {data} has {has}, not {wanted}; leave out --zookeeper, or choose \
+                "the cluster in {data} has {has}, not {wanted}; omit --zookeeper, or choose \
                  another --data"
             ))
             .into());
@@ -217,7 +219,7 @@ impl LocalCluster {
                 let more =
                     if role == Role::Broker { " (`janus brokers add` adds one)" } else { "" };
                 return Err(Usage::new(format!(
-                    "the cluster in {data} has {has} {role}s, not {wanted}{more}; leave out \
+                    "the cluster in {data} has {has} {role}s, not {wanted}{more}; omit \
                      --{role}s, or choose another --data"
                 ))
                 .into());
@@ -226,7 +228,7 @@ impl LocalCluster {
         let (wanted, has) = (options.port.filter(|port| *port != 0), first_port(&state));
         if let Some((wanted, has)) = wanted.zip(has).filter(|(wanted, has)| wanted != has) {
             return Err(Usage::new(format!(
-                "the cluster in {data} uses the ports from {has} on, not from {wanted}; leave out \
+                "the cluster in {data} uses ports starting at {has}, not {wanted}; omit \
                  --port, or choose another --data"
             ))
             .into());
@@ -251,8 +253,8 @@ impl LocalCluster {
             for port in server.ports() {
                 if !claims.add(port) {
                     bail!(
-                        "port {port} of {} is taken by another program; stop that program (`ss -ltnp \
-                         'sport = :{port}'` names it) and try again",
+                        "port {port} of {} is in use by another program; stop that program (`ss -ltnp \
+                         'sport = :{port}'` shows it) and try again",
                         server.id
                     );
                 }
@@ -264,7 +266,7 @@ impl LocalCluster {
     pub(super) fn spawn(&self, id: ServerId) -> Result<Process> {
         let ours = |binary| {
             let arguments = vec![id.properties(&self.data).display().to_string()];
-            let advice = "build it with `make build`, or set JANUS_BIN_DIR to its folder";
+            let advice = "build it with `make build`, or set JANUS_BIN_DIR to its directory";
             (self.binaries.join(binary), arguments, advice)
         };
         let (program, arguments, advice) = match id.role {

@@ -11,7 +11,7 @@ use crate::output::Table;
 use client::Client;
 use cluster::{Quorum as Told, QuorumView, tool_credentials};
 
-/// Look at the controllers, and change who votes
+/// Inspect the controller quorum and change its voters
 #[derive(Debug, Subcommand)]
 pub(crate) enum Quorum {
     Status(QuorumStatusCommand),
@@ -21,16 +21,16 @@ pub(crate) enum Quorum {
     Recover(QuorumRecoverCommand),
 }
 
-/// Show the controllers: who is active, who votes, how far each is
+/// Show the role and log end offset of each controller
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus quorum status")]
 pub(crate) struct QuorumStatusCommand {}
 
-/// Go on without most of the voters, when their disks are lost for good
+/// Recover after the permanent loss of a majority of the voters
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The controllers that run form a new quorum, which begins with the newest copy of the metadata that \
-                  any server has.\n\nExample:\n  janus quorum recover"
+    after_help = "The running controllers form a new quorum from the newest surviving copy of the metadata. \
+                  Same as `janus mode recover`.\n\nExample:\n  janus quorum recover"
 )]
 pub(crate) struct QuorumRecoverCommand {
     #[command(flatten)]
@@ -79,17 +79,17 @@ impl Quorum {
 async fn fetch(common: &Common) -> Result<QuorumStatus> {
     if let Some(cluster) = common.local()? {
         return of_controllers(cluster.describe_quorum().await?)
-            .context("no controller answers; look with `janus status`");
+            .context("no controller responds; check `janus status`");
     }
     let mut client = Client::connect(&common.bootstrap()?).await?;
     let view = QuorumView::fetch(&mut client)
         .await?
-        .context("the cluster does not describe its quorum of controllers")?;
+        .context("the cluster does not describe its controller quorum")?;
     if let (Some(secret), Some(cluster_id)) = (common.secret()?, client.cluster_id.as_deref()) {
         let told = view.ask(cluster_id, &tool_credentials(&secret, cluster_id)).await;
         return of_controllers(told).context(
-            "the controllers do not answer; is this the secret of that cluster, and does it run \
-             Janus?",
+            "the controllers do not respond; check the secret file, and that the cluster runs \
+             Janus",
         );
     }
     Ok(of_remote(client.cluster_id.clone(), &view))

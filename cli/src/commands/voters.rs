@@ -25,34 +25,34 @@ const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A new voter first fetches all metadata.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// Let a controller vote that runs already
+/// Add a running controller to the voters
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus quorum add 104@machine-4.example:9093")]
 pub(crate) struct QuorumAddCommand {
-    /// Its node.id, and where it listens
+    /// The controller's node.id and listener address
     #[arg(value_name = "ID@HOST:PORT", value_parser = parse_voter)]
     controller: (i32, String),
 }
 
-/// Take a controller's vote away, and forget it
+/// Remove a controller from the voters and unregister it
 ///
-/// Do so also in ZooKeeper mode when a controller is gone for good: a switch of the mode needs all that are known.
+/// Also use this in ZooKeeper mode for a decommissioned controller: a mode switch needs every registered controller.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus quorum remove 104")]
 pub(crate) struct QuorumRemoveCommand {
-    /// Its node.id
+    /// The controller's node.id
     id: i32,
 }
 
-/// Give the vote of a lost disk to the controller that runs in its place
+/// Replace a voter that lost its disk
 #[derive(Debug, Args)]
 #[command(
     after_help = "Format the new disk and start the controller first.\n\nExample:\n  janus quorum replace 102"
 )]
 pub(crate) struct QuorumReplaceCommand {
-    /// The node.id of both
+    /// The node.id of the old and the new controller
     id: i32,
-    /// Where the new one listens [default: where the old one did]
+    /// Listener address of the new controller [default: unchanged]
     #[arg(long, value_name = "HOST:PORT", value_parser = parse_endpoint)]
     at: Option<String>,
 }
@@ -86,8 +86,8 @@ impl QuorumRemoveCommand {
         };
         let removed = removed.with_context(|| {
             format!(
-                "controller {} is not forgotten yet: upgrade all controllers if they are of different versions, and say \
-                 it again",
+                "controller {} is still registered: upgrade all controllers to the same version, and run \
+                 the command again",
                 self.id
             )
         })?;
@@ -115,7 +115,7 @@ impl QuorumReplaceCommand {
         let added = controllers.change(self.id, Change::AddAt(endpoint.clone())).await;
         added.with_context(|| {
             format!(
-                "controller {} has no vote now; when it runs, say `janus quorum add {0}@{endpoint}`",
+                "controller {} is no longer a voter; start it, then run `janus quorum add {0}@{endpoint}`",
                 self.id
             )
         })
@@ -137,11 +137,11 @@ impl Controllers {
             return Self::of(&cluster).await;
         }
         let secret = common.secret()?.context(
-            "controllers listen to those who know the cluster's secret: name its file with \
+            "the controllers require the cluster secret: pass its file with \
              --secret-file",
         )?;
         let mut client = common.client().await?;
-        let untold = "the cluster does not describe its quorum of controllers; does it run Janus?";
+        let untold = "the cluster does not describe its controller quorum; does it run Janus?";
         let cluster_id = client.cluster_id.clone().context(untold)?;
         let credentials = tool_credentials(&secret, &cluster_id);
         let view = QuorumView::fetch(&mut client).await?.context(untold)?;
@@ -205,13 +205,14 @@ impl Controllers {
 
     pub(super) async fn connect_to_active(&self) -> Result<ControllerClient> {
         let active = self.active();
-        let active = active.context("no controller is active: most of the voters must run")?;
+        let active =
+            active.context("no controller is active: a majority of the voters must be running")?;
         self.connect(&self.member(active)?.endpoint).await
     }
 
     pub(super) fn view(&self) -> Result<&DescribeQuorumReply> {
         self.quorum.view.as_ref().context(
-            "the controllers do not answer; do they run, and is this the secret of their cluster?",
+            "the controllers do not respond; check that they are running, and the secret file",
         )
     }
 
@@ -223,7 +224,7 @@ impl Controllers {
         let members = &self.view()?.members;
         members.iter().find(|it| it.id == id).with_context(|| {
             let known: Vec<String> = members.iter().map(|it| it.id.to_string()).collect();
-            format!("controller {id} is no member of the quorum: {} are", known.join(", "))
+            format!("controller {id} is not a member of the quorum (members: {})", known.join(", "))
         })
     }
 
@@ -235,7 +236,7 @@ impl Controllers {
             Some(found) if *found == id => Ok(()),
             Some(found) => bail!("{endpoint} is controller {found}, not {id}"),
             None => bail!(
-                "no controller of this cluster answers at {endpoint}: format its disk (`janus \
+                "no controller of this cluster responds at {endpoint}: format its disk (`janus \
                  format`) and start it first"
             ),
         }
@@ -250,7 +251,7 @@ impl Controllers {
         let changed = client.change_quorum(request).await;
         let reply = changed.map_err(|status| anyhow!("{}", status.message()))?.into_inner();
         if reply.not_active.is_some() {
-            bail!("another controller has become active meanwhile: say it again");
+            bail!("the active controller changed: run the command again");
         }
         Ok(())
     }
@@ -289,7 +290,7 @@ pub(super) async fn submit(
     let reply = client.submit(request).await.map_err(|status| anyhow!("{}", status.message()))?;
     let reply = reply.into_inner();
     if reply.not_active.is_some() {
-        bail!("another controller has become active meanwhile: say it again");
+        bail!("the active controller changed: run the command again");
     }
     let outcome = reply.outcomes.first().context("the controller sent no outcome")?;
     codec::decode_outcome(outcome)?.map_err(|refusal| anyhow!("{refusal}"))

@@ -74,10 +74,10 @@ fn check_isr(partition: &Partition, request: &AlterPartition) -> Result<(), Cont
     let members = || request.isr.iter().map(|(member, _)| *member);
     for (index, member) in members().enumerate() {
         if !partition.replicas.contains(&member) {
-            return invalid(format!("{member} is no replica of {}", partition.id));
+            return invalid(format!("{member} is not a replica of {}", partition.id));
         }
         if members().take(index).any(|it| it == member) {
-            return invalid(format!("{member} stands twice in the ISR of {}", partition.id));
+            return invalid(format!("{member} appears twice in the ISR of {}", partition.id));
         }
     }
     // A leader may leave it, unlike in Kafka, but only to others.
@@ -88,7 +88,7 @@ fn check_isr(partition: &Partition, request: &AlterPartition) -> Result<(), Cont
         return invalid(format!("{} cannot grow its ISR while it is recovering", partition.id));
     }
     if request.recovering && !partition.recovering {
-        return invalid(format!("{} has recovered already", partition.id));
+        return invalid(format!("{} has already recovered", partition.id));
     }
     Ok(())
 }

@@ -93,7 +93,7 @@ fn a_cluster_is_made_used_broken_mended_and_removed() {
     assert_eq!(values.len(), 100);
     let error = folder.fail("up --detach --brokers 5", 2);
     assert!(error.contains("3 brokers") && error.contains("janus brokers add"), "{error}");
-    assert!(folder.fail("up --detach --port 33500", 2).contains("leave out --port"));
+    assert!(folder.fail("up --detach --port 33500", 2).contains("omit --port"));
 
     let running = pids(&folder.status());
     folder.run("down --wipe --yes");
@@ -193,7 +193,7 @@ fn two_clusters_do_not_meet() {
     let port = first.as_str().unwrap().rsplit(':').next().unwrap();
     let output = two.command(&format!("up --port {port} {small} -o json")).output().unwrap();
     let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && stderr.contains("are taken"), "{stderr}");
+    assert!(output.status.success() && stderr.contains("are in use"), "{stderr}");
     let second: Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_ne!(first, second["bootstrap"]);
     one.run("topics create only-here");

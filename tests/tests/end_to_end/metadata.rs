@@ -64,7 +64,7 @@ fn metadata_is_exported_compared_verified_watched_and_imported() {
         assert!(refused.status.success(), "an import that is repeated changes nothing: {refused}");
         cluster.create_topic("own", 1, &[]);
         let refused = cluster.janus(&format!("metadata import {export}")).run().failure(1);
-        assert!(refused.contains("topic 'own' of its own"), "{refused}");
+        assert!(refused.contains("already has a topic 'own'"), "{refused}");
 
         let new = Cluster::start(cluster.mode, &[]);
         assert_eq!(new.json(&format!("metadata import {export}"))["topics"], 1);

@@ -18,11 +18,11 @@ use crate::output::print;
 
 const FORMAT: u32 = 1;
 
-/// Save all metadata: topics, partitions, configuration, registrations; no records of topics
+/// Export cluster metadata: topics, partitions, configuration and registrations, without topic data
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus metadata export cluster.json")]
 pub(crate) struct MetadataExportCommand {
-    /// Where to [default: stdout]
+    /// Output file [default: stdout]
     file: Option<PathBuf>,
 }
 

@@ -16,13 +16,13 @@ use crate::arguments::Common;
 use crate::commands::topics::wait_until_visible;
 use crate::commands::voters::{Controllers, submit};
 
-/// Give a new, empty cluster the topics and the configuration of an export
+/// Create the topics and configuration of an export in an empty cluster
 #[derive(Debug, Args)]
-#[command(after_help = "Records of topics are no metadata: the topics are empty.\n\nExample:\n  \
+#[command(after_help = "An export has no topic data: the topics start out empty.\n\nExample:\n  \
                   janus metadata import cluster.json")]
 pub(crate) struct MetadataImportCommand {
     file: PathBuf,
-    /// Choose brokers for the replicas anew, instead of the numbers that they had
+    /// Compute a new replica assignment instead of using the exported broker ids
     #[arg(long)]
     place_anew: bool,
 }
@@ -39,7 +39,7 @@ impl MetadataImportCommand {
             .find(|it| export.topics.get(&it.name).is_none_or(|exported| exported.id != it.id));
         if let Some(topic) = stranger {
             bail!(
-                "the cluster has a topic '{}' of its own: only a new, empty cluster can be given the \
+                "the cluster already has a topic '{}': only a new, empty cluster can import the \
                  metadata of another one",
                 topic.name
             );
@@ -47,8 +47,8 @@ impl MetadataImportCommand {
         let missing = self.missing_brokers(&export, &here);
         if !missing.is_empty() {
             bail!(
-                "the export places replicas on brokers {missing:?}, which are not here: start them, or \
-                 have the replicas placed with --place-anew"
+                "the export places replicas on brokers {missing:?}, which are not registered: start them, or \
+                 compute a new assignment with --place-anew"
             );
         }
         let mut client = controllers.connect_to_active().await?;
@@ -57,7 +57,7 @@ impl MetadataImportCommand {
         for (name, command) in configured.iter().chain(&topics) {
             submit(&mut client, &controllers.cluster_id, "janus metadata import", command)
                 .await
-                .with_context(|| format!("{name}; say it again to go on from there"))?;
+                .with_context(|| format!("{name}; run the command again to resume"))?;
         }
         // Brokers hear of topics in the order of their creation.
         if let Some(last) = export.topics.keys().rfind(|it| !here.topics.contains_key(*it)) {

@@ -15,7 +15,7 @@ use cluster::{Known, Updates};
 
 pub(super) use export::read as read_export;
 
-/// Save what a cluster knows about itself, compare it, check it, and see it change
+/// Export, import, compare, verify and watch cluster metadata
 #[derive(Debug, Subcommand)]
 pub(crate) enum Metadata {
     Export(export::MetadataExportCommand),
@@ -47,6 +47,6 @@ async fn follow(controllers: &Controllers, known: Known) -> Result<Updates> {
 async fn fetch(controllers: &Controllers) -> Result<Known> {
     let mut updates = follow(controllers, Known::default()).await?;
     let told = updates.next().await.map_err(|status| anyhow!("{}", status.message()))?;
-    told.context("another controller has become active meanwhile: say it again")?;
+    told.context("the active controller changed: run the command again")?;
     Ok(updates.known().clone())
 }

@@ -36,14 +36,15 @@ struct Row {
 impl MetadataVerifyCommand {
     pub(super) async fn run(self, common: &Common) -> Result<()> {
         let controllers = Controllers::with_active(common).await?;
-        let active =
-            controllers.active().context("no controller is active: nobody to compare with")?;
+        let active = controllers
+            .active()
+            .context("no controller is active, so there is no reference to compare with")?;
         let deadline = Instant::now() + SETTLED_WITHIN;
         let (believed, found) = loop {
             let copies = copies_of(&controllers, Duration::ZERO, true).await;
             let believed =
                 copies.iter().find(|it| it.controller == active && it.origin == "memory");
-            let believed = believed.context("the active controller does not answer")?.clone();
+            let believed = believed.context("the active controller does not respond")?.clone();
             let found: Vec<Copy> = copies.into_iter().filter(|it| it.origin == "store").collect();
             let mut silent: Vec<i32> = controllers.endpoints().into_keys().collect();
             silent.retain(|id| found.iter().all(|it| it.controller != *id));
@@ -53,10 +54,10 @@ impl MetadataVerifyCommand {
             }
             if Instant::now() >= deadline {
                 let reason = match &silent[..] {
-                    [] => "the metadata changes all the time, or a controller lags behind: no two \
-                           copies are of the same moment"
+                    [] => "the metadata keeps changing, or a controller is lagging: the \
+                           copies are at different offsets"
                         .to_owned(),
-                    silent => format!("nothing is known of the store of controllers {silent:?}"),
+                    silent => format!("cannot read the store of controllers {silent:?}"),
                 };
                 return Err(Unknown(reason).into());
             }
@@ -83,7 +84,7 @@ impl MetadataVerifyCommand {
             let differences = difference::differences(&believed.image, &other.image);
             let lines: Vec<String> = differences.iter().map(ToString::to_string).collect();
             common.output().note(format!(
-                "what controller {} finds in the store, against what the active one believes:\n{}",
+                "differences between the active controller and the store of controller {}:\n{}",
                 other.controller,
                 lines.join("\n")
             ));
@@ -93,7 +94,7 @@ impl MetadataVerifyCommand {
 }
 
 fn table(rows: &[Row]) -> Table {
-    let mut table = Table::new(["controller", "offset", "fingerprint", "as the active one"]);
+    let mut table = Table::new(["controller", "offset", "fingerprint", "compared with active"]);
     for row in rows {
         let same = if row.same { "same" } else { "DIFFERS" };
         table.row([

@@ -15,11 +15,11 @@ use cluster::Known;
 /// Rest before the next active controller is looked for.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Print every change as it happens, through failovers and switches of the mode
+/// Print every change as it happens, across failovers and mode switches
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus metadata watch --max 10")]
 pub(crate) struct MetadataWatchCommand {
-    /// End after so many changes [default: never]
+    /// Exit after this many changes [default: never]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     max: Option<u64>,
 }
@@ -37,7 +37,7 @@ impl MetadataWatchCommand {
     pub(super) async fn run(self, common: &Common) -> Result<()> {
         let controllers = Controllers::with_active(common).await?;
         let (mut known, mut left) = (super::fetch(&controllers).await?, self.max);
-        common.output().note("watching; Ctrl-C ends it");
+        common.output().note("watching; press Ctrl-C to stop");
         loop {
             let updates = match Controllers::with_active(common).await {
                 Ok(controllers) => super::follow(&controllers, known.clone()).await,
