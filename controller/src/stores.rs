@@ -29,6 +29,8 @@ use metadata_raft::{Groups, RaftConfig, Voter};
 use crate::{Failure, raft, zookeeper};
 
 const FILE: &str = "coordination.json";
+/// An empty file with this extension keeps the log of the same name from being removed.
+const KEEP_EXTENSION: &str = "keep";
 
 #[derive(Serialize, Deserialize)]
 struct Remembered {
@@ -178,19 +180,61 @@ impl ControllerStores {
             Store::ZooKeeper { .. } => None,
         });
         let needed: Vec<PathBuf> = needed.chain([self.group_directory(opening)]).collect();
-        let entries = fs::read_dir(&self.directory.path).into_iter().flatten().flatten();
-        for path in entries.map(|entry| entry.path()) {
-            let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-            let is_group =
-                name.strip_prefix("metadata-").is_some_and(|id| Uuid::parse_str(id).is_ok());
-            if is_group && !needed.contains(&path) {
-                match fs::remove_dir_all(&path) {
-                    Ok(()) => info!("Removed {}, the log of a previous quorum", path.display()),
-                    Err(error) => warn!("Cannot remove {}: {error}", path.display()),
-                }
+        let groups = group_directories(&self.directory.path).unwrap_or_default();
+        for path in groups.iter().filter(|path| !needed.contains(path)) {
+            if let Err(error) = retire(path) {
+                warn!("Cannot remove {}: {error}", path.display());
             }
         }
     }
+}
+
+/// The logs of all quorums but the first one.
+fn group_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut groups = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let name = entry?.file_name();
+        let id = name.to_str().and_then(|name| name.strip_prefix("metadata-"));
+        if id.is_some_and(|id| Uuid::parse_str(id).is_ok()) {
+            groups.push(directory.join(name));
+        }
+    }
+    groups.sort();
+    Ok(groups)
+}
+
+/// A switch has copied the log of the quorum that it left. A recovery may have used an older copy than this log.
+fn retire(group: &Path) -> io::Result<()> {
+    let marker = group.with_extension(KEEP_EXTENSION);
+    if !marker.try_exists()? {
+        fs::remove_dir_all(group)?;
+        info!("Removed {}, the log of a previous quorum", group.display());
+        return Ok(());
+    }
+    let kept = group.with_extension("abandoned");
+    fs::rename(group, &kept)?;
+    fs::File::open(kept.parent().unwrap_or(&kept))?.sync_all()?;
+    warn!(
+        "Kept the log of a quorum that a recovery replaced as {}; delete it when it is no longer needed",
+        kept.display()
+    );
+    fs::remove_file(marker)
+}
+
+/// Marks the existing logs to be kept, if `hint` is the first one on this disk to mention a recovery.
+fn mark_abandoned_groups(directory: &Path, hint: &Hint) -> io::Result<()> {
+    if hint.lost_before == 0 {
+        return Ok(());
+    }
+    let stored = fs::read(directory.join(FILE)).ok();
+    let stored = stored.and_then(|bytes| serde_json::from_slice::<Remembered>(&bytes).ok());
+    if stored.is_some_and(|it| it.hint.lost_before >= hint.lost_before) {
+        return Ok(());
+    }
+    for group in group_directories(directory)? {
+        fs::File::create(group.with_extension(KEEP_EXTENSION))?.sync_all()?;
+    }
+    fs::File::open(directory)?.sync_all()
 }
 
 #[async_trait]
@@ -251,6 +295,7 @@ impl Stores for ControllerStores {
 
 /// All or nothing, and on disk before it returns.
 fn write(directory: &Path, remembered: &Remembered) -> io::Result<()> {
+    mark_abandoned_groups(directory, &remembered.hint)?;
     let text = serde_json::to_string_pretty(remembered).expect("a hint is JSON");
     let (path, draft) = (directory.join(FILE), directory.join("coordination.json.new"));
     let mut file = fs::File::create(&draft)?;
@@ -283,6 +328,28 @@ mod tests {
             addresses: BTreeMap::new(),
             groups: Groups::default(),
         }
+    }
+
+    #[test]
+    fn a_quorum_log_is_kept_after_a_recovery_and_removed_after_a_switch() {
+        let root = tempfile::tempdir().unwrap();
+        let id = ClusterId::from_random_bytes([7; 16]);
+        directory::format(root.path(), id, 101, Uuid::nil()).unwrap();
+        let stores = stores(root.path(), "zk1:2181");
+        let open = |generation: u32, lost_before| {
+            let group = Uuid::from_u128(generation.into());
+            let home = Store::Raft { group, voters: Vec::new() };
+            stores.write_hint(&Hint { generation, home, target: None, lost_before }).unwrap();
+            stores.remove_left_groups(group);
+            let path = stores.group_directory(group);
+            fs::create_dir(&path).unwrap();
+            fs::write(path.join("log"), "entries").unwrap();
+            path
+        };
+        let (lost, recovered, current) = (open(2, 0), open(4, 4), open(6, 4));
+        assert_eq!(fs::read(lost.with_extension("abandoned").join("log")).unwrap(), b"entries");
+        assert!(!recovered.with_extension("abandoned").exists());
+        assert_eq!(group_directories(root.path()).unwrap(), [current]);
     }
 
     #[test]

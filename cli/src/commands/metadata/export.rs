@@ -10,7 +10,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use metadata::{ClusterImage, ControllerEpoch, Position, Record};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::arguments::Common;
 use crate::commands::voters::Controllers;
@@ -88,28 +88,55 @@ fn render(header: &Header, image: &ClusterImage) -> String {
     text
 }
 
-/// Reads an export, and makes sure that it is whole.
+/// Reads an export and verifies its hash.
 pub(crate) fn read(path: &Path) -> Result<(Header, ClusterImage)> {
     let name = path.display();
-    let text = fs::read_to_string(path).with_context(|| format!("read {name}"))?;
-    parse(&text).with_context(|| format!("{name} is no export that can be used"))
+    let bytes = fs::read(path).with_context(|| format!("read {name}"))?;
+    let parsed = decode(&bytes).and_then(|text| parse(&text));
+    parsed.with_context(|| format!("{name} is not a valid metadata export"))
 }
 
+/// Editors add a byte order mark, and a redirection in Windows PowerShell writes UTF-16.
+fn decode(bytes: &[u8]) -> Result<String> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
+        String::from_utf16(&units).context("invalid UTF-16")
+    };
+    match bytes {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        [0x1f, 0x8b, ..] => bail!("it is compressed: run gunzip on it first"),
+        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
+            Ok(str::from_utf8(rest).context("save it as UTF-8")?.to_owned())
+        }
+    }
+}
+
+/// Accepts the JSON values in any layout, and also as one array (`jq --slurp`).
 fn parse(text: &str) -> Result<(Header, ClusterImage)> {
-    let mut lines = text.lines().enumerate();
-    let (_, first) = lines.next().context("it is empty")?;
+    if text.trim_start().starts_with('[') {
+        let values: Vec<Value> = serde_json::from_str(text)?;
+        return assemble(values.into_iter().map(Ok));
+    }
+    assemble(serde_json::Deserializer::from_str(text).into_iter())
+}
+
+fn assemble(
+    mut values: impl Iterator<Item = serde_json::Result<Value>>,
+) -> Result<(Header, ClusterImage)> {
+    let header = values.next().context("it is empty")?.and_then(serde_json::from_value);
     let header: Header =
-        serde_json::from_str(first).context("line 1 is not that of `janus metadata export`")?;
+        header.context("it does not start with the header that `janus metadata export` writes")?;
     if header.janus_metadata > FORMAT {
-        bail!("it has format {}, newer than this janus knows ({FORMAT})", header.janus_metadata);
+        bail!("its format {} is newer than {FORMAT}: upgrade janus", header.janus_metadata);
     }
     let mut image = ClusterImage::default();
-    for (number, line) in lines {
-        let record = serde_json::from_str(line).with_context(|| format!("line {}", number + 1))?;
-        image.apply(&record);
+    for (index, value) in values.enumerate() {
+        let record = value.and_then(serde_json::from_value);
+        image.apply(&record.with_context(|| format!("record {}", index + 1))?);
     }
     if image.hash() != header.hash {
-        bail!("it was cut off or changed: its hash is not the one in line 1");
+        bail!("it was truncated or edited: its records do not match the hash in its header");
     }
     Ok((header, image))
 }
@@ -122,7 +149,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_exported_is_read_again_and_damage_is_noticed() {
+    fn an_export_is_read_in_any_layout_and_corruption_is_detected() {
         let values = [("retention.ms".to_owned(), "7 \"days\"\n".to_owned())].into();
         let image = ClusterImage::from_records(&[
             Record::Cluster(Cluster { id: "id".into() }),
@@ -141,10 +168,21 @@ mod tests {
         let mut prepared = image.clone();
         prepared.apply(&Record::Copied(Position::default()));
         let text = render(&header, &prepared);
-        assert_eq!(parse(&text).unwrap(), (header, image));
+        let values: Vec<Value> = text.lines().map(|it| it.parse().unwrap()).collect();
+        let saved: [Vec<u8>; 6] = [
+            text.clone().into(),
+            format!("\u{feff}{text}\n \n").into(),
+            text.replace('\n', "\r\n").into(),
+            values.iter().map(|it| format!("{it:#}")).collect::<Vec<_>>().join("\n").into(),
+            json!(values).to_string().into(),
+            format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        ];
+        for bytes in saved {
+            assert_eq!(parse(&decode(&bytes).unwrap()).unwrap(), (header.clone(), image.clone()));
+        }
 
         let cut = text.lines().take(4).collect::<Vec<_>>().join("\n");
-        assert!(parse(&cut).unwrap_err().to_string().contains("cut off"));
+        assert!(parse(&cut).unwrap_err().to_string().contains("truncated"));
         let newer = text.replacen("\"janus_metadata\":1", "\"janus_metadata\":2", 1);
         assert!(parse(&newer).unwrap_err().to_string().contains("newer"));
         assert!(parse("").is_err() && parse("{}").is_err());
