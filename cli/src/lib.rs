@@ -36,8 +36,20 @@ pub(crate) struct Unknown(pub(crate) String);
 #[error("see above")]
 pub(crate) struct Told;
 
-/// The whole program: reads the command line, runs the command, says what went wrong.
-pub async fn main() -> ExitCode {
+/// How long to wait for work that an interrupted command left on other threads.
+const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
+
+/// Parses the command line, runs the command and reports its error.
+///
+/// Not `async`: a future is compiled in the crate that polls it, so the binary would compile every command again.
+pub fn main() -> ExitCode {
+    let runtime = tokio::runtime::Runtime::new().expect("the system has threads left");
+    let status = runtime.block_on(run());
+    runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
+    status
+}
+
+async fn run() -> ExitCode {
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
         Err(error) => {

@@ -3,12 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::time::Duration;
 
 use tests::{Cluster, FULL_ENSEMBLE, Mode, eventually, with_cluster, with_cluster_in};
 
 const RECORDS: usize = 1_000;
-/// How long a server may take to answer.
 
 /// The samples of all servers, by name and labels, each server's own.
 type Samples = BTreeMap<String, f64>;
