@@ -27,7 +27,9 @@ pub async fn open(config: ZooKeeperConfig) -> Result<ZooKeeperQuorum, Failure> {
         OpenError::Config(_) | OpenError::Foreign { .. } => Failure::configuration(error),
     })?;
     if store.describe().session_timeout.is_none() {
-        warn!("ZooKeeper {connect} has not answered yet: nobody can lead until it does");
+        warn!(
+            "ZooKeeper {connect} has not responded yet: no controller can be elected until it does"
+        );
     }
     Ok(ZooKeeperQuorum { store: Arc::new(store), session_timeout_ms })
 }
@@ -80,7 +82,7 @@ impl Quorum for ZooKeeperQuorum {
     }
 
     async fn change(&self, _: QuorumChange) -> Result<(), String> {
-        Err("every controller with a session in the ensemble may lead: start or stop one".into())
+        Err("ZooKeeper mode has no voters to change: start or stop a controller instead".into())
     }
 
     async fn read(&self) -> Result<(Position, ClusterImage), String> {

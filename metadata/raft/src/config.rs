@@ -68,7 +68,9 @@ pub enum OpenError {
     #[error("{directory} belongs to {found}, not to {expected}")]
     Foreign { directory: PathBuf, found: String, expected: String },
     /// Written by a newer version: upgrade this controller.
-    #[error("{what} has format {found}, this version knows up to {known}: upgrade this controller")]
+    #[error(
+        "{what} has format {found}, but this version supports up to {known}: upgrade this controller"
+    )]
     Newer { what: String, found: u32, known: u32 },
     /// The disk lost something that was durable. Remove this voter from the quorum, format its
     /// directory and add it again.
@@ -97,7 +99,7 @@ impl RaftConfig {
         let fail = |message: String| Err(OpenError::Config(message));
         if !(100..=600_000).contains(&self.election_timeout_ms) {
             return fail(format!(
-                "the election timeout must lie between 100 and 600000 ms, not {}",
+                "the election timeout must be between 100 and 600000 ms, not {}",
                 self.election_timeout_ms
             ));
         }
@@ -105,7 +107,7 @@ impl RaftConfig {
             || self.heartbeat_interval_ms * 3 > self.election_timeout_ms
         {
             return fail(format!(
-                "the heartbeat interval of {} ms must lie between 1 ms and a third of the election \
+                "the heartbeat interval of {} ms must be between 1 ms and a third of the election \
                  timeout of {} ms",
                 self.heartbeat_interval_ms, self.election_timeout_ms
             ));
@@ -122,7 +124,7 @@ impl RaftConfig {
                 && voter.directory_id.is_some_and(|it| it != self.directory_id)
             {
                 return fail(format!(
-                    "controller {} is listed with another directory id than its own {}",
+                    "controller {} is listed with a directory id other than its own {}",
                     voter.id, self.directory_id
                 ));
             }

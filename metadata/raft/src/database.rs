@@ -113,7 +113,7 @@ async fn flush_for_all(storage: Arc<dyn Storage>, mut queue: mpsc::Receiver<OnFl
 }
 
 pub(crate) fn corrupt(what: impl Display, reason: impl Display) -> OpenError {
-    OpenError::Corrupt(format!("{what} is damaged: {reason}"))
+    OpenError::Corrupt(format!("{what} is corrupt: {reason}"))
 }
 
 /// Why something kept in the store cannot be used at start.

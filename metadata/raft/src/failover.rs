@@ -75,7 +75,9 @@ impl Failover {
         if !self.release_dead_leader(None).await {
             return;
         }
-        tracing::info!("the process of leader {leader} is dead: electing without delay");
+        tracing::info!(
+            "The process of leader {leader} has exited; starting an election immediately"
+        );
         let replaced = |metrics: &Metrics| metrics.vote != vote && metrics.current_leader.is_some();
         self.elect_by_turns(Some(leader), replaced).await;
     }

@@ -35,10 +35,13 @@ pub(crate) async fn found(raft: Raft, links: Arc<Links>, initial: Vec<Voter>) {
         }
         match roll_call(&links, &initial).await {
             Ok(members) => match raft.initialize(members).await {
-                Ok(()) => tracing::info!("founded cluster {}", links.identity.cluster_id),
-                Err(error) => tracing::warn!("cannot found the cluster: {error}"),
+                Ok(()) => tracing::info!(
+                    "Bootstrapped the quorum of cluster {}",
+                    links.identity.cluster_id
+                ),
+                Err(error) => tracing::warn!("Failed to bootstrap the quorum: {error}"),
             },
-            Err(reason) => refusals.report(format!("waiting to found the cluster: {reason}")),
+            Err(reason) => refusals.report(format!("Waiting to bootstrap the quorum: {reason}")),
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(RETRY_MAX);
@@ -65,9 +68,9 @@ async fn roll_call(links: &Links, initial: &[Voter]) -> Result<BTreeMap<NodeKey,
         match reply.members.iter().find(|known| known.id == me.id && **known != me) {
             Some(known) => Err(format!(
                 "the cluster exists and knows this controller as {known}, not {me}: its directory \
-                 was formatted anew; remove that voter and add the new one"
+                 was reformatted; remove that voter and add the new one"
             )),
-            None => Err(format!("controller {key} belongs to a cluster already")),
+            None => Err(format!("controller {key} already belongs to a quorum")),
         }
     });
     Ok(try_join_all(answers).await?.into_iter().collect())

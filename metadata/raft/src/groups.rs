@@ -45,14 +45,15 @@ impl Groups {
     fn find<T>(&self, request: &Request<T>) -> Result<Arc<RaftService>, Status> {
         let group = match request.metadata().get(HEADER) {
             None => Uuid::nil(),
-            Some(name) => name
-                .to_str()
-                .ok()
-                .and_then(|name| Uuid::parse_str(name).ok())
-                .ok_or_else(|| Status::invalid_argument(format!("{HEADER} names no group")))?,
+            Some(name) => {
+                name.to_str().ok().and_then(|name| Uuid::parse_str(name).ok()).ok_or_else(|| {
+                    Status::invalid_argument(format!("{HEADER} is not a valid group id"))
+                })?
+            }
         };
         let groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let missing = || Status::unavailable(format!("raft group {group} is not open here"));
+        let missing =
+            || Status::unavailable(format!("raft group {group} is not open on this controller"));
         groups.get(&group).and_then(Weak::upgrade).ok_or_else(missing)
     }
 }

@@ -27,10 +27,10 @@ pub(crate) async fn finish_changes(raft: Raft, me: NodeKey) {
             is_half_done.then(|| *members.log_id()).flatten()
         };
         if half_done.is_some() && half_done == seen {
-            tracing::warn!("finishing a change of the quorum that was left half done");
+            tracing::warn!("Completing a voter change that a previous leader started");
             let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
             if let Err(error) = raft.change_membership(nothing_more, false).await {
-                tracing::warn!("cannot finish the change of the quorum: {error}");
+                tracing::warn!("Failed to complete the voter change: {error}");
             }
         }
         seen = half_done;

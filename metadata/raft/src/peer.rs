@@ -168,7 +168,7 @@ impl Peer {
         let from = self.links.identity.check(reply)?;
         if from != self.target {
             return Err(Status::failed_precondition(format!(
-                "controller {from} answered in place of {}",
+                "controller {from} responded instead of {}",
                 self.target
             )));
         }
@@ -226,7 +226,7 @@ impl Peer {
                 let chunk = blocking_work
                     .run(move || read.read_at(offset, CHUNK_BYTES_MAX))
                     .await
-                    .inspect_err(|error| tracing::error!("cannot read a snapshot: {error}"))
+                    .inspect_err(|error| tracing::error!("Failed to read a snapshot: {error}"))
                     .ok()
                     .filter(|chunk| !chunk.is_empty())?;
                 let next = offset + chunk.len() as u64;
@@ -378,7 +378,7 @@ async fn within<T>(
 ) -> Result<T, Status> {
     match tokio::time::timeout(timeout, call).await {
         Ok(result) => result,
-        Err(_) => Err(Status::deadline_exceeded(format!("no answer within {timeout:?}"))),
+        Err(_) => Err(Status::deadline_exceeded(format!("no response within {timeout:?}"))),
     }
 }
 

@@ -57,13 +57,13 @@ pub enum QuorumError {
     #[error("not the leader of the quorum")]
     NotLeader { leader: Option<ControllerId> },
     /// Another change goes on: try again later.
-    #[error("another change of the quorum is in progress")]
+    #[error("another voter change is in progress")]
     InProgress,
     /// The change makes no sense. Nothing was changed.
     #[error("{0}")]
     Invalid(String),
     /// The outcome is unknown: describe the quorum, then decide.
-    #[error("the quorum did not answer: {0}")]
+    #[error("the quorum is unavailable: {0}")]
     Unavailable(String),
 }
 
@@ -119,7 +119,7 @@ impl RaftStore {
             )));
         }
         if members.voter_ids().any(|it| it == key) {
-            return Err(QuorumError::Invalid(format!("controller {key} is a voter already")));
+            return Err(QuorumError::Invalid(format!("controller {key} is already a voter")));
         }
         let node = Node { endpoint: voter.endpoint };
         self.change(ChangeMembers::AddNodes([(key, node)].into()), true).await?;
@@ -145,7 +145,7 @@ impl RaftStore {
         let within_limit = tokio::time::timeout(CATCH_UP_TIMEOUT, caught_up).await;
         within_limit.unwrap_or_else(|_| {
             Err(QuorumError::Unavailable(format!(
-                "controller {key} has not caught up within {CATCH_UP_TIMEOUT:?}; it has no vote yet"
+                "controller {key} has not caught up within {CATCH_UP_TIMEOUT:?}; it remains an observer"
             )))
         })
     }
@@ -173,7 +173,9 @@ impl RaftStore {
         let key = NodeKey { id, directory_id };
         let members = self.metrics().membership_config.clone();
         if members.get_node(&key).is_none() {
-            return Err(QuorumError::Invalid(format!("controller {key} is no member")));
+            return Err(QuorumError::Invalid(format!(
+                "controller {key} is not a member of the quorum"
+            )));
         }
         let voters: BTreeSet<NodeKey> = members.voter_ids().collect();
         if voters == BTreeSet::from([key]) {
@@ -195,7 +197,10 @@ impl RaftStore {
             key.id == voter.id && voter.directory_id.is_none_or(|it| it == key.directory_id)
         });
         let Some((key, _)) = known else {
-            return Err(QuorumError::Invalid(format!("controller {} is no member", voter.id)));
+            return Err(QuorumError::Invalid(format!(
+                "controller {} is not a member of the quorum",
+                voter.id
+            )));
         };
         let change = ChangeMembers::SetNodes([(*key, Node { endpoint: voter.endpoint })].into());
         self.change(change, true).await
@@ -239,8 +244,10 @@ impl RaftStore {
             .filter(fresh)
             .max_by_key(matched)
             .ok_or_else(|| match to {
-                Some(to) => QuorumError::Invalid(format!("controller {to} is no voter in reach")),
-                None => QuorumError::Invalid("no other voter is in reach".into()),
+                Some(to) => {
+                    QuorumError::Invalid(format!("controller {to} is not a reachable voter"))
+                }
+                None => QuorumError::Invalid("no other voter is reachable".into()),
             })
     }
 
@@ -263,7 +270,7 @@ impl RaftStore {
         // openraft would take the log of that quorum for the beginning of this one's log.
         if reply.members == [key] {
             return Err(QuorumError::Invalid(format!(
-                "controller {key} is a quorum of its own; stop it, remove its directory, format it anew and start it"
+                "controller {key} has formed its own quorum; stop it, remove its directory, format it again and start it"
             )));
         }
         match voter.directory_id.filter(|it| *it != key.directory_id) {
@@ -287,7 +294,7 @@ async fn within<T>(
         Ok(Err(RaftError::Fatal(error))) => {
             return Err(QuorumError::Unavailable(error.to_string()));
         }
-        Err(_) => return Err(QuorumError::Unavailable(format!("nothing within {timeout:?}"))),
+        Err(_) => return Err(QuorumError::Unavailable(format!("timed out after {timeout:?}"))),
     };
     Err(match error {
         ClientWriteError::ForwardToLeader(forward) => {

@@ -49,8 +49,10 @@ impl RaftService {
         self.links.identity.check(frame).and_then(|from| prove(from, proven)).inspect_err(
             |status| {
                 let message = status.message();
-                self.refusals
-                    .report(format!("raft message of {} refused: {message}", frame.from_id));
+                self.refusals.report(format!(
+                    "Rejected a raft message from controller {}: {message}",
+                    frame.from_id
+                ));
             },
         )
     }
@@ -62,7 +64,7 @@ impl RaftService {
         match known.iter().find(|member| member.id == from.id) {
             Some(member) if !known.contains(&from) => {
                 let message = format!(
-                    "controller {from} was formatted anew: the quorum knows {member}; remove that \
+                    "controller {from} was reformatted: the quorum knows {member}; remove that \
                      voter and add the new one"
                 );
                 self.refusals.report(message.clone());
@@ -83,23 +85,25 @@ impl RaftService {
         start: &SnapshotStart,
     ) -> Result<SnapshotFile, Status> {
         let io =
-            |error: std::io::Error| Status::internal(format!("cannot keep a snapshot: {error}"));
+            |error: std::io::Error| Status::internal(format!("cannot store a snapshot: {error}"));
         let (directory, blocking_work) = (self.directory.clone(), self.links.blocking_work);
         let mut file = blocking_work.run(move || Incoming::create(&directory)).await.map_err(io)?;
         let mut left = start.length;
         while left > 0 {
             let next = tokio::time::timeout(CHUNK_TIMEOUT, frames.message()).await;
             let frame = next
-                .map_err(|_| Status::deadline_exceeded("the snapshot stopped coming"))??
+                .map_err(|_| Status::deadline_exceeded("the snapshot transfer timed out"))??
                 .ok_or_else(|| Status::aborted("the snapshot ended early"))?;
             if self.links.identity.check(&frame)? != from {
-                return Err(Status::invalid_argument("the snapshot changed its sender"));
+                return Err(Status::invalid_argument(
+                    "the sender changed during the snapshot transfer",
+                ));
             }
             left = left
                 .checked_sub(frame.payload.len() as u64)
                 .filter(|_| !frame.payload.is_empty())
                 .ok_or_else(|| {
-                    Status::invalid_argument("the snapshot is not as long as it said")
+                    Status::invalid_argument("the snapshot does not have the announced length")
                 })?;
             file = blocking_work.run(move || file.write(&frame.payload)).await.map_err(io)?;
         }
@@ -111,7 +115,8 @@ impl RaftService {
             }
             Ok(file)
         };
-        let damaged = |error| Status::data_loss(format!("the snapshot arrived damaged: {error}"));
+        let damaged =
+            |error| Status::data_loss(format!("the received snapshot is corrupt: {error}"));
         blocking_work.run(check).await.map_err(damaged)
     }
 }
@@ -165,7 +170,7 @@ impl Service for RaftService {
                         heard.note(from);
                         message::<AppendEntriesRequest<TypeConfig>>(&frame)
                     }
-                    false => Err(Status::invalid_argument("the stream changed its sender")),
+                    false => Err(Status::invalid_argument("the sender changed within the stream")),
                 });
                 request
                     .map_err(|status| {
@@ -235,7 +240,7 @@ impl Service for RaftService {
         let proven = request.extensions().get::<Proven>().copied();
         let mut frames = request.into_inner();
         let first = frames.message().await?;
-        let first = first.ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
+        let first = first.ok_or_else(|| Status::invalid_argument("the snapshot is empty"))?;
         let from = self.check(&first, proven.as_ref())?;
         let start: SnapshotStart = message(&first)?;
         let _one = self
@@ -285,7 +290,7 @@ async fn follow(
 fn prove(from: NodeKey, proven: Option<&Proven>) -> Result<NodeKey, Status> {
     match proven {
         Some(proven) if proven.node_id != from.id => Err(Status::permission_denied(format!(
-            "the token of controller {} on a message of controller {}",
+            "the token is for controller {}, but the message is from controller {}",
             proven.node_id, from.id
         ))),
         _ => Ok(from),
@@ -294,5 +299,5 @@ fn prove(from: NodeKey, proven: Option<&Proven>) -> Result<NodeKey, Status> {
 
 /// Raft runs until it is shut down or its disk fails.
 fn stopped(error: impl std::fmt::Display) -> Status {
-    Status::unavailable(format!("raft does not run here: {error}"))
+    Status::unavailable(format!("raft is not running on this controller: {error}"))
 }

@@ -202,7 +202,7 @@ fn load(path: &Path) -> io::Result<State> {
     let mut magic = [0; MAGIC.len()];
     input.read_exact(&mut magic)?;
     if &magic != MAGIC {
-        return Err(damaged("it is no snapshot".into()).into());
+        return Err(damaged("it is not a snapshot file".into()).into());
     }
     match read_u32(&mut input)? {
         FORMAT => {}
@@ -221,7 +221,7 @@ fn load(path: &Path) -> io::Result<State> {
             break;
         }
         if length > BLOCK_BYTES_LIMIT {
-            return Err(damaged(format!("a block claims {length} bytes")).into());
+            return Err(damaged(format!("invalid block length {length}")).into());
         }
         let mut bytes = vec![0; length];
         input.read_exact(&mut bytes)?;

@@ -113,7 +113,7 @@ impl RaftStore {
         let purged = log.purged().map_err(unreadable)?;
         if purged > covered {
             return Err(OpenError::Corrupt(format!(
-                "the raft log of {} begins after a snapshot that is missing or damaged",
+                "the raft log of {} begins after a snapshot that is missing or corrupt",
                 directory.display()
             )));
         }
@@ -216,7 +216,7 @@ impl RaftStore {
         if self.describe().members.len() > 1
             && let Err(error) = self.transfer_leadership(None).await
         {
-            tracing::debug!("leaving without a hand-over: {error}");
+            tracing::debug!("Shutting down without a leadership transfer: {error}");
         }
         self.close().await;
     }
@@ -242,7 +242,7 @@ impl RaftStore {
         });
         match tokio::time::timeout(CLOSE_TIMEOUT, closing).await {
             Ok(closed) => closed.expect("closing does not panic"),
-            Err(_) => tracing::warn!("the raft log is left open: its disk does not answer"),
+            Err(_) => tracing::warn!("Timed out closing the raft log: the disk is not responding"),
         }
     }
 
@@ -278,7 +278,9 @@ impl MetadataStore for RaftStore {
         match tokio::time::timeout(COMMIT_TIMEOUT, self.raft.write_blank()).await {
             Ok(Ok(_)) => Ok(self.image()),
             Ok(Err(error)) => Err(CommitError::Unavailable(error.to_string())),
-            Err(_) => Err(CommitError::Unavailable(format!("no majority in {COMMIT_TIMEOUT:?}"))),
+            Err(_) => Err(CommitError::Unavailable(format!(
+                "no majority responded within {COMMIT_TIMEOUT:?}"
+            ))),
         }
     }
 
@@ -312,7 +314,7 @@ impl MetadataStore for RaftStore {
             outcome = outcome => outcome.map_err(|_| unknown(&"raft stopped"))?,
             () = self.deposed(epoch) => return Err(unknown(&"leadership was lost")),
             () = tokio::time::sleep(COMMIT_TIMEOUT) => {
-                return Err(unknown(&format!("no majority in {COMMIT_TIMEOUT:?}")));
+                return Err(unknown(&format!("no majority responded within {COMMIT_TIMEOUT:?}")));
             }
         };
         match outcome {

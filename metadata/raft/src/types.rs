@@ -96,7 +96,7 @@ impl fmt::Display for Applied {
 /// Bytes that cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FormatError {
-    #[error("{what} has format {found}, this version knows up to {known}")]
+    #[error("{what} has format {found}, but this version supports up to {known}")]
     Newer { what: String, found: u32, known: u32 },
     #[error("{what} cannot be decoded: {reason}")]
     Damaged { what: String, reason: String },

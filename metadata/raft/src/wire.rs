@@ -84,7 +84,7 @@ impl Identity {
         let from = self.check_but_disk(frame)?;
         if frame.to_directory_id != self.key.directory_id.to_string() {
             return Err(Status::failed_precondition(format!(
-                "controller {} has directory {}, not {}: if it was formatted anew, remove the \
+                "controller {} has directory {}, not {}: if it was reformatted, remove the \
                  voter with the old directory and add the new one",
                 self.key.id, self.key.directory_id, frame.to_directory_id
             )));
@@ -96,7 +96,7 @@ impl Identity {
     pub(crate) fn check_but_disk(&self, frame: &RaftFrame) -> Result<NodeKey, Status> {
         if frame.format != FORMAT {
             return Err(Status::failed_precondition(format!(
-                "raft frame of format {}; controller {} speaks {FORMAT}: upgrade the older one",
+                "the raft frame has format {}, but controller {} uses {FORMAT}: upgrade the older controller",
                 frame.format, self.key.id
             )));
         }
@@ -114,7 +114,7 @@ impl Identity {
         }
         let directory_id = Uuid::parse_str(&frame.from_directory_id).map_err(|_| {
             Status::invalid_argument(format!(
-                "'{}' is no directory id",
+                "'{}' is not a valid directory id",
                 frame.from_directory_id.escape_debug()
             ))
         })?;
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(message::<u32>(&frame).unwrap(), 7);
 
         let wiped = identity(2, 3);
-        assert!(wiped.check(&frame).unwrap_err().message().contains("formatted anew"));
+        assert!(wiped.check(&frame).unwrap_err().message().contains("reformatted"));
         assert!(identity(3, 3).check(&frame).is_err());
         assert!(Identity { cluster_id: "other".into(), ..two.clone() }.check(&frame).is_err());
         assert!(two.check(&RaftFrame { format: FORMAT + 1, ..frame.clone() }).is_err());

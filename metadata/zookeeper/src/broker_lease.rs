@@ -76,7 +76,9 @@ impl BrokerLease {
             }
         };
         if timeout(RELEASE_TIMEOUT, released).await.is_err() {
-            tracing::warn!("ZooKeeper did not answer; this broker's znode will expire");
+            tracing::warn!(
+                "ZooKeeper did not respond; this broker's znode will be removed when its session expires"
+            );
         }
     }
 }
@@ -140,7 +142,7 @@ impl Holder {
                 Some(stat) if stat.ephemeral_owner == client.session_id().0 => {}
                 Some(stat) if stat.czxid > since => return Ok(Stop::Replaced),
                 _ => {
-                    tracing::warn!("{path} was deleted by somebody else: it is created again");
+                    tracing::warn!("{path} was deleted by another client; recreating it");
                     session::claim(client, &path, &self.value()).await?;
                     continue;
                 }
@@ -168,7 +170,7 @@ impl Holder {
         self.renewed.send_replace(None);
         let path = format!("{BROKER_IDS}/{}", self.config.broker_id);
         tracing::info!(
-            "somebody else holds {path}: a newer lease or another process of this broker, or a late request"
+            "Another session owns {path} (a newer lease, a delayed request, or another process with this broker id); waiting for it to end"
         );
         loop {
             let (stat, watcher) = retried(|| client.check_and_watch_stat(&path)).await?;

@@ -116,25 +116,25 @@ async fn write_at(
                     return Ok(Cursor { offset, version });
                 }
                 return Err(WriteError::Unknown(format!(
-                    "{OFFSET} was written by somebody else: it has version {version}"
+                    "{OFFSET} was written by another client: it has version {version}"
                 )));
             }
             // With an answer lost, nobody can tell whether this was applied before.
             Try::Uncounted if repairs < REPAIRS_MAX && lost == 0 => {
-                tracing::warn!("{OFFSET} was deleted by somebody else: it is created again");
+                tracing::warn!("{OFFSET} was deleted by another client; recreating it");
                 repairs += 1;
                 create_offset(&term.client, cursor.offset).await?;
                 cursor.version = 0;
             }
             Try::Uncounted => {
-                return Err(WriteError::Unknown(format!("{OFFSET} was deleted by somebody else")));
+                return Err(WriteError::Unknown(format!("{OFFSET} was deleted by another client")));
             }
             Try::Differs if repairs < REPAIRS_MAX => {
                 repairs += 1;
                 changes = repair(&term.client, changes).await?;
             }
             Try::Differs => {
-                let reason = "the tree changes all the time: somebody else writes to it";
+                let reason = "another client keeps modifying the znodes";
                 return Err(WriteError::Unknown(reason.into()));
             }
         }
@@ -162,7 +162,9 @@ async fn try_write(
     match writer.commit().await {
         Ok(results) => match results.first() {
             Some(MultiWriteResult::SetData { stat }) => Ok(Try::Done { version: stat.version }),
-            other => Err(WriteError::Unknown(format!("the ensemble answered {other:?}"))),
+            other => {
+                Err(WriteError::Unknown(format!("unexpected response from ZooKeeper: {other:?}")))
+            }
         },
         Err(CheckWriteError::RequestFailed { source }) if is_lost(&source) => Ok(Try::Lost),
         Err(CheckWriteError::CheckFailed { source: Error::BadVersion | Error::NoNode }) => {
@@ -212,13 +214,13 @@ async fn deposed(
         return Ok(Cursor { offset, version });
     }
     if lost && version != cursor.version {
-        let reason = "the connection was lost, and then leadership";
+        let reason = "leadership was lost while the connection was down";
         return Err(WriteError::Unknown(reason.into()));
     }
     let current = ControllerEpoch { term: current, ..term.epoch };
     if current <= term.epoch {
         return Err(WriteError::Unknown(format!(
-            "{CONTROLLER_EPOCH} was written by somebody else: it is {}",
+            "{CONTROLLER_EPOCH} was written by another client: it is {}",
             current.term
         )));
     }
@@ -245,7 +247,7 @@ pub(crate) async fn read_fences(client: &Client) -> Result<(u64, OffsetJson, i32
     let mut next = |path: &str| match values.next() {
         Some(Ok(value)) => Ok(value),
         Some(Err(error)) => Err(WriteError::Unknown(format!("{path}: {error}"))),
-        None => Err(WriteError::Unknown(format!("{path}: no answer"))),
+        None => Err(WriteError::Unknown(format!("{path}: no response"))),
     };
     let ((epoch, _), (offset, version)) = (next(CONTROLLER_EPOCH)?, next(OFFSET)?);
     let epoch = signs::parse_controller_epoch(CONTROLLER_EPOCH, &epoch)?;
@@ -265,17 +267,17 @@ async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, Wr
     let is_there = |path: &str| exists.get(path).copied().unwrap_or(false);
     let mut repaired = Vec::new();
     for path in parents.into_iter().filter(|path| !is_there(path)) {
-        tracing::warn!("{path} was deleted by somebody else: it is created again");
+        tracing::warn!("{path} was deleted by another client; recreating it");
         repaired.push(Change::Create { path, data: Vec::new() });
     }
     for change in changes {
         repaired.extend(match change {
             Change::Create { path, data } if is_there(&path) => {
-                tracing::warn!("{path} was created by somebody else: it is replaced");
+                tracing::warn!("{path} was created by another client; overwriting it");
                 vec![Change::Set { path, data }]
             }
             Change::Set { path, data } if !is_there(&path) => {
-                tracing::warn!("{path} was deleted by somebody else: it is created again");
+                tracing::warn!("{path} was deleted by another client; recreating it");
                 vec![Change::Create { path, data }]
             }
             Change::Delete { path } if !is_there(&path) => Vec::new(),
@@ -287,7 +289,7 @@ async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, Wr
     let bytes: usize = repaired.iter().map(|change| change.encoded_len(client.path())).sum();
     if bytes > CHANGES_BYTES_MAX {
         return Err(WriteError::Unknown(format!(
-            "the tree differs too much from what it should be: {bytes} bytes of repair"
+            "repairing the externally modified znodes takes {bytes} bytes, more than one transaction holds"
         )));
     }
     Ok(repaired)
@@ -309,7 +311,7 @@ async fn delete_strangers(client: &Client, changes: &mut Vec<Change>) -> Result<
     for path in &deleted {
         for below in descendants(client, path).await? {
             if !deleted.contains(&below) && !strangers.contains(&below) {
-                tracing::warn!("{below} was created by somebody else: it goes with {path}");
+                tracing::warn!("{below} was created by another client; deleting it with {path}");
                 strangers.push(below);
             }
         }

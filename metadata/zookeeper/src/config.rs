@@ -43,8 +43,8 @@ pub enum OpenError {
     /// This process has seen the cluster there, and nothing of it is left. To found it anew would be to forget all
     /// topics.
     #[error(
-        "ZooKeeper {connect} has lost what it knew about this cluster: leave controllers and brokers running, and \
-         bring its data back or say `janus mode recover`"
+        "ZooKeeper {connect} has lost the metadata of this cluster: keep controllers and brokers running, and \
+         reattach its data directories or run `janus mode recover`"
     )]
     Lost { connect: String },
     /// What is stored there cannot be read, because a newer program wrote it or it is damaged.
@@ -83,14 +83,14 @@ impl Ensemble {
         for server in servers.split(',') {
             let (host, port) = server.rsplit_once(':').ok_or_else(|| bad("lacks a port"))?;
             if host.is_empty() || port.parse::<u16>().ok().is_none_or(|port| port == 0) {
-                return Err(bad("names a server without a host or a usable port"));
+                return Err(bad("names a server without a host or a valid port"));
             }
         }
         let chroot = if chroot == "/" { "" } else { chroot };
         let usable = |name: &str| !name.is_empty() && name != "." && name != "..";
         let hidden = chroot.chars().any(char::is_control);
         if hidden || !chroot.split('/').skip(1).all(usable) {
-            return Err(bad("has an unusable chroot"));
+            return Err(bad("has an invalid chroot"));
         }
         if session_timeout_ms < SESSION_TIMEOUT_MS_MIN || session_timeout_ms > i32::MAX as u32 {
             return Err(OpenError::Config(format!(

@@ -115,7 +115,10 @@ impl Election {
             match ended {
                 Ok(Closed) => return,
                 Err(error) => {
-                    tracing::warn!("session {} is over: {error}", session.client.session_id());
+                    tracing::warn!(
+                        "ZooKeeper session {} ended: {error}",
+                        session.client.session_id()
+                    );
                     // One that ended at once would be followed by the next, which ends in the same way.
                     if began.elapsed() < RECONNECT_PAUSE {
                         sleep(RECONNECT_PAUSE).await;
@@ -142,7 +145,7 @@ impl Election {
                 self.follow(client, &view);
             }
             if let Some(why) = self.must_elect(session, &view) {
-                tracing::info!("contending for leadership: {why}");
+                tracing::info!("Starting a controller election: {why}");
                 self.elect(client, &view).await?;
                 continue;
             }
@@ -156,7 +159,7 @@ impl Election {
                     () = &mut mode => mode = self.read_mode(client).await?,
                     () = &mut ended => {
                         let leader = view.lock.as_ref().map(|it| it.value.controller);
-                        tracing::info!("the process of leader {leader:?} is dead: taking over");
+                        tracing::info!("The process of active controller {leader:?} has exited; taking over");
                         self.standing.follow(self.epoch(view.term), None);
                         self.elect(client, &view).await?;
                         break;
@@ -217,8 +220,8 @@ impl Election {
         if held {
             let (claimed, found) = (view.lock.as_ref().and_then(|it| it.value.term), view.term);
             tracing::warn!(
-                "{CONTROLLER_EPOCH} was edited by somebody else: it is {found}, this controller \
-                 leads under {claimed:?}"
+                "{CONTROLLER_EPOCH} was edited by another client: it is {found}, this controller \
+                 was elected in epoch {claimed:?}"
             );
         }
         self.standing.follow(self.epoch(view.term), other);
@@ -229,25 +232,30 @@ impl Election {
         let me = self.config.controller_id;
         let Some(lock) = &view.lock else {
             let waits = self.resigned_until.is_some_and(|until| Instant::now() < until);
-            return (!waits).then_some("nobody leads");
+            return (!waits).then_some("there is no active controller");
         };
         if self.holds(&session.client, lock) {
             let edited = !self.is_leader(&session.client, view);
             return edited.then_some("the epoch was edited");
         }
         if let Some(left) = lock.value.left {
-            return (self.config.generation > left).then_some("the cluster comes back");
+            return (self.config.generation > left)
+                .then_some("the cluster is switching back to this ensemble");
         }
         if lock.value.controller == me && lock.owner != 0 {
             if lock.created > session.registered {
                 tracing::error!(
-                    "another process leads as controller {me}: give it its own node.id"
+                    "Another process is active as controller {me}: give each controller a unique node.id"
                 );
                 return None;
             }
-            return self.config.fast_failover.then_some("an earlier session of this one leads");
+            return self
+                .config
+                .fast_failover
+                .then_some("an earlier session of this controller owns /controller");
         }
-        (lock.value.successor == Some(me)).then_some("the leader asks for it")
+        (lock.value.successor == Some(me))
+            .then_some("the active controller requested a leadership transfer")
     }
 
     /// Resolves when the process of another leader has ended.
@@ -474,7 +482,7 @@ async fn look(client: &Client) -> Result<(Option<View>, BoxFuture<'static, ()>),
     });
     let (epoch, lock) = (values.next().flatten(), values.next().flatten());
     let Some((epoch, Stat { version, .. })) = epoch else {
-        tracing::warn!("{CONTROLLER_EPOCH} was deleted by somebody else");
+        tracing::warn!("{CONTROLLER_EPOCH} was deleted by another client");
         return Err(Error::NoNode);
     };
     let view = signs::parse_controller_epoch(CONTROLLER_EPOCH, &epoch).and_then(|term| {
@@ -485,7 +493,7 @@ async fn look(client: &Client) -> Result<(Option<View>, BoxFuture<'static, ()>),
         Ok(View { term, term_version: version, lock: lock.transpose()? })
     });
     if let Err(error) = &view {
-        tracing::error!("{error}; delete it or write what Kafka would");
+        tracing::error!("{error}; delete the znode or restore a valid value");
     }
     Ok((view.ok(), changed))
 }

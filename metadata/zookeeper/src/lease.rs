@@ -71,7 +71,7 @@ async fn next_answer(
     match timeout_at(valid_until, &mut asking).await {
         Ok(answered) => answered,
         Err(_) => {
-            tracing::warn!("ZooKeeper has not answered in time: what it said does not hold");
+            tracing::warn!("The ZooKeeper lease expired: the ensemble did not respond in time");
             tell(None);
             asking.await
         }

@@ -68,7 +68,7 @@ pub(crate) async fn connect(ensemble: &Ensemble) -> Result<Client, SessionError>
     let connector = Client::connector().with_session_timeout(*session_timeout);
     let client = connector.with_detached().connect(servers).await?;
     tracing::info!(
-        "session {} with ZooKeeper {servers}: timeout {} ms, asked for {} ms",
+        "Established session {} with ZooKeeper {servers}: negotiated timeout {} ms, requested {} ms",
         client.session_id(),
         client.session_timeout().as_millis(),
         session_timeout.as_millis()

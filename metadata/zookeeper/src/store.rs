@@ -109,7 +109,7 @@ pub struct Candidate {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
     /// Ask the active controller.
-    #[error("this controller does not lead")]
+    #[error("this controller is not the leader")]
     NotLeader,
     /// Choose another one.
     #[error("controller {0} has no session with ZooKeeper")]
@@ -252,7 +252,9 @@ impl ZooKeeperStore {
     /// afterwards.
     pub async fn close(&self) {
         if timeout(CLOSE_TIMEOUT, self.ask(Request::Close)).await.is_err() {
-            tracing::warn!("ZooKeeper did not answer; what this controller holds will expire");
+            tracing::warn!(
+                "ZooKeeper did not respond; this controller's ephemeral znodes will be removed when its session expires"
+            );
         }
         self.tasks.lock().expect("nothing panics while holding it").abort_all();
         self.standing.end_session();
@@ -324,7 +326,7 @@ impl ZooKeeperStore {
         known: &mut Known,
     ) -> Result<Cursor, CommitError> {
         let path = Znode::Topic(name.clone()).path();
-        tracing::info!("removing what is left of topic {name}");
+        tracing::info!("Removing the remaining znodes of deleted topic {name}");
         let mut paths = vec![path.clone()];
         let below = commit::descendants(&term.client, &path).await;
         paths.extend(below.map_err(|error| CommitError::Unavailable(error.to_string()))?);
@@ -424,7 +426,7 @@ impl ZooKeeperStore {
                 if current > ours {
                     CommitError::Fenced { ours, current }
                 } else {
-                    unavailable(format!("this controller does not lead in epoch {ours}"))
+                    unavailable(format!("this controller is not the leader in epoch {ours}"))
                 }
             }
             Err(error) => unavailable(error.to_string()),
@@ -476,16 +478,17 @@ impl MetadataStore for ZooKeeperStore {
 }
 
 async fn timed<T>(work: impl Future<Output = Result<T, WriteError>>) -> Result<T, WriteError> {
-    let late = || WriteError::Unknown(format!("ZooKeeper did not answer within {WRITE_TIMEOUT:?}"));
+    let late =
+        || WriteError::Unknown(format!("ZooKeeper did not respond within {WRITE_TIMEOUT:?}"));
     timeout(WRITE_TIMEOUT, work).await.unwrap_or_else(|_| Err(late()))
 }
 
 /// Says what somebody else did to the tree.
 fn report(findings: &[String]) {
     for finding in findings.iter().take(FINDINGS_MAX) {
-        tracing::warn!("foreign edit: {finding}");
+        tracing::warn!("External modification in ZooKeeper: {finding}");
     }
     if let Some(more) = findings.len().checked_sub(FINDINGS_MAX).filter(|more| *more > 0) {
-        tracing::warn!("and {more} foreign edits more");
+        tracing::warn!("{more} more external modifications are not shown");
     }
 }

@@ -34,7 +34,7 @@ pub enum SecretError {
     #[error("cannot read the cluster secret {path}: {source}")]
     Read { path: String, source: std::io::Error },
     #[error(
-        "the cluster secret {0} must hold between 16 and 4096 bytes; write one with \
+        "the cluster secret {0} must contain between 16 and 4096 bytes; generate one with \
          'head -c 32 /dev/urandom | base64 > FILE' and copy it to every server"
     )]
     Length(String),
@@ -218,7 +218,7 @@ impl Guard {
         let peer =
             token.to_str().ok().and_then(|token| self.check(secret, token)).ok_or_else(|| {
                 Status::unauthenticated(format!(
-                    "the token does not prove membership of cluster {}: another secret, or another \
+                    "the token is not valid for cluster {}: it was made with a different secret or for a different \
                      cluster",
                     self.cluster_id
                 ))

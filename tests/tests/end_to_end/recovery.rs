@@ -117,7 +117,7 @@ fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns(
 #[test]
 fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {
-        cluster.expect_error("has lost what it knew");
+        cluster.expect_error("has lost the metadata");
         cluster.create_topic("orders", 1, &[]);
         cluster.kcat("-P -t orders -X acks=all").input("a record\n").success();
         let ensemble = victims(cluster);
@@ -134,7 +134,7 @@ fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
         eventually("every controller has noticed", || {
             let logs = cluster.logs();
             let noticed = |log: &&(String, String)| {
-                log.0.starts_with("controller") && log.1.contains("has lost what it knew")
+                log.0.starts_with("controller") && log.1.contains("has lost the metadata")
             };
             (logs.iter().filter(noticed).count() == 3).then_some(())
         });

@@ -27,7 +27,7 @@ use crate::switch::progress::{Prepared, Step};
 const CHECK_DEADLINE: Duration = Duration::from_secs(10);
 /// How much later another controller may say so.
 const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
-pub(super) const ONE_STORE: &str = "this controller has one store for life";
+pub(super) const ONE_STORE: &str = "this controller does not support changing its metadata store";
 
 impl ControllerService {
     pub(crate) fn mode_reply(&self) -> DescribeModeReply {
@@ -78,7 +78,7 @@ impl ControllerService {
         };
         let met = preconditions.iter().all(|it| it.problem.is_empty());
         if met && !request.plan {
-            info!("Asked to prepare {next:?}");
+            info!("Received a mode switch request with target {next:?}");
             let planned = next.as_ref().map(|_| mode.generation + 1);
             self.coordination.progress().report().problem.clear();
             let command = Command::ChangeMode(Mode { next, ..mode });
@@ -120,9 +120,9 @@ impl ControllerService {
             problem: problem.unwrap_or_default(),
         };
         let same = mode.serves.mode() == next.mode();
-        let here = same.then(|| format!("the cluster is in {} mode already", next.mode()));
+        let here = same.then(|| format!("the cluster is already in {} mode", next.mode()));
         let busy = mode.next.as_ref().map(|next| {
-            format!("a switch to {} is under way; cancel it with `janus mode abort`", next.mode())
+            format!("a switch to {} is in progress; cancel it with `janus mode abort`", next.mode())
         });
         let Some(stores) = self.coordination.stores() else {
             return vec![check("controllers", Some(ONE_STORE.into()))];
@@ -187,8 +187,7 @@ impl ControllerService {
         let silent = self.ask_others(image, ask).await;
         (!silent.is_empty()).then(|| {
             format!(
-                "no answer from {}: start it, or upgrade it; `janus quorum remove ID` forgets one that is gone for \
-                 good",
+                "no response from {}: start or upgrade it, or remove it permanently with `janus quorum remove ID`",
                 silent.join(", ")
             )
         })
@@ -235,7 +234,7 @@ async fn reach(stores: &dyn Stores, store: &Store) -> Result<(), String> {
 
 fn parse_store(name: &str) -> Result<Store, Status> {
     serde_json::from_str(name)
-        .map_err(|error| Status::invalid_argument(format!("the name of a store: {error}")))
+        .map_err(|error| Status::invalid_argument(format!("invalid store name: {error}")))
 }
 
 /// The brokers that a switch waits for, and what to do about them.
@@ -244,7 +243,7 @@ fn absent_brokers(image: &ClusterImage, prepared: &Prepared) -> Option<String> {
     let absent = unprepared(image, prepared).filter(|brokers| !brokers.is_empty())?;
     let absent: Vec<String> = absent.iter().map(|id| format!("broker {id}")).collect();
     Some(format!(
-        "{} must reach {} {} first: mend the way there, or stop it",
+        "{} must reach {} {} first: restore connectivity or stop the broker",
         absent.join(", "),
         next.mode(),
         next.zookeeper_connect()
@@ -261,11 +260,11 @@ fn next_store(request: &ChangeModeRequest, image: &ClusterImage) -> Result<Store
         }
         // A dry run may come before there is an ensemble.
         "zookeeper" if request.zookeeper_connect.is_empty() && !request.plan => {
-            Err(Status::invalid_argument("which ensemble? name it with --zookeeper HOST:PORT,..."))
+            Err(Status::invalid_argument("specify the ensemble with --zookeeper HOST:PORT,..."))
         }
         "zookeeper" => Ok(Store::ZooKeeper { connect: request.zookeeper_connect.clone() }),
-        other => {
-            Err(Status::invalid_argument(format!("'{other}' is no mode: choose raft or zookeeper")))
-        }
+        other => Err(Status::invalid_argument(format!(
+            "'{other}' is not a valid mode: choose raft or zookeeper"
+        ))),
     }
 }

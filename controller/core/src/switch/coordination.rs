@@ -357,7 +357,7 @@ impl Coordination {
         self.0.hint.send_replace(hint.clone());
         if let Some(opened) = target.filter(|it| !wanted(it)) {
             copying.stop().await;
-            info!("Closing {}, which is not needed any more", describe(&opened.store));
+            info!("Closing {}, which is no longer needed", describe(&opened.store));
             self.0.target.send_replace(None);
             opened.close().await;
         }

@@ -94,11 +94,11 @@ impl Copy {
                 Err(error) => error,
             };
             match error {
-                CommitError::Fenced { .. } => return debug!("Prepares no longer: {error}"),
+                CommitError::Fenced { .. } => return debug!("Stopped copying: {error}"),
                 CommitError::Refused(reason) => {
                     self.progress.object(format!("{reason}; cancel with `janus mode abort`"));
                 }
-                CommitError::Unavailable(reason) => debug!("The copy is loaded again: {reason}"),
+                CommitError::Unavailable(reason) => debug!("Reloading the target store: {reason}"),
             }
             sleep(STORE_PAUSE).await;
         }
@@ -172,7 +172,8 @@ impl Copy {
         sent: &Sent,
     ) -> Result<(ControllerClient, Streaming<MetadataBatch>), Stopped> {
         let leader = self.active.borrow().leader;
-        let leader = leader.ok_or_else(|| Stopped::Ended("nobody is active".into()))?;
+        let leader =
+            leader.ok_or_else(|| Stopped::Ended("there is no active controller".into()))?;
         let mut client = self.peers.connect(leader).await.map_err(Stopped::Ended)?;
         let request = WatchRequest {
             cluster_id: self.peers.cluster_id.to_string(),
@@ -182,7 +183,7 @@ impl Copy {
             image_offset: sent.position.offset,
         };
         let opened = timeout(CALL_DEADLINE, client.watch(request)).await;
-        let stream = opened.map_err(|_| Stopped::Ended("it does not answer".into()))??;
+        let stream = opened.map_err(|_| Stopped::Ended("the request timed out".into()))??;
         Ok((client, stream.into_inner()))
     }
 
@@ -230,8 +231,7 @@ impl Copy {
             return Ok(());
         }
         if copy.fingerprint != sent.image.fingerprint {
-            let reason =
-                "the copy holds something that the source does not; cancel with `janus mode abort`";
+            let reason = "the target store contains metadata that the source does not; cancel with `janus mode abort`";
             self.progress.object(reason.into());
             // If it were confirmed, the active controller would stop deciding again and again, in vain.
             return Ok(());
@@ -329,7 +329,7 @@ impl Copying {
     /// The copy serves. Waits until its task has noted that, too.
     pub(super) async fn finish(&mut self) {
         if timeout(ENDS_WITHIN, self.task.join_next()).await.is_err() {
-            warn!("The copy serves, and its leader does not know it yet");
+            warn!("The target store is serving, but the copy task has not finished");
         }
         self.stop().await;
     }

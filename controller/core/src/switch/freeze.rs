@@ -72,7 +72,9 @@ impl Freeze {
             }
             None => return None,
             Some(began) if now >= began.at + LONGEST => {
-                tracing::warn!("The next store did not become complete within {LONGEST:?}");
+                tracing::warn!(
+                    "The target store did not catch up within {LONGEST:?}; resuming metadata changes"
+                );
                 let pause = (self.pause * 2).clamp(LONGEST, PAUSE_MAX);
                 *self = Self { began: None, not_before: Some(now + pause), pause };
                 return None;

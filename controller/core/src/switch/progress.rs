@@ -22,11 +22,13 @@ impl Step {
     /// Says it of the switch to `generation`.
     pub(crate) fn reached(self, generation: u32) {
         let what = match self {
-            Self::Planned => "planned: every controller opens the next store",
-            Self::Copying => "copying: the leader of the next store follows the active controller",
-            Self::Copied => "copied: the next store has caught up for the first time",
-            Self::Frozen => "frozen: no decision until the copy is complete",
-            Self::Left => "left: the old store takes nothing more",
+            Self::Planned => "planned: every controller opens the target store",
+            Self::Copying => {
+                "copying: the leader of the target store replicates from the active controller"
+            }
+            Self::Copied => "copied: the target store has caught up for the first time",
+            Self::Frozen => "frozen: metadata changes are paused until the copy is complete",
+            Self::Left => "left: the source store accepts no more writes",
             Self::Serving => "serving: the copy is complete",
         };
         tracing::info!("Switch to generation {generation}, {what}");
@@ -128,7 +130,7 @@ impl Progress {
         let mut report = self.report();
         if let Some(mode) = mode.filter(|mode| report.taken_over == Some(mode.generation)) {
             let frozen_ms = (unix_ms - mode.left_at_ms).max(0);
-            tracing::info!("The switch kept commands waiting for {frozen_ms} ms");
+            tracing::info!("The mode switch paused metadata changes for {frozen_ms} ms");
             report.taken_over = None;
             report.freeze = Some((mode.generation, frozen_ms));
         }
@@ -138,7 +140,7 @@ impl Progress {
     pub(crate) fn object(&self, problem: String) {
         let mut report = self.report();
         if report.problem != problem {
-            tracing::warn!("The switch waits: {problem}");
+            tracing::warn!("The mode switch is blocked: {problem}");
             report.problem = problem;
         }
     }
