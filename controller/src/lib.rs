@@ -7,6 +7,7 @@ mod stores;
 pub mod zookeeper;
 
 use config::Settings;
+use controller_core::quorum::StoreError;
 
 pub use stores::ControllerStores;
 
@@ -28,6 +29,15 @@ impl Failure {
 impl From<anyhow::Error> for Failure {
     fn from(error: anyhow::Error) -> Self {
         Self::Runtime(error)
+    }
+}
+
+impl From<Failure> for StoreError {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Configuration(error) => Self::Rejected(format!("{error:#}")),
+            Failure::Runtime(error) => Self::Unavailable(format!("{error:#}")),
+        }
     }
 }
 

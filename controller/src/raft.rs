@@ -11,14 +11,14 @@ use tonic::service::Routes;
 
 use config::directory::{self, FormattedDirectory};
 use config::{Settings, parse_host_port};
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState};
+use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::QuorumMember;
 use grpc::auth::Secret;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
     ClusterImage, Controller, ControllerId, Coordination, MetadataStore, Mode, Position, Uuid,
 };
-use metadata_raft::{OpenError, RaftConfig, RaftStore, Voter};
+use metadata_raft::{OpenError, QuorumError, RaftConfig, RaftStore, Voter};
 
 use crate::{Failure, positive};
 
@@ -71,11 +71,11 @@ impl Quorum for RaftQuorum {
         state(&self.0)
     }
 
-    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), String> {
-        self.0.transfer_leadership(to).await.map_err(|error| error.to_string())
+    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
+        self.0.transfer_leadership(to).await.map_err(store_error)
     }
 
-    async fn change(&self, change: QuorumChange) -> Result<(), String> {
+    async fn change(&self, change: QuorumChange) -> Result<(), StoreError> {
         let changed = match change {
             QuorumChange::Add { id, endpoint } => {
                 self.0.add_voter(Voter { id, endpoint, directory_id: None }).await
@@ -84,11 +84,11 @@ impl Quorum for RaftQuorum {
                 self.0.remove_voter(id, directory_id).await
             }
         };
-        changed.map_err(|error| error.to_string())
+        changed.map_err(store_error)
     }
 
-    async fn read(&self) -> Result<(Position, ClusterImage), String> {
-        self.0.read().map_err(|error| error.to_string())
+    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
+        self.0.read().map_err(StoreError::unavailable)
     }
 
     fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
@@ -101,6 +101,13 @@ impl Quorum for RaftQuorum {
 
     async fn close(&self) {
         self.0.close().await;
+    }
+}
+
+fn store_error(error: QuorumError) -> StoreError {
+    match error {
+        QuorumError::Invalid(reason) => StoreError::Rejected(reason),
+        _ => StoreError::unavailable(error),
     }
 }
 

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use config::Settings;
 use config::directory::FormattedDirectory;
-use controller_core::quorum::Quorum;
+use controller_core::quorum::{Quorum, StoreError};
 use controller_core::switch::Stores;
 use grpc::ZnodeLease;
 use grpc::auth::Secret;
@@ -239,10 +239,8 @@ fn mark_abandoned_groups(directory: &Path, hint: &Hint) -> io::Result<()> {
 
 #[async_trait]
 impl Stores for ControllerStores {
-    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, String> {
-        self.open_store(store, generation).await.map_err(|failure| match failure {
-            Failure::Configuration(error) | Failure::Runtime(error) => format!("{error:#}"),
-        })
+    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError> {
+        Ok(self.open_store(store, generation).await?)
     }
 
     fn alone(&self) -> Store {
@@ -250,23 +248,25 @@ impl Stores for ControllerStores {
         Store::Raft { group: Uuid::new_v4(), voters: vec![founder] }
     }
 
-    async fn check(&self, store: &Store) -> Result<(), String> {
+    async fn check(&self, store: &Store) -> Result<(), StoreError> {
         let Store::ZooKeeper { connect } = store else { return Ok(()) };
         let config = self.zookeeper_config(connect, FIRST_GENERATION);
-        metadata_zookeeper::check(&config).await.map_err(|error| error.to_string())
+        metadata_zookeeper::check(&config).await.map_err(StoreError::rejected)
     }
 
-    async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), String> {
+    async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError> {
         let Store::ZooKeeper { .. } = store else { return Ok(()) };
         let fits = tokio::task::spawn_blocking(move || metadata_zookeeper::fits(&image));
-        fits.await.map_err(|error| error.to_string())?
+        fits.await.map_err(StoreError::unavailable)?.map_err(StoreError::rejected)
     }
 
-    async fn remember(&self, hint: &Hint) -> Result<(), String> {
+    async fn remember(&self, hint: &Hint) -> Result<(), StoreError> {
         let (directory, remembered) = (self.directory.path.clone(), self.remembered(hint));
         let written = tokio::task::spawn_blocking(move || write(&directory, &remembered));
         let written = written.await.map_err(io::Error::other).flatten();
-        written.with_context(|| format!("write {FILE}")).map_err(|error| format!("{error:#}"))
+        written
+            .with_context(|| format!("write {FILE}"))
+            .map_err(|error| Failure::Runtime(error).into())
     }
 
     fn znodes(&self, store: &Store) -> Vec<ZnodeLease> {

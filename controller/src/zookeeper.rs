@@ -9,7 +9,7 @@ use tracing::warn;
 
 use config::Settings;
 use config::directory::FormattedDirectory;
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState};
+use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::{QuorumMember, ZnodeLease};
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
@@ -77,16 +77,18 @@ impl Quorum for ZooKeeperQuorum {
         state(&self.store)
     }
 
-    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), String> {
-        self.store.transfer_leadership(to).await.map_err(|error| error.to_string())
+    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
+        self.store.transfer_leadership(to).await.map_err(StoreError::unavailable)
     }
 
-    async fn change(&self, _: QuorumChange) -> Result<(), String> {
-        Err("ZooKeeper mode has no voters to change: start or stop a controller instead".into())
+    async fn change(&self, _: QuorumChange) -> Result<(), StoreError> {
+        Err(StoreError::rejected(
+            "ZooKeeper mode has no voters to change: start or stop a controller instead",
+        ))
     }
 
-    async fn read(&self) -> Result<(Position, ClusterImage), String> {
-        self.store.read().await.map_err(|error| error.to_string())
+    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
+        Ok(self.store.read().await?)
     }
 
     fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {

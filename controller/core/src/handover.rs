@@ -18,6 +18,7 @@ use mutants::Mutant;
 
 use crate::heartbeat::Heartbeats;
 use crate::peers::Peers;
+use crate::quorum::StoreError;
 
 /// How long this controller waits for its successor.
 const DEADLINE: Duration = Duration::from_secs(2);
@@ -86,7 +87,7 @@ impl Handover {
             self.peers.quorum.transfer_leadership(to).await?;
             let another = |it: &Leadership| it.leader.is_some_and(|leader| leader != self.peers.me);
             leadership.wait_for(another).await.ok();
-            Ok::<_, String>(leadership.borrow().leader)
+            Ok::<_, StoreError>(leadership.borrow().leader)
         });
         match moved.await {
             Ok(Ok(Some(leader))) => info!("Handed leadership over to controller {leader}"),

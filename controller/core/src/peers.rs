@@ -4,13 +4,30 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use grpc::DescribeModeRequest;
 use grpc::auth::Credentials;
-use grpc::client::{ControllerClient, connect};
+use grpc::client::{ConnectError, ControllerClient, connect};
 use metadata::ControllerId;
+use tonic::{Code, Request};
 
 use crate::quorum::Quorum;
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
+/// Keeps callers that retry immediately from flooding the log while a name is stale.
+const WRONG_PEER_BACKOFF: Duration = Duration::from_millis(500);
+
+/// Why there is no connection to another controller. A later attempt may succeed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum PeerError {
+    #[error("the address of controller {0} is unknown")]
+    UnknownAddress(ControllerId),
+    #[error(transparent)]
+    Connect(#[from] ConnectError),
+    #[error("no response from controller {id}: {reason}")]
+    NoResponse { id: ControllerId, reason: String },
+    #[error("{endpoint} is not controller {id} of this cluster: {found}")]
+    WrongPeer { id: ControllerId, endpoint: String, found: String },
+}
 
 #[derive(Clone)]
 pub(crate) struct Peers {
@@ -30,16 +47,44 @@ impl Peers {
         members.filter(|it| it.voter && it.id != self.me).map(|it| it.id).collect()
     }
 
-    pub(crate) async fn connect(&self, id: ControllerId) -> Result<ControllerClient, String> {
+    /// A connection to the controller `id`.
+    pub(crate) async fn connect(&self, id: ControllerId) -> Result<ControllerClient, PeerError> {
         let mapped = self.addresses.get(&id).cloned();
         let known = || self.quorum.state().endpoint(id).map(str::to_owned);
-        let endpoint = mapped.or_else(known).ok_or("its address is unknown")?;
-        self.connect_to(&endpoint).await
+        let endpoint = mapped.or_else(known).ok_or(PeerError::UnknownAddress(id))?;
+        self.connect_at(id, &endpoint).await
     }
 
-    pub(crate) async fn connect_to(&self, endpoint: &str) -> Result<ControllerClient, String> {
-        let connected = connect(endpoint, CONNECT_DEADLINE, self.credentials.clone()).await;
-        connected.map_err(|error| error.to_string())
+    /// A connection to `endpoint`, if the controller `id` of this cluster responds there.
+    pub(crate) async fn connect_at(
+        &self,
+        id: ControllerId,
+        endpoint: &str,
+    ) -> Result<ControllerClient, PeerError> {
+        let mut client = self.connect_to(endpoint).await?;
+        let cluster_id = self.cluster_id.to_string();
+        let mut request = Request::new(DescribeModeRequest { cluster_id });
+        request.set_timeout(CONNECT_DEADLINE);
+        let found = match client.describe_mode(request).await {
+            Ok(reply) if reply.get_ref().answered_by == id => return Ok(client),
+            Ok(reply) => format!("controller {} responded", reply.get_ref().answered_by),
+            Err(status) => match status.code() {
+                Code::FailedPrecondition | Code::Unauthenticated | Code::Unimplemented => {
+                    status.message().to_owned()
+                }
+                _ => return Err(PeerError::NoResponse { id, reason: status.message().to_owned() }),
+            },
+        };
+        drop(client);
+        let error = PeerError::WrongPeer { id, endpoint: endpoint.to_owned(), found };
+        tracing::warn!("Closed a connection; the address will be resolved again: {error}");
+        tokio::time::sleep(WRONG_PEER_BACKOFF).await;
+        Err(error)
+    }
+
+    /// A connection to whichever server listens at `endpoint`.
+    pub(crate) async fn connect_to(&self, endpoint: &str) -> Result<ControllerClient, PeerError> {
+        Ok(connect(endpoint, CONNECT_DEADLINE, self.credentials.clone()).await?)
     }
 
     /// Where a controller is reached that says that it is at `endpoint`.

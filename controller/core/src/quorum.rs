@@ -8,13 +8,52 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
+use tonic::Status;
 use tonic::service::Routes;
 use uuid::Uuid;
 
 use grpc::{QuorumMember, ZnodeLease};
 use metadata::{
-    BrokerId, ClusterImage, ControllerId, Coordination, MetadataStore, Mode, Offset, Position,
+    BrokerId, ClusterImage, CommitError, ControllerId, Coordination, MetadataStore, Mode, Offset,
+    Position,
 };
+
+/// Why an operation on a metadata store or its quorum failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    /// A retry may succeed. The outcome of a write is unknown.
+    #[error("{0}")]
+    Unavailable(String),
+    /// Nothing was changed, and a retry fails until an operator acts.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+impl StoreError {
+    pub fn unavailable(reason: impl ToString) -> Self {
+        Self::Unavailable(reason.to_string())
+    }
+
+    pub fn rejected(reason: impl ToString) -> Self {
+        Self::Rejected(reason.to_string())
+    }
+}
+
+impl From<CommitError> for StoreError {
+    fn from(error: CommitError) -> Self {
+        match error {
+            CommitError::Refused(_) => Self::rejected(error),
+            _ => Self::unavailable(error),
+        }
+    }
+}
+
+/// Both kinds share one code: clients resend on UNAVAILABLE, and voter changes are not idempotent.
+impl From<StoreError> for Status {
+    fn from(error: StoreError) -> Self {
+        Self::failed_precondition(error.to_string())
+    }
+}
 
 /// The controllers that agree on who is active and on the metadata, as one of them sees it.
 #[async_trait]
@@ -23,10 +62,10 @@ pub trait Quorum: Send + Sync + 'static {
     fn store(&self) -> Arc<dyn MetadataStore>;
 
     /// The metadata as this controller finds it in the store now, whether or not anybody leads.
-    async fn read(&self) -> Result<(Position, ClusterImage), String> {
+    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
         let store = self.store();
         let epoch = store.leadership().borrow().epoch;
-        let (offset, image) = store.load().await.map_err(|error| error.to_string())?;
+        let (offset, image) = store.load().await?;
         Ok((Position { epoch, offset }, image))
     }
 
@@ -34,10 +73,10 @@ pub trait Quorum: Send + Sync + 'static {
 
     /// Hands leadership to this controller; `None`: to whichever is best. Returns once that has
     /// begun. An error says why it cannot be.
-    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), String>;
+    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError>;
 
     /// Changes who votes and returns when that is committed. An error says why it cannot be.
-    async fn change(&self, change: QuorumChange) -> Result<(), String>;
+    async fn change(&self, change: QuorumChange) -> Result<(), StoreError>;
 
     /// The record that says which store serves, as far as this controller has seen it.
     fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {

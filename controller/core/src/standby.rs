@@ -60,7 +60,7 @@ impl Standby {
     }
 
     async fn try_register(&self, leader: ControllerId) -> Result<(), String> {
-        let mut client = self.peers.connect(leader).await?;
+        let mut client = self.peers.connect(leader).await.map_err(|error| error.to_string())?;
         let command = Command::RegisterController(self.me.clone());
         let mut request = tonic::Request::new(SubmitRequest {
             cluster_id: self.peers.cluster_id.to_string(),

@@ -302,7 +302,7 @@ impl grpc::controller_server::Controller for ControllerService {
             "Asked to hand leadership to {}",
             to.map_or("any controller".into(), |it| it.to_string())
         );
-        self.coordination.transfer_leadership(to).await.map_err(Status::failed_precondition)?;
+        self.coordination.transfer_leadership(to).await?;
         Ok(Response::new(TransferLeadershipReply { not_active: None }))
     }
 
@@ -327,7 +327,7 @@ impl grpc::controller_server::Controller for ControllerService {
             None => return Err(Status::invalid_argument("the request says no change")),
         };
         info!("Asked for a change of the quorum: {wanted:?}");
-        self.coordination.change(wanted).await.map_err(Status::failed_precondition)?;
+        self.coordination.change(wanted).await?;
         Ok(Response::new(ChangeQuorumReply { not_active: None }))
     }
 

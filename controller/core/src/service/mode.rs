@@ -18,6 +18,7 @@ use grpc::{
 use super::{ControllerService, Unanswered};
 use crate::epoch;
 use crate::peers::Peers;
+use crate::quorum::StoreError;
 use crate::switch::Stores;
 use crate::switch::copy::ask_hint;
 use crate::switch::freeze::unprepared;
@@ -131,13 +132,19 @@ impl ControllerService {
             check("another mode", here),
             check("no other switch", busy),
             check("controllers", self.silent_controllers(image).await),
-            check("metadata", stores.fits(next, image.clone()).await.err()),
+            check(
+                "metadata",
+                stores.fits(next, image.clone()).await.err().map(|it| it.to_string()),
+            ),
         ];
         if *next != (Store::ZooKeeper { connect: String::new() }) {
             // Each of them will have to open it.
             let (here, elsewhere) =
                 tokio::join!(reach(&**stores, next), self.out_of_reach(next, image));
-            preconditions.push(check(&next.mode().to_string(), here.err().or(elsewhere)));
+            preconditions.push(check(
+                &next.mode().to_string(),
+                here.err().map(|it| it.to_string()).or(elsewhere),
+            ));
         }
         preconditions
     }
@@ -149,7 +156,7 @@ impl ControllerService {
             let store = store.clone();
             async move {
                 let endpoint = peers.address(controller.id, &controller.endpoint);
-                let mut client = peers.connect_to(&endpoint).await.ok()?;
+                let mut client = peers.connect_at(controller.id, &endpoint).await.ok()?;
                 let cluster_id = peers.cluster_id.to_string();
                 let mut request = tonic::Request::new(CheckStoreRequest { cluster_id, store });
                 request.set_timeout(CHECK_DEADLINE + ANSWER_DEADLINE);
@@ -171,7 +178,8 @@ impl ControllerService {
         let store = parse_store(&request.store)?;
         let stores = self.coordination.stores();
         let stores = stores.ok_or_else(|| Status::failed_precondition(ONE_STORE))?;
-        let problem = reach(&**stores, &store).await.err().unwrap_or_default();
+        let problem =
+            reach(&**stores, &store).await.err().map(|it| it.to_string()).unwrap_or_default();
         Ok(CheckStoreReply { problem })
     }
 
@@ -227,9 +235,13 @@ impl ControllerService {
 }
 
 /// Whether this controller could open a store.
-async fn reach(stores: &dyn Stores, store: &Store) -> Result<(), String> {
+async fn reach(stores: &dyn Stores, store: &Store) -> Result<(), StoreError> {
     let reached = tokio::time::timeout(CHECK_DEADLINE, stores.check(store)).await;
-    reached.unwrap_or_else(|_| Err(format!("it did not answer within {CHECK_DEADLINE:?}")))
+    reached.unwrap_or_else(|_| {
+        Err(StoreError::Unavailable(format!(
+            "the target store did not respond within {CHECK_DEADLINE:?}"
+        )))
+    })
 }
 
 fn parse_store(name: &str) -> Result<Store, Status> {

@@ -249,7 +249,7 @@ async fn begin(
     let home = stores.alone();
     let serves = home.clone();
     records.push(Record::Mode(Mode { generation, serves, next: None, left_at_ms: 0 }));
-    let quorum = stores.open(&home, generation).await?;
+    let quorum = stores.open(&home, generation).await.map_err(|error| error.to_string())?;
     let written = timeout(FOUNDED_WITHIN, write(&*quorum, &records)).await;
     // It is opened again as every other store is, once it is known that it can serve.
     quorum.close().await;

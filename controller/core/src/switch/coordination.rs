@@ -27,7 +27,7 @@ use super::copy::{Copy, Copying};
 use super::progress::{Prepared, Progress};
 use super::{Stores, copy};
 use crate::peers::Peers;
-use crate::quorum::{Quorum, QuorumChange, QuorumState};
+use crate::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use crate::watch::Publication;
 
 /// Rest before a failed step is tried again.
@@ -274,7 +274,7 @@ impl Coordination {
                 }
                 Ok(false) => {}
                 Err(reason) => {
-                    self.0.progress.object(reason);
+                    self.0.progress.object(reason.to_string());
                     tokio::select! {
                         () = sleep(RETRY_PAUSE) => {}
                         Ok(()) = told.changed() => {}
@@ -319,7 +319,7 @@ impl Coordination {
         stores: &dyn Stores,
         hint: &Hint,
         copying: &mut Copying,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, StoreError> {
         let (home, target) = (self.home(), self.target());
         let next_generation = hint.generation + 1;
         let wanted = |opened: &Arc<Opened>| {
@@ -381,7 +381,7 @@ impl Coordination {
     }
 
     /// Writes the hint to the disk. Where that fails, [`Self::settle`] does it again.
-    async fn remember(&self, stores: &dyn Stores, hint: &Hint) -> Result<(), String> {
+    async fn remember(&self, stores: &dyn Stores, hint: &Hint) -> Result<(), StoreError> {
         self.0.remembered.store(false, Ordering::Relaxed);
         stores.remember(hint).await?;
         self.0.remembered.store(true, Ordering::Relaxed);
@@ -502,7 +502,7 @@ impl Quorum for Coordination {
         Arc::new(self.clone())
     }
 
-    async fn read(&self) -> Result<(Position, ClusterImage), String> {
+    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
         let home = self.home();
         home.quorum.read().await
     }
@@ -511,12 +511,12 @@ impl Quorum for Coordination {
         self.home().quorum.state()
     }
 
-    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), String> {
+    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
         let home = self.home();
         home.quorum.transfer_leadership(to).await
     }
 
-    async fn change(&self, change: QuorumChange) -> Result<(), String> {
+    async fn change(&self, change: QuorumChange) -> Result<(), StoreError> {
         let home = self.home();
         home.quorum.change(change).await
     }

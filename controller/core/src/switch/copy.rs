@@ -174,7 +174,8 @@ impl Copy {
         let leader = self.active.borrow().leader;
         let leader =
             leader.ok_or_else(|| Stopped::Ended("there is no active controller".into()))?;
-        let mut client = self.peers.connect(leader).await.map_err(Stopped::Ended)?;
+        let mut client =
+            self.peers.connect(leader).await.map_err(|error| Stopped::Ended(error.to_string()))?;
         let request = WatchRequest {
             cluster_id: self.peers.cluster_id.to_string(),
             broker_id: -1,

@@ -25,7 +25,7 @@ use tonic::service::Routes;
 
 use grpc::ZnodeLease;
 
-use crate::quorum::Quorum;
+use crate::quorum::{Quorum, StoreError};
 
 pub use coordination::Coordination;
 pub use progress::Progress;
@@ -34,19 +34,19 @@ pub use progress::Progress;
 #[async_trait]
 pub trait Stores: Send + Sync + 'static {
     /// Opens a store that is to serve under `generation`. An error says why it cannot be, and what to do.
-    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, String>;
+    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError>;
 
     /// The name of a new quorum that this controller founds alone.
     fn alone(&self) -> Store;
 
     /// Whether a cluster could move to this store. Changes nothing there.
-    async fn check(&self, store: &Store) -> Result<(), String>;
+    async fn check(&self, store: &Store) -> Result<(), StoreError>;
 
     /// Whether a store of this kind can hold all that a cluster knows about itself.
-    async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), String>;
+    async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError>;
 
     /// Keeps the hint for the next start. It is on disk before this returns.
-    async fn remember(&self, hint: &Hint) -> Result<(), String>;
+    async fn remember(&self, hint: &Hint) -> Result<(), StoreError>;
 
     /// Where brokers hold an ephemeral znode while this store serves.
     fn znodes(&self, store: &Store) -> Vec<ZnodeLease>;

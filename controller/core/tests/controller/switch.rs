@@ -10,7 +10,7 @@ use std::time::Duration;
 use crate::support::{CLUSTER, GatedStore, PATIENCE, TestBroker, create_topic, options, voters};
 use async_trait::async_trait;
 use controller_core::node::Node;
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState};
+use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use controller_core::switch::{Coordination, Stores};
 use grpc::auth::Credentials;
 use grpc::client::{ControllerClient, connect};
@@ -124,7 +124,7 @@ impl MemoryStores {
 
 #[async_trait]
 impl Stores for MemoryStores {
-    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, String> {
+    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError> {
         let hint = self.world.hints.lock().unwrap().get(&self.id).cloned();
         let hint = hint.expect("it is remembered before it is opened");
         assert!(hint.home == *store || hint.target.as_ref() == Some(store));
@@ -137,18 +137,18 @@ impl Stores for MemoryStores {
         Store::Raft { group: Uuid::new_v4(), voters: Vec::new() }
     }
 
-    async fn check(&self, _: &Store) -> Result<(), String> {
+    async fn check(&self, _: &Store) -> Result<(), StoreError> {
         let is_cut_off = *self.world.cut_off.lock().unwrap() == Some(self.id);
-        if is_cut_off { Err("no way there".into()) } else { Ok(()) }
+        if is_cut_off { Err(StoreError::rejected("no way there")) } else { Ok(()) }
     }
 
-    async fn fits(&self, _: &Store, _: Arc<ClusterImage>) -> Result<(), String> {
+    async fn fits(&self, _: &Store, _: Arc<ClusterImage>) -> Result<(), StoreError> {
         Ok(())
     }
 
-    async fn remember(&self, hint: &Hint) -> Result<(), String> {
+    async fn remember(&self, hint: &Hint) -> Result<(), StoreError> {
         if self.world.disks_are_full.load(Relaxed) {
-            return Err("the disk is full".into());
+            return Err(StoreError::rejected("the disk is full"));
         }
         self.world.hints.lock().unwrap().insert(self.id, hint.clone());
         Ok(())
@@ -186,12 +186,12 @@ impl Quorum for MemoryQuorum {
         QuorumState { mode: Some(self.mode), members, ..Default::default() }
     }
 
-    async fn transfer_leadership(&self, _: Option<ControllerId>) -> Result<(), String> {
-        Err("elections are in the hands of the test".into())
+    async fn transfer_leadership(&self, _: Option<ControllerId>) -> Result<(), StoreError> {
+        Err(StoreError::rejected("elections are in the hands of the test"))
     }
 
-    async fn change(&self, _: QuorumChange) -> Result<(), String> {
-        Err("every controller of a test may lead".into())
+    async fn change(&self, _: QuorumChange) -> Result<(), StoreError> {
+        Err(StoreError::rejected("every controller of a test may lead"))
     }
 
     fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {

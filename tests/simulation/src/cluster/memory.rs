@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState};
+use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use grpc::QuorumMember;
@@ -73,13 +73,15 @@ impl Quorum for MemoryQuorum {
         QuorumState { members: self.members.iter().map(member).collect(), ..Default::default() }
     }
 
-    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), String> {
-        let heir = to.ok_or("the next controller is elected when this one has gone")?;
+    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
+        let heir = to.ok_or_else(|| {
+            StoreError::unavailable("the next controller is elected when this one has gone")
+        })?;
         self.store.elect(heir);
         Ok(())
     }
 
-    async fn change(&self, _: QuorumChange) -> Result<(), String> {
-        Err("the controllers of a history are fixed".into())
+    async fn change(&self, _: QuorumChange) -> Result<(), StoreError> {
+        Err(StoreError::rejected("the controllers of a history are fixed"))
     }
 }

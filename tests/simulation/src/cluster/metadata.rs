@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState};
+use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::ZnodeLease;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
@@ -206,7 +206,7 @@ impl Quorum for WatchedQuorum {
         self.quorum.state()
     }
 
-    async fn read(&self) -> Result<(Position, ClusterImage), String> {
+    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
         self.quorum.read().await
     }
 
@@ -214,11 +214,11 @@ impl Quorum for WatchedQuorum {
         self.quorum.mode()
     }
 
-    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), String> {
+    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
         self.quorum.transfer_leadership(to).await
     }
 
-    async fn change(&self, change: QuorumChange) -> Result<(), String> {
+    async fn change(&self, change: QuorumChange) -> Result<(), StoreError> {
         self.quorum.change(change).await
     }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use config::directory;
-use controller_core::quorum::Quorum;
+use controller_core::quorum::{Quorum, StoreError};
 use controller_core::switch::{Coordination as Switch, Stores};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
@@ -99,10 +99,10 @@ struct SimulatedStores {
 }
 
 impl SimulatedStores {
-    async fn open_raft(&self, config: RaftConfig) -> Result<Arc<dyn Quorum>, String> {
+    async fn open_raft(&self, config: RaftConfig) -> Result<Arc<dyn Quorum>, StoreError> {
         let config = RaftConfig { snapshot_after_entries: SNAPSHOT_AFTER_ENTRIES, ..config };
         let log = self.logs.open(self.node, config.group);
-        let store = RaftStore::open_on(log, config).await.map_err(|error| error.to_string())?;
+        let store = RaftStore::open_on(log, config).await.map_err(StoreError::unavailable)?;
         store.answer_in(&self.real.groups);
         Ok(Arc::new(RaftQuorum(Arc::new(store))))
     }
@@ -110,7 +110,7 @@ impl SimulatedStores {
 
 #[async_trait]
 impl Stores for SimulatedStores {
-    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, String> {
+    async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError> {
         let opened = match store {
             Store::Raft { group, voters } => {
                 self.real.remove_left_groups(*group);
@@ -126,19 +126,21 @@ impl Stores for SimulatedStores {
         self.real.alone()
     }
 
-    async fn check(&self, store: &Store) -> Result<(), String> {
+    async fn check(&self, store: &Store) -> Result<(), StoreError> {
         self.real.check(store).await
     }
 
-    async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), String> {
+    async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError> {
         match store {
             Store::Raft { .. } => Ok(()),
-            Store::ZooKeeper { .. } => metadata_zookeeper::fits(&image),
+            Store::ZooKeeper { .. } => {
+                metadata_zookeeper::fits(&image).map_err(StoreError::rejected)
+            }
         }
     }
 
-    async fn remember(&self, hint: &Hint) -> Result<(), String> {
-        self.real.write_hint(hint).map_err(|error| error.to_string())
+    async fn remember(&self, hint: &Hint) -> Result<(), StoreError> {
+        self.real.write_hint(hint).map_err(StoreError::unavailable)
     }
 
     fn znodes(&self, store: &Store) -> Vec<ZnodeLease> {

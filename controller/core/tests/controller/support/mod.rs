@@ -11,7 +11,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use controller_core::driver::Options;
 use controller_core::node::Node;
-use controller_core::quorum::{Quorum, QuorumChange, QuorumState};
+use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::auth::{Credentials, Role, Secret};
 use grpc::client::{ControllerClient, connect};
 use grpc::{
@@ -214,17 +214,18 @@ impl Quorum for TestQuorum {
         QuorumState { members, ..Default::default() }
     }
 
-    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), String> {
+    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
         let leader = self.store.leadership().borrow().leader;
         let endpoints = self.endpoints.lock().unwrap();
         let mut heirs =
             endpoints.keys().filter(|id| to.map_or(Some(**id) != leader, |to| to == **id));
-        self.store.elect(*heirs.next().ok_or("nobody to hand over to")?);
+        self.store
+            .elect(*heirs.next().ok_or_else(|| StoreError::unavailable("nobody to hand over to"))?);
         Ok(())
     }
 
-    async fn change(&self, _: QuorumChange) -> Result<(), String> {
-        Err("every controller of a test may lead".into())
+    async fn change(&self, _: QuorumChange) -> Result<(), StoreError> {
+        Err(StoreError::rejected("every controller of a test may lead"))
     }
 }
 
