@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use config::Settings;
 use grpc::auth::Guard;
+use metadata::features::Build;
 use metadata::{BrokerId, ClusterImage, Partition};
 use mutants::Mutant;
 
@@ -65,6 +66,7 @@ impl Options {
 }
 
 pub struct Broker {
+    pub build: Build,
     pub options: Options,
     pub settings: Arc<Settings>,
     pub membership: Membership,

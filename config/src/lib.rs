@@ -21,6 +21,7 @@ mod key;
 mod keys;
 mod listeners;
 mod loader;
+pub mod pinned_features;
 mod properties;
 mod server;
 mod settings;

@@ -13,12 +13,13 @@ use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
 use config::directory::{self, DirectoryError, FormattedDirectory};
-use config::{Role, Server, Settings};
+use config::{Role, Server, Settings, pinned_features};
 use controller_core::driver::{Balance, Options};
 use controller_core::node::Node;
 use controller_core::switch::Coordination;
 use grpc::auth::Secret;
 use janus_controller::{ControllerStores, Failure, positive};
+use metadata::features::{Build, Levels, TABLE};
 use metadata::{Controller, ControllerId, Defaults, Uuid};
 use metadata_raft::Groups;
 use tikv_jemallocator::Jemalloc;
@@ -27,15 +28,19 @@ use tikv_jemallocator::Jemalloc;
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 
-/// A Janus controller: decides every change of the cluster's metadata while it is active.
+/// The Janus controller: manages cluster metadata and elects partition leaders.
 #[derive(Parser)]
 #[command(
-    version,
+    version = &*build().to_string().leak(),
     after_help = "Example:\n  janus-controller controller.properties --override node.id=101"
 )]
 struct Arguments {
     #[command(flatten)]
     server: startup::ServerArguments,
+}
+
+fn build() -> Build {
+    Build::new(option_env!("JANUS_BUILD"))
 }
 
 pub(crate) fn main() -> ExitCode {
@@ -74,6 +79,7 @@ async fn run(server: &Server) -> Result<(), Failure> {
     let listener = server.listeners.listeners.first().expect("a controller has one listener");
     let addresses = settings.peer_addresses();
     let directory = Arc::new(open_directory(settings)?);
+    let pinned_features = read_pinned_features(&directory)?;
 
     let bind = listener.bind_address();
     let to_bind = listener.bind_addresses().with_context(|| format!("listen on {bind}"))?;
@@ -87,10 +93,11 @@ async fn run(server: &Server) -> Result<(), Failure> {
         directory_id: directory.directory_id,
     };
     info!(
-        "Starting controller {} of cluster {} in {}",
+        "Starting controller {} of cluster {} in {}, version {}",
         me.id,
         directory.cluster_id,
-        directory.path.display()
+        directory.path.display(),
+        build()
     );
     let mut watched = Vec::new();
     for address in settings.list("janus.metrics.listener") {
@@ -109,7 +116,7 @@ async fn run(server: &Server) -> Result<(), Failure> {
     let home = stores.open_store(&hint.home_to_open(), hint.generation).await?;
     let coordination = Coordination::new(me.id, stores, hint, home);
     let endpoint = me.endpoint.clone();
-    let node = node(settings, me, &directory, secret, addresses, watched);
+    let node = node(settings, me, &directory, pinned_features, secret, addresses, watched);
     let mut terminate = signal(SignalKind::terminate()).context("wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("wait for SIGINT")?;
     let stop = async move {
@@ -128,6 +135,7 @@ fn node(
     settings: &Settings,
     me: Controller,
     directory: &FormattedDirectory,
+    pinned_features: Levels,
     secret: Option<Secret>,
     addresses: BTreeMap<ControllerId, String>,
     watched: Vec<TcpListener>,
@@ -139,6 +147,8 @@ fn node(
     let options = Options {
         cluster_id: directory.cluster_id.to_string(),
         me,
+        build: build(),
+        pinned_features,
         defaults: Defaults::new(settings),
         fence_on_process_death: settings.bool("janus.fence.on.process.death"),
         probe_on_takeover: settings.bool("janus.probe.brokers.on.takeover"),
@@ -173,6 +183,13 @@ fn open_directory(settings: &Settings) -> Result<FormattedDirectory, Failure> {
             _ => Failure::configuration(error),
         }
     })
+}
+
+fn read_pinned_features(directory: &FormattedDirectory) -> Result<Levels, Failure> {
+    let pinned = pinned_features::read(&directory.path).map_err(Failure::configuration)?;
+    let file = || directory.path.join(pinned_features::FILE).display().to_string();
+    TABLE.check_pinned(&pinned).with_context(file).map_err(Failure::Configuration)?;
+    Ok(pinned)
 }
 
 fn endpoint(host: &str, port: u16) -> String {

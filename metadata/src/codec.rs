@@ -3,14 +3,21 @@
 //! The raft log, snapshots, znode extras and gRPC all carry this. A postcard enum is its variant's
 //! number, and a struct its fields in order: that is why variants are only ever appended and a
 //! changed entity gets a new variant. `tests/codec.rs` pins the bytes.
+//!
+//! The format version of a message is the lowest `janus.version` that has all of its contents. An older server
+//! therefore reads every message that it understands, and reports the others as too new instead of corrupt.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::features::{INITIAL, LATEST, Level};
 use crate::{Command, Outcome, Record};
 
-/// The format that this program writes. It reads this one and all before it.
-pub const FORMAT_VERSION: u8 = 1;
+/// The newest format that this build reads.
+pub const FORMAT_VERSION: u8 = LATEST as u8;
+
+/// The first byte of every hashed value. It never changes, because different builds compare fingerprints.
+const HASHED_FORMAT: u8 = 1;
 
 /// Encoded size at which the driver cuts a batch: tonic receives 4 MiB, jute 1 MiB.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
@@ -23,17 +30,17 @@ const SMALL_BYTES_MAX: usize = 512;
 pub enum DecodeError {
     /// A newer program wrote this.
     #[error(
-        "format {found} is newer than {FORMAT_VERSION}, the newest that this program reads: \
+        "format {found} is newer than {FORMAT_VERSION}, the latest that this build supports; \
          upgrade this server first"
     )]
     NewerFormat { found: u8 },
-    #[error("damaged {what}: {reason}")]
+    #[error("corrupt {what}: {reason}")]
     Malformed { what: &'static str, reason: String },
 }
 
 /// Encodes a batch of records.
 pub fn encode_records(records: &[Record]) -> Vec<u8> {
-    encode(records)
+    encode(level_of(records), records)
 }
 
 /// Decodes a batch of records.
@@ -43,7 +50,7 @@ pub fn decode_records(bytes: &[u8]) -> Result<Vec<Record>, DecodeError> {
 
 /// Encodes what a broker or a tool asks of the controller.
 pub fn encode_command(command: &Command) -> Vec<u8> {
-    encode(command)
+    encode(command.level(), command)
 }
 
 /// Decodes what a broker or a tool asks of the controller.
@@ -53,7 +60,11 @@ pub fn decode_command(bytes: &[u8]) -> Result<Command, DecodeError> {
 
 /// Encodes the controller's answer to a command.
 pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
-    encode(outcome)
+    let level = match outcome {
+        Ok(records) => level_of(records),
+        Err(error) => error.level(),
+    };
+    encode(level, outcome)
 }
 
 /// Decodes the controller's answer to a command.
@@ -87,8 +98,13 @@ pub fn batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
     })
 }
 
-pub(crate) fn encode<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
-    postcard::to_extend(value, vec![FORMAT_VERSION]).expect("memory takes everything")
+fn level_of(records: &[Record]) -> Level {
+    records.iter().map(Record::level).max().unwrap_or(INITIAL)
+}
+
+fn encode<T: Serialize + ?Sized>(level: Level, value: &T) -> Vec<u8> {
+    let format = u8::try_from(level).unwrap_or(u8::MAX);
+    postcard::to_extend(value, vec![format]).expect("memory takes everything")
 }
 
 /// Reads the encoded value. Where it is small, as almost all are, no memory is allocated: a broker's death changes
@@ -98,10 +114,10 @@ pub(crate) fn with_encoded<T: Serialize + ?Sized, R>(
     read: impl FnOnce(&[u8]) -> R,
 ) -> R {
     let mut buffer = [0; SMALL_BYTES_MAX];
-    buffer[0] = FORMAT_VERSION;
+    buffer[0] = HASHED_FORMAT;
     match postcard::to_slice(value, &mut buffer[1..]).map(|body| body.len()) {
         Ok(length) => read(&buffer[..=length]),
-        Err(_) => read(&encode(value)),
+        Err(_) => read(&encode(HASHED_FORMAT.into(), value)),
     }
 }
 
@@ -109,12 +125,12 @@ pub(crate) fn with_encoded<T: Serialize + ?Sized, R>(
 fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, DecodeError> {
     let malformed = |reason: String| DecodeError::Malformed { what, reason };
     match bytes.split_first() {
-        None => Err(malformed("no bytes".into())),
-        Some((0, _)) => Err(malformed("format 0 was never written".into())),
+        None => Err(malformed("the input is empty".into())),
+        Some((0, _)) => Err(malformed("invalid format version 0".into())),
         Some((&found, _)) if found > FORMAT_VERSION => Err(DecodeError::NewerFormat { found }),
         Some((_, body)) => match postcard::take_from_bytes(body) {
             Ok((value, [])) => Ok(value),
-            Ok((_, rest)) => Err(malformed(format!("{} bytes too many", rest.len()))),
+            Ok((_, rest)) => Err(malformed(format!("{} trailing bytes", rest.len()))),
             Err(error) => Err(malformed(error.to_string())),
         },
     }

@@ -40,7 +40,7 @@ pub enum CommitError {
     Fenced { ours: ControllerEpoch, current: ControllerEpoch },
     /// These records are more than the store can ever take, and nothing has changed. Refuse the command that led
     /// to them, and go on.
-    #[error("refused: {0}")]
+    #[error("rejected: {0}")]
     Refused(String),
     /// The outcome is unknown. Step down, and load before serving again.
     #[error("store unavailable: {0}")]

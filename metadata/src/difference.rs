@@ -25,8 +25,11 @@ impl ClusterImage {
             configs,
             partitions,
             topics,
+            tombstones,
             // `singletons` has these.
             cluster_id: _,
+            feature_levels: _,
+            lineage: _,
             mode: _,
             producer_ids: _,
             last_broker_epoch: _,
@@ -45,11 +48,12 @@ impl ClusterImage {
         records.extend(configs.iter().map(|(resource, values)| config(resource, values)));
         records.extend(partitions.values().map(|it| Record::Partition(it.clone())));
         records.extend(topics.values().map(|it| Record::Topic(Topic::clone(it))));
+        records.extend(tombstones.values().map(|it| Record::Tombstone(**it)));
         records
     }
 
     /// The records that turn this image into `next`, a later one of the same cluster. The cost
-    /// follows what changed. Cluster id, producer ids, features, mode, the last broker epoch and the
+    /// follows what changed. Cluster id, producer ids, features, lineage, mode, the last broker epoch and the
     /// position of a copy are never taken back, so there is no record for that.
     pub fn delta(&self, next: &Self) -> Vec<Record> {
         let Self {
@@ -59,8 +63,11 @@ impl ClusterImage {
             configs,
             partitions,
             topics,
+            tombstones,
             // `singletons` has these.
             cluster_id: _,
+            feature_levels: _,
+            lineage: _,
             mode: _,
             producer_ids: _,
             last_broker_epoch: _,
@@ -119,6 +126,10 @@ impl ClusterImage {
         let whole = reset.iter().filter_map(|topic| topics.get(topic));
         records.extend(changed.chain(whole).map(|it| Record::Topic(Topic::clone(it))));
 
+        records
+            .extend(upserts(&self.tombstones, tombstones).map(|(_, it)| Record::Tombstone(**it)));
+        records
+            .extend(removals(&self.tombstones, tombstones).map(|it| Record::TombstoneRemoved(*it)));
         records.extend(removals(&self.brokers, brokers).map(|id| Record::BrokerRemoved(*id)));
         records.extend(
             removals(&self.controllers, controllers).map(|id| Record::ControllerRemoved(*id)),
@@ -126,12 +137,12 @@ impl ClusterImage {
         records
     }
 
-    /// A hash of everything but the records of a switch, as 64 hexadecimal digits. Images that hold the
+    /// A hash of everything but the lineage and the records of a switch, as 64 hexadecimal digits. Images that hold the
     /// same have the same hash, however they came about and in whichever store they are kept.
     pub fn hash(&self) -> String {
         let mut hash = Sha256::new();
         for record in self.records() {
-            if !matches!(record, Record::Mode(_) | Record::Copied(_)) {
+            if !matches!(record, Record::Mode(_) | Record::Copied(_) | Record::Lineage(_)) {
                 let bytes = codec::encode_records(std::slice::from_ref(&record));
                 hash.update((bytes.len() as u64).to_be_bytes());
                 hash.update(bytes);
@@ -147,7 +158,16 @@ impl ClusterImage {
         let ids = self.producer_ids.iter().map(|it| Record::ProducerIds(ProducerIds::clone(it)));
         let epoch = self.last_broker_epoch.iter().map(|it| Record::LastBrokerEpoch(**it));
         let copied = self.copied.iter().map(|it| Record::Copied(*it));
-        cluster.chain(mode).chain(ids).chain(epoch).chain(copied)
+        let levels = self.feature_levels.as_deref().cloned().map(Record::FeatureLevels);
+        let lineage = self.lineage.as_deref().cloned().map(Record::Lineage);
+        levels
+            .into_iter()
+            .chain(cluster)
+            .chain(lineage)
+            .chain(mode)
+            .chain(ids)
+            .chain(epoch)
+            .chain(copied)
     }
 
     /// Topics that are gone, or that are there under another id, or that lost a partition: there

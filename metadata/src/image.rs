@@ -10,9 +10,10 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 use uuid::Uuid;
 
+use crate::features::{FeatureLevels, INITIAL, JANUS_VERSION, Level};
 use crate::{
-    Broker, BrokerId, ConfigResource, Controller, ControllerId, Feature, Fingerprint, Mode,
-    Partition, Position, ProducerIds, Record, Topic, TopicPartition,
+    Broker, BrokerId, ConfigResource, Controller, ControllerId, Feature, Fingerprint, Lineage,
+    Mode, Partition, Position, ProducerIds, Record, Tombstone, Topic, TopicPartition,
 };
 
 /// An immutable view of the cluster.
@@ -33,6 +34,11 @@ pub struct ClusterImage {
     pub configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
     pub producer_ids: Option<Arc<ProducerIds>>,
     pub features: OrdMap<String, Arc<Feature>>,
+    /// `None`: the cluster is at the initial level.
+    pub feature_levels: Option<Arc<FeatureLevels>>,
+    pub lineage: Option<Arc<Lineage>>,
+    /// By sequence number.
+    pub tombstones: OrdMap<u64, Arc<Tombstone>>,
     /// `None`: the cluster never switched.
     pub mode: Option<Arc<Mode>>,
     /// Of a store that is prepared, or was once.
@@ -97,6 +103,16 @@ impl ClusterImage {
                 sum.set(&mut self.last_broker_epoch, "last-broker-epoch", Arc::new(*it));
             }
             Record::Copied(it) => self.copied = Some(*it),
+            Record::Lineage(it) => sum.set(&mut self.lineage, "lineage", Arc::new(it.clone())),
+            Record::Tombstone(it) => {
+                sum.put(&mut self.tombstones, "tombstone", it.sequence, Arc::new(*it));
+            }
+            Record::TombstoneRemoved(sequence) => {
+                sum.take(&mut self.tombstones, "tombstone", sequence);
+            }
+            Record::FeatureLevels(it) => {
+                sum.set(&mut self.feature_levels, "feature-levels", Arc::new(it.clone()));
+            }
         }
     }
 
@@ -153,6 +169,11 @@ impl ClusterImage {
         }
         let resource = ConfigResource::Topic(name.clone());
         self.fingerprint.take(&mut self.configs, "config", &resource);
+    }
+
+    /// The finalized `janus.version`.
+    pub fn level(&self) -> Level {
+        self.feature_levels.as_ref().map_or(INITIAL, |it| it.level(JANUS_VERSION))
     }
 
     /// The partitions of a topic in order, whether or not the topic is visible yet.

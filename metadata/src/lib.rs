@@ -6,9 +6,9 @@
 //! ```
 //!
 //! Read `record`, `image`, `control`, `store`, in this order; then `switch`, how a cluster moves from one
-//! store to another, and `recovery`, how it goes on when its store is lost. `memory` is the store of tests, and
-//! `contract` the test of every store. Nothing here names a clock, a socket or a random number (`clippy.toml`
-//! sees to that).
+//! store to another, and `recovery`, how it goes on when its store is lost. `features` says which formats a
+//! cluster may use. `memory` is the store of tests, and `contract` the test of every store. Nothing here names a
+//! clock, a socket or a random number (`clippy.toml` sees to that).
 
 pub mod codec;
 mod commit;
@@ -16,8 +16,11 @@ mod commit;
 pub mod contract;
 pub mod control;
 mod difference;
+pub mod features;
 mod fingerprint;
 mod image;
+mod levels;
+mod lineage;
 pub mod memory;
 mod name;
 mod record;
@@ -28,8 +31,10 @@ pub mod switch;
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};
 pub use control::{Command, ControlError, Defaults, Outcome, decide};
+pub use features::FeatureLevels;
 pub use fingerprint::Fingerprint;
 pub use image::ClusterImage;
+pub use lineage::{Lineage, TermStart};
 pub use record::*;
 pub use store::{Leadership, MetadataStore};
 pub use switch::{Coordination, Mode, Store};

@@ -5,7 +5,7 @@
 //! log, the znode tree, the brokers' stream and the image are encodings of one map.
 //!
 //! The order of enum variants and of struct fields is persisted (see `codec`): variants are only
-//! ever appended, and a changed entity gets a new variant.
+//! ever appended, and a changed entity gets a new variant. `levels` says from which feature level each may be written.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 pub use uuid::Uuid;
 
-use crate::{Mode, Position, name};
+use crate::{FeatureLevels, Lineage, Mode, Position, name};
 
 /// A broker's `node.id`.
 pub type BrokerId = i32;
@@ -42,6 +42,7 @@ pub enum Record {
     /// removes the entity.
     Config(Config),
     ProducerIds(ProducerIds),
+    /// An entry of Kafka's `/feature` znode. It is preserved and has no effect.
     Feature(Feature),
     /// No version that could not switch ever wrote one, whatever it would have said.
     Mode(Mode),
@@ -50,6 +51,13 @@ pub enum Record {
     LastBrokerEpoch(i64),
     /// In a store that is prepared: up to where it has followed its source. The fingerprint leaves it out.
     Copied(Position),
+    /// The finalized feature levels. Precedes every record that needs them.
+    FeatureLevels(FeatureLevels),
+    /// The identity of the store and its recent controller terms.
+    Lineage(Lineage),
+    Tombstone(Tombstone),
+    /// Drops the tombstone with this sequence number.
+    TombstoneRemoved(u64),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -164,6 +172,31 @@ pub struct ProducerIds {
 pub struct Feature {
     pub name: String,
     pub level: i16,
+}
+
+/// Proof of a decision that allows brokers to remove records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tombstone {
+    /// Increases with each tombstone; the oldest are dropped first.
+    pub sequence: u64,
+    pub topic_id: Uuid,
+    pub cause: TombstoneCause,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TombstoneCause {
+    TopicDeleted,
+    /// The replica on `broker` was removed by the change that started `leader_epoch`.
+    Reassigned {
+        partition: i32,
+        broker: BrokerId,
+        leader_epoch: i32,
+    },
+    /// The leader of `leader_epoch` may lack committed records.
+    UncleanElection {
+        partition: i32,
+        leader_epoch: i32,
+    },
 }
 
 impl From<Partition> for Record {

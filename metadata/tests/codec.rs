@@ -86,7 +86,7 @@ fn damage_is_an_error() {
         assert!(matches!(error, DecodeError::Malformed { .. }), "{len}: {error}");
     }
     let error = codec::decode_records(&[bytes.as_slice(), &[0]].concat()).unwrap_err();
-    assert_eq!(error.to_string(), "damaged records: 1 bytes too many");
+    assert_eq!(error.to_string(), "corrupt records: 1 trailing bytes");
     // A length of 2^63 allocates nothing to speak of.
     let huge = [&[FORMAT_VERSION][..], &[0xff; 8], &[0x7f]].concat();
     assert!(codec::decode_records(&huge).is_err());

@@ -66,6 +66,14 @@ mutants! {
     WriteToLeftStore = "write-to-left-store",
     /// A cluster changes its mode before the next store holds everything that was decided.
     LeaveTooEarly = "leave-too-early",
+    /// A controller commits a record that the finalized feature level does not allow.
+    WriteAboveLevel = "write-above-level",
+    /// A feature level is finalized without a report from fenced brokers.
+    FinalizeWithoutFencedBroker = "finalize-without-fenced-broker",
+    /// The report of a broker's earlier incarnation still counts after the broker was rolled back.
+    TrustEarlierIncarnation = "trust-earlier-incarnation",
+    /// The target of a mode switch starts to serve without the finalized feature levels.
+    LoseLevelInSwitch = "lose-level-in-switch",
     /// A controller sends all brokers the same difference, whichever image each of them has.
     ShareEveryDifference = "share-every-difference",
     /// A controller reads who leads in ZooKeeper, and watches it only then: what changes in between is missed.

@@ -11,6 +11,7 @@
 //! Metrics carry the names that the usual rules of the JMX exporter give to those of Apache Kafka, so
 //! that its dashboards and alerts work unchanged. Read `page`, `histogram`, `http`, `logging`.
 
+mod build;
 pub mod events;
 mod histogram;
 mod http;
@@ -20,6 +21,7 @@ mod process;
 mod recent;
 mod rotation;
 
+pub use build::write_build;
 pub use histogram::{Counter, Durations, Histogram};
 pub use http::{Observed, serve};
 pub use logging::{LogFormat, Logging, init_logging};

@@ -67,6 +67,7 @@ impl From<ControlError> for Refusal {
             ControlError::DuplicateBrokerRegistration(_) => ErrorCode::DuplicateBrokerRegistration,
             ControlError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
             ControlError::InvalidUpdateVersion { .. } => ErrorCode::InvalidUpdateVersion,
+            ControlError::InvalidFeatureUpdate(_) => ErrorCode::InvalidUpdateVersion,
             ControlError::NotController => ErrorCode::NotController,
             ControlError::IneligibleReplica(_) => ErrorCode::IneligibleReplica,
             ControlError::PreferredLeaderNotAvailable => ErrorCode::PreferredLeaderNotAvailable,
@@ -90,6 +91,7 @@ impl From<SubmitError> for Refusal {
             SubmitError::TimedOut => ErrorCode::RequestTimedOut,
             // The client looks for the controller again, and is sent to another broker.
             SubmitError::CutOff => ErrorCode::NotController,
+            SubmitError::Unsupported(_) => ErrorCode::UnsupportedVersion,
             SubmitError::Garbled(_) => ErrorCode::UnknownServerError,
         };
         Self::new(code, error.to_string())

@@ -54,6 +54,7 @@ impl Membership {
             images: images.clone(),
             controller: Controller::new(
                 options.cluster_id.clone(),
+                &options.registration.build,
                 active_controller,
                 images.clone(),
             ),

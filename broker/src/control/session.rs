@@ -10,6 +10,7 @@ use std::time::Duration;
 use grpc::auth::Credentials;
 use grpc::client::ControllerClient;
 use metadata::control::RegisterBroker;
+use metadata::features::Build;
 use metadata::{BrokerId, Command, Record, Uuid, codec};
 use mutants::Mutant;
 use tokio::sync::{mpsc, watch};
@@ -34,6 +35,7 @@ const SOON: Duration = Duration::from_millis(20);
 pub struct Registration {
     pub id: BrokerId,
     pub incarnation: Uuid,
+    pub build: Build,
     pub listeners: Vec<metadata::Listener>,
     pub rack: Option<String>,
     pub log_dirs: Vec<Uuid>,
@@ -352,6 +354,7 @@ impl Session {
             commands: vec![codec::encode_command(&command).into()],
             principal: format!("broker {}", registration.id),
             client: String::new(),
+            build: Some(super::submit::to_wire(&registration.build)),
         });
         request.set_timeout(CALL_TIMEOUT);
         let reply = client.submit(request).await?.into_inner();

@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use grpc::client::ControllerClient;
+use metadata::features::Build;
 use metadata::{Command, ControllerEpoch, Outcome, codec};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
+use tonic::Code;
 
 use super::{Images, epoch};
 
@@ -37,13 +39,20 @@ impl Requester {
 /// Why there is no answer. What was asked may have been committed all the same.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SubmitError {
-    #[error("no active controller answered in time")]
+    #[error("timed out waiting for the active controller")]
     TimedOut,
     /// Another broker may reach it.
-    #[error("this broker has lost touch with the active controller")]
+    #[error("this broker has lost its connection to the active controller")]
     CutOff,
-    #[error("the controller's answer cannot be read: {0}")]
+    #[error("cannot decode the controller's response: {0}")]
     Garbled(String),
+    /// Nothing was committed, and a retry would fail in the same way.
+    #[error("the active controller does not support this request; upgrade the controllers ({0})")]
+    Unsupported(String),
+}
+
+pub(super) fn to_wire(build: &Build) -> grpc::Build {
+    grpc::Build { id: build.id.clone(), max_level: build.max_level.into() }
 }
 
 /// Cuts commands into calls.
@@ -69,6 +78,7 @@ fn calls(commands: impl Iterator<Item = Bytes>) -> Vec<Vec<Bytes>> {
 #[derive(Clone)]
 pub struct Controller {
     cluster_id: Arc<str>,
+    build: grpc::Build,
     /// Set by the session while it is connected to the active controller.
     active: watch::Receiver<Option<ControllerClient>>,
     images: Images,
@@ -77,10 +87,11 @@ pub struct Controller {
 impl Controller {
     pub fn new(
         cluster_id: Arc<str>,
+        build: &Build,
         active: watch::Receiver<Option<ControllerClient>>,
         images: Images,
     ) -> Self {
-        Self { cluster_id, active, images }
+        Self { cluster_id, build: to_wire(build), active, images }
     }
 
     /// Submits commands until a controller has answered for all of them, then waits until the
@@ -181,6 +192,7 @@ impl Controller {
                 commands: commands.clone(),
                 principal: requester.principal.clone(),
                 client: requester.client.clone(),
+                build: Some(self.build.clone()),
             });
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
             let answered = tokio::select! {
@@ -204,6 +216,11 @@ impl Controller {
                 }
                 // The session notices too, and puts the next active controller in its place.
                 Ok(_) => {}
+                Err(status)
+                    if matches!(status.code(), Code::InvalidArgument | Code::Unimplemented) =>
+                {
+                    return Err(SubmitError::Unsupported(status.message().to_owned()));
+                }
                 Err(status) => tracing::debug!("submit to the controller: {}", status.message()),
             }
             tokio::time::sleep(RETRY_PAUSE).await;

@@ -32,6 +32,7 @@ fn join(named: &TestController) -> Joined {
         cluster_id: CLUSTER.into(),
         credentials: Credentials::none(),
         registration: Registration {
+            build: Default::default(),
             id: 1,
             incarnation: Uuid::from_u128(1),
             listeners: vec![listener],

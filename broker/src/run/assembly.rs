@@ -6,6 +6,7 @@ use std::time::Duration;
 use config::{Listeners, Settings};
 use grpc::auth::{Credentials, Guard, Role, Secret};
 use metadata::Uuid;
+use metadata::features::Build;
 use partition_log::Shared;
 use tokio::sync::mpsc;
 
@@ -38,6 +39,7 @@ pub(super) struct Assembly {
 /// Nothing runs yet. `advertised`: where others reach this broker.
 pub(super) fn assemble(
     settings: Settings,
+    build: Build,
     listeners: &Listeners,
     advertised: Vec<metadata::Listener>,
     storage: &mut Storage,
@@ -54,6 +56,7 @@ pub(super) fn assemble(
     let registration = Registration {
         id: me,
         incarnation: Uuid::new_v4(),
+        build: build.clone(),
         listeners: advertised,
         rack: settings.string("broker.rack").map(str::to_owned),
         log_dirs: directories.iter().map(|it| it.id).collect(),
@@ -83,6 +86,7 @@ pub(super) fn assemble(
     let groups = Groups::new(groups::config_of(&settings), membership.images.clone(), isr_wanted);
     let fetch_sessions = settings.i32("max.incremental.fetch.session.cache.slots").max(1) as usize;
     let broker = Arc::new(Broker {
+        build,
         options: Options::new(&settings, cluster_id, listeners.inter_broker.clone(), guard),
         membership,
         replicas,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Server;
+use metadata::features::Build;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Semaphore;
 
@@ -46,12 +47,14 @@ fn failed(error: impl std::fmt::Display) -> RunError {
 /// Runs until `stop` resolves.
 pub async fn run(
     Server { settings, listeners }: Server,
+    build: Build,
     stop: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
+    tracing::info!("starting broker {}, version {build}", settings.node_id());
     settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     let mut storage = Storage::open(&settings)?;
     let ports = Ports::bind(&settings, &listeners).await?;
-    let assembly = assemble(settings, &listeners, ports.advertised, &mut storage)?;
+    let assembly = assemble(settings, build, &listeners, ports.advertised, &mut storage)?;
     let Assembly { broker, session, updates, leaderships, .. } = assembly;
 
     // Heartbeats and leases go on while everything else waits for a disk.

@@ -281,6 +281,10 @@ pub(super) async fn submit(
     command: &Command,
 ) -> Result<Vec<Record>> {
     let mut request = tonic::Request::new(SubmitRequest {
+        build: Some(grpc::Build {
+            id: String::new(),
+            max_level: metadata::features::LATEST.into(),
+        }),
         cluster_id: cluster_id.to_owned(),
         commands: vec![codec::encode_command(command).into()],
         principal: by.to_owned(),

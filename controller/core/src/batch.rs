@@ -7,6 +7,8 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 
 use metadata::codec::{self, BATCH_OVERHEAD_BYTES};
+use metadata::control::{admit, confine};
+use metadata::features::{LATEST, Level};
 use metadata::{
     BATCH_BYTES_MAX, ClusterImage, Command, ControlError, ControllerEpoch, Offset, Outcome, Record,
 };
@@ -23,6 +25,8 @@ const PART_BYTES: usize = 128 << 10;
 #[derive(Debug)]
 pub struct Request {
     commands: Vec<Command>,
+    /// The highest `janus.version` that the caller supports.
+    sender: Level,
     /// Of the commands that have been decided.
     outcomes: Vec<Outcome>,
     /// How many of these are final. The others are part of a batch that may still be refused.
@@ -44,12 +48,26 @@ pub struct Answer {
 impl Request {
     pub fn new(commands: Vec<Command>) -> (Self, oneshot::Receiver<Answer>) {
         let (reply, answer) = oneshot::channel();
-        (Self { commands, outcomes: Vec::new(), settled: 0, reply: Some(reply) }, answer)
+        (
+            Self { commands, sender: LATEST, outcomes: Vec::new(), settled: 0, reply: Some(reply) },
+            answer,
+        )
     }
 
     /// A wish of the controller itself: nobody waits for the answer.
     pub fn internal(command: Command) -> Self {
-        Self { commands: vec![command], outcomes: Vec::new(), settled: 0, reply: None }
+        Self {
+            commands: vec![command],
+            sender: LATEST,
+            outcomes: Vec::new(),
+            settled: 0,
+            reply: None,
+        }
+    }
+
+    /// Marks the request as coming from a build that supports `janus.version` up to `sender`.
+    pub fn sent_by(self, sender: Level) -> Self {
+        Self { sender, ..self }
     }
 
     /// Whether somebody waits for the answer.
@@ -78,7 +96,7 @@ impl Request {
             // The caller may have gone.
             Some(reply) => drop(reply.send(Answer { epoch, offset, outcomes })),
             None => outcomes.into_iter().filter_map(Result::err).for_each(|error| {
-                tracing::warn!("A change that the controller wanted was refused: {error}");
+                tracing::warn!("An internal controller operation was rejected: {error}");
             }),
         }
     }
@@ -128,7 +146,7 @@ impl Batch {
                     queue.push_front(request);
                     break 'full;
                 }
-                let (before, outcome) = decide(&next, command);
+                let (before, outcome) = within_level(&next, command, request.sender, &mut decide);
                 let mut outcome = outcome.and_then(refuse_what_no_store_takes);
                 let mut wanted = match &mut outcome {
                     Ok(records) if request.is_awaited() => records.clone(),
@@ -157,6 +175,20 @@ impl Batch {
         };
         Self { commit, rest, finished }
     }
+}
+
+/// Decides a command so that nothing above the finalized feature level reaches the store.
+fn within_level(
+    image: &ClusterImage,
+    command: &Command,
+    sender: Level,
+    decide: impl FnOnce(&ClusterImage, &Command) -> (Vec<Record>, Outcome),
+) -> (Vec<Record>, Outcome) {
+    let decided = admit(image, command, sender).and_then(|()| {
+        let (before, outcome) = decide(image, command);
+        Ok((confine(image, Ok(before), sender)?, confine(image, outcome, sender)))
+    });
+    decided.unwrap_or_else(|error| (Vec::new(), Err(error)))
 }
 
 /// The records of a single command that decided more than a store takes at once. Every prefix of them is a valid state.
@@ -219,7 +251,7 @@ fn refuse_what_no_store_takes(records: Vec<Record>) -> Outcome {
     let largest = records.iter().map(codec::encoded_len).max().unwrap_or(0);
     if largest + BATCH_OVERHEAD_BYTES > BATCH_BYTES_MAX {
         return Err(ControlError::InvalidRequest(format!(
-            "it would store a value of {largest} bytes, and {BATCH_BYTES_MAX} is the limit"
+            "a metadata record of {largest} bytes exceeds the limit of {BATCH_BYTES_MAX} bytes"
         )));
     }
     Ok(records)

@@ -35,6 +35,7 @@ pub(crate) fn asked_for(command: &Command) -> Option<Command> {
             | Command::ElectLeader { .. }
             | Command::UnregisterBroker { .. }
             | Command::RemoveController { .. }
+            | Command::UpdateFeatures(_)
     );
     is_administration.then(|| command.clone())
 }
@@ -87,11 +88,13 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
         Command::AlterConfigs(it) => {
             change("changed the configuration of", &resource(&it.resource), operations(it))
         }
-        Command::ReassignPartition { partition, replicas: Some(replicas) } => {
-            change("moves partition", &partition.to_string(), format!(" to brokers {replicas:?}"))
-        }
+        Command::ReassignPartition { partition, replicas: Some(replicas) } => change(
+            "started reassigning partition",
+            &partition.to_string(),
+            format!(" to brokers {replicas:?}"),
+        ),
         Command::ReassignPartition { partition, replicas: None } => {
-            change("took back the move of partition", &partition.to_string(), String::new())
+            change("cancelled the reassignment of partition", &partition.to_string(), String::new())
         }
         Command::ElectLeader { partition, election } => {
             let leader = records.iter().find_map(|record| match record {
@@ -101,16 +104,22 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
             let leader = leader.map_or_else(|| "none".into(), |it| format!("broker {it}"));
             let price = match election {
                 Election::Preferred => "",
-                Election::Unclean => ", at the price of records that it may lack",
+                Election::Unclean => " (unclean election, records may be lost)",
             };
             change(
-                "had a leader elected for partition",
+                "triggered a leader election for partition",
                 &partition.to_string(),
                 format!(": {leader}{price}"),
             )
         }
         Command::UnregisterBroker { id } => {
             change("unregistered broker", &id.to_string(), String::new())
+        }
+        Command::UpdateFeatures(request) => {
+            let updates = request.updates.iter().take(KEYS_MAX);
+            let levels: Vec<String> =
+                updates.map(|it| format!("{}={}", it.feature, it.level)).collect();
+            change("finalized features", &levels.join(", "), String::new())
         }
         Command::RemoveController { id } => {
             change("removed controller", &id.to_string(), String::new())
@@ -130,11 +139,11 @@ fn resource(resource: &ConfigResource) -> String {
 }
 
 fn operations(request: &AlterConfigs) -> String {
-    let mut text = String::from(if request.replace { ", now only" } else { ":" });
+    let mut text = String::from(if request.replace { ", replacing it with" } else { ":" });
     for (index, (key, operation)) in request.operations.iter().take(KEYS_MAX).enumerate() {
         let (sign, value) = match operation {
             ConfigOperation::Set(value) => ("=", value.as_str()),
-            ConfigOperation::Delete => (" back to its default", ""),
+            ConfigOperation::Delete => (" reset to its default", ""),
             ConfigOperation::Append(value) => ("+=", value.as_str()),
             ConfigOperation::Subtract(value) => ("-=", value.as_str()),
         };
@@ -229,9 +238,9 @@ mod tests {
                 "created topic orders, partitions: 0",
                 "deleted topic old",
                 "changed the configuration of broker 1: log.retention.ms=5, \
-                 ssl.key.password=[hidden], their.own.key=[hidden], log.cleaner.threads back to its \
+                 ssl.key.password=[hidden], their.own.key=[hidden], log.cleaner.threads reset to its \
                  default",
-                "moves partition orders-1 to brokers [2, 3]",
+                "started reassigning partition orders-1 to brokers [2, 3]",
             ]
         );
     }

@@ -14,12 +14,14 @@ use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
 use metadata::control::RegisterBroker;
+use metadata::features::{Build, Levels};
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, CommitError, Controller, ControllerEpoch, Defaults,
     Leadership, Listener, MetadataStore, Outcome, Record, decide,
 };
 
 use crate::batch::Request;
+use crate::features::Bootstrap;
 use crate::heartbeat::Heartbeats;
 use crate::metrics::Metrics;
 use crate::switch::Progress;
@@ -35,6 +37,9 @@ pub struct Options {
     pub cluster_id: String,
     /// This process, as it registers.
     pub me: Controller,
+    pub build: Build,
+    /// Upper bounds for the feature levels of a new cluster (`janus format --feature`).
+    pub pinned_features: Levels,
     pub defaults: Defaults,
     /// Probe a broker whose stream broke, and fence it if its port refuses
     /// (`janus.fence.on.process.death`).
@@ -75,6 +80,7 @@ pub struct ForeignStore {
 /// The task that leads whenever this controller is elected.
 pub struct Driver {
     pub options: Options,
+    pub bootstrap: Bootstrap,
     pub store: Arc<dyn MetadataStore>,
     pub requests: mpsc::Receiver<Request>,
     /// What heartbeats wait for. It is decided before all other requests.
@@ -183,7 +189,14 @@ impl Driver {
             let expected = self.options.cluster_id.clone();
             return StepDown::Foreign(ForeignStore { found: found.to_string(), expected });
         }
-        Term::begin(self, Snapshot { epoch, offset, image: Arc::new(image) }).run(leadership).await
+        let Options { build, pinned_features, .. } = &self.options;
+        let features = match image.cluster_id {
+            None => Some(self.bootstrap.command(build, pinned_features).await),
+            Some(_) => None,
+        };
+        Term::begin(self, Snapshot { epoch, offset, image: Arc::new(image) }, features)
+            .run(leadership)
+            .await
     }
 }
 

@@ -20,6 +20,7 @@ pub mod batch;
 mod changes;
 pub mod driver;
 mod epoch;
+pub mod features;
 mod handover;
 pub mod heartbeat;
 pub mod liveness;

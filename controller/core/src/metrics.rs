@@ -8,6 +8,7 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use tokio::sync::watch;
 
+use metadata::features::{Build, TABLE};
 use metadata::{ClusterImage, ControllerId, Coordination, Leadership, Partition};
 use telemetry::{Counter, Histogram, Kind, Observed, Page, Process};
 
@@ -57,6 +58,7 @@ fn is_eligible(partition: &Partition, leader: i32) -> bool {
 /// What the metrics page and the health checks are made of.
 pub(crate) struct Observer {
     pub(crate) id: ControllerId,
+    pub(crate) build: Build,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) quorum: Arc<dyn Quorum>,
     pub(crate) publication: Arc<Publication>,
@@ -70,9 +72,9 @@ impl Observed for Observer {
     /// Some controller is active, and if it is this one, it serves.
     fn ready(&self) -> Result<(), String> {
         match self.leadership.borrow().leader {
-            None => Err("no controller is known to be active".into()),
+            None => Err("no active controller is known".into()),
             Some(leader) if leader == self.id && self.publication.current().is_none() => {
-                Err("elected, and loading the metadata".into())
+                Err("this controller is elected and still loading metadata".into())
             }
             Some(_) => Ok(()),
         }
@@ -80,6 +82,7 @@ impl Observed for Observer {
 
     fn measure(&self, page: &mut Page) {
         self.write_cluster(page);
+        self.write_features(page);
         self.write_work(page);
         self.write_standing(page);
         self.process.write_runtime(page);
@@ -102,12 +105,12 @@ impl Observer {
         gauge("fencedbrokercount", "Brokers that are registered and fenced", |image| {
             image.brokers.values().filter(|broker| broker.fenced).count()
         });
-        gauge("globaltopiccount", "Topics", |image| image.topics.len());
-        gauge("globalpartitioncount", "Partitions", |image| image.partitions.len());
+        gauge("globaltopiccount", "Number of topics", |image| image.topics.len());
+        gauge("globalpartitioncount", "Number of partitions", |image| image.partitions.len());
         gauge("offlinepartitionscount", "Partitions without a leader", |it| it.leaderless.len());
         gauge(
             "preferredreplicaimbalancecount",
-            "Partitions that another than the preferred replica leads",
+            "Partitions whose leader is not the preferred replica",
             |image| {
                 let preferred = |it: &Partition| it.replicas.first().copied() == it.leader;
                 image.partitions.values().filter(|partition| !preferred(partition)).count()
@@ -115,19 +118,27 @@ impl Observer {
         );
         page.gauge(
             "janus_controller_underreplicated_partitions",
-            "Partitions with a replica that is not in sync",
+            "Partitions with fewer in-sync replicas than replicas",
             current.as_ref().map_or(0, |it| it.image.under_replicated),
         );
         page.gauge(
             "kafka_controller_kafkacontroller_lastappliedrecordoffset",
-            "Offset of the newest metadata that brokers are told of; 0 on a standby",
+            "Offset of the latest metadata published to brokers; 0 on a standby",
             current.as_ref().map_or(0, |it| it.offset),
         );
         page.gauge(
             "janus_controller_streams",
-            "Metadata streams of brokers to this controller",
+            "Open metadata streams from this controller to brokers",
             self.connections.count(),
         );
+    }
+
+    fn write_features(&self, page: &mut Page) {
+        let current = self.publication.current();
+        let finalized = current.map(|it| it.image.feature_levels.clone().unwrap_or_default());
+        let supported = TABLE.supported(self.build.max_level);
+        let level = |feature: &str| finalized.as_ref().map(|it| it.level(feature));
+        telemetry::write_build(page, &self.build.id, &supported, level);
     }
 
     /// What this controller has done.
@@ -136,24 +147,24 @@ impl Observer {
         let prefix = "kafka_controller_controllerstats";
         page.counter(
             &format!("{prefix}_uncleanleaderelections_total"),
-            "Leaders elected that may lack acknowledged records",
+            "Unclean leader elections",
             metrics.unclean_elections.get(),
         );
         for (name, help, counter) in [
-            ("elections", "Times that this controller was elected", &metrics.elections),
-            ("leader_elections", "Leaders of partitions elected", &metrics.leader_elections),
+            ("elections", "Elections won by this controller", &metrics.elections),
+            ("leader_elections", "Partition leader elections", &metrics.leader_elections),
             ("fences", "Brokers fenced", &metrics.fences),
-            ("records", "Records of metadata committed", &metrics.records),
+            ("records", "Metadata records committed", &metrics.records),
         ] {
             page.counter(&format!("janus_controller_{name}_total"), help, counter.get());
         }
         let name = "kafka_controller_controllereventmanager_eventqueueprocessingtimems";
-        let help = "Milliseconds to decide and commit a batch of commands";
+        let help = "Time to process and commit a batch of commands, in milliseconds";
         let mut family = page.family(name, Kind::Summary, help);
         metrics.processing.write_summary_ms(&mut family, &[]);
         for (name, help, histogram) in [
-            ("decide", "Seconds to decide a batch of commands", &metrics.deciding),
-            ("commit", "Seconds to commit a batch of records", &metrics.committing),
+            ("decide", "Time to process a batch of commands", &metrics.deciding),
+            ("commit", "Time to commit a batch of records", &metrics.committing),
         ] {
             let name = format!("janus_controller_{name}_seconds");
             histogram.write_seconds(&mut page.family(&name, Kind::Histogram, help), &[]);
@@ -165,19 +176,23 @@ impl Observer {
         let Leadership { epoch, leader } = *self.leadership.borrow();
         let quorum = self.quorum.state();
         for (name, help, value) in [
-            ("janus_controller_leader", "The active controller, or -1", leader.unwrap_or(-1)),
-            ("janus_ready", "Whether /readyz says yes", i32::from(self.ready().is_ok())),
+            ("janus_controller_leader", "ID of the active controller, or -1", leader.unwrap_or(-1)),
+            (
+                "janus_ready",
+                "Whether the server is ready (/readyz)",
+                i32::from(self.ready().is_ok()),
+            ),
         ] {
             page.gauge(name, help, value);
         }
         page.gauge(
             "janus_controller_generation",
-            "Rises with every switch of the coordination",
+            "Metadata store generation; increases with each mode switch or recovery",
             epoch.generation,
         );
         page.gauge(
             "janus_controller_term",
-            "Rises with every election of a controller",
+            "Controller term; increases with each controller election",
             epoch.term,
         );
         let (frozen, copied) = {
@@ -186,22 +201,22 @@ impl Observer {
         };
         page.gauge(
             "janus_controller_switch_freeze_milliseconds",
-            "How long the last switch of the mode kept commands waiting, where its new side is here",
+            "Duration of the metadata write pause in the last mode switch that this controller completed",
             frozen,
         );
         page.counter(
             "janus_controller_switch_records_copied_total",
-            "Records of metadata copied to another store",
+            "Metadata records copied to the target store of a mode switch",
             copied,
         );
         page.gauge(
             "janus_metadata_offset",
-            "Offset of the newest metadata that this controller knows to be committed",
+            "Latest committed metadata offset known to this controller",
             quorum.committed_offset,
         );
         page.gauge(
             "janus_quorum_members",
-            "Controllers that could be active",
+            "Controllers that are eligible for election",
             quorum.members.iter().filter(|member| member.voter).count(),
         );
         if quorum.mode != Some(Coordination::Raft) {
@@ -212,20 +227,24 @@ impl Observer {
         };
         let mine = quorum.members.iter().find(|member| member.id == self.id);
         let (_, recent) = self.metrics.committing.all_and_recent();
-        gauge("current_leader", "The leader of the quorum, or -1", leader.unwrap_or(-1).into());
-        gauge("current_epoch", "The term of the quorum", epoch.term as f64);
-        gauge("high_watermark", "The newest committed entry", quorum.committed_offset as f64);
+        gauge("current_leader", "ID of the quorum leader, or -1", leader.unwrap_or(-1).into());
+        gauge("current_epoch", "Current quorum epoch", epoch.term as f64);
+        gauge(
+            "high_watermark",
+            "High watermark of the metadata log",
+            quorum.committed_offset as f64,
+        );
         let end = mine.map_or(-1, |member| member.log_end_offset);
-        gauge("log_end_offset", "The newest entry of this controller's log", end as f64);
-        gauge("commit_latency_avg", "Milliseconds to commit, on average", recent.mean_ms());
-        gauge("commit_latency_max", "Milliseconds to commit, at most", recent.quantile_ms(1.0));
+        gauge("log_end_offset", "End offset of the local metadata log", end as f64);
+        gauge("commit_latency_avg", "Average commit time in milliseconds", recent.mean_ms());
+        gauge("commit_latency_max", "Maximum commit time in milliseconds", recent.quantile_ms(1.0));
         let state = match leader {
             Some(leader) if leader == self.id => "leader",
             Some(_) => "follower",
             None => "unattached",
         };
         let name = "kafka_server_raftmetrics_current_state";
-        let mut family = page.family(name, Kind::Gauge, "What this controller is in the quorum");
+        let mut family = page.family(name, Kind::Gauge, "Current state of this quorum member");
         family.sample(&[("state", state)], 1);
     }
 }

@@ -15,6 +15,7 @@ use grpc::auth::{Credentials, Guard, Role, Secret};
 use telemetry::Process;
 
 use crate::driver::{Driver, Options};
+use crate::features::{Bootstrap, Builds};
 use crate::handover::Handover;
 use crate::heartbeat::Heartbeats;
 use crate::metrics::{Metrics, Observer};
@@ -123,16 +124,22 @@ impl Node {
             heartbeats: heartbeats.clone(),
             live: heartbeats.live(),
             connections: connections.clone(),
+            builds: Builds::new(options.build.clone(), &options.pinned_features, peers.clone()),
             sought: Sought::new(session_timeout),
             collection: Collection::default(),
         };
         let guard = Guard::new(secret.clone(), &cluster_id);
         let routes = server::routes(quorum.routes(), service, guard);
-        let standby =
-            Standby { me: me.clone(), leadership: leadership.clone(), peers: peers.clone() };
+        let standby = Standby {
+            me: me.clone(),
+            build: options.build.clone(),
+            leadership: leadership.clone(),
+            peers: peers.clone(),
+        };
         let handover = Handover { leadership: leadership.clone(), peers: peers.clone() };
         let metrics = Arc::new(Metrics::default());
         let observer = Arc::new(Observer {
+            build: options.build.clone(),
             id: me.id,
             leadership,
             quorum: quorum.clone(),
@@ -148,6 +155,7 @@ impl Node {
         }
         let driver = Driver {
             options,
+            bootstrap: Bootstrap(Some(peers.clone())),
             store: quorum.store(),
             requests,
             urgent,

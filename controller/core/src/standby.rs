@@ -7,20 +7,38 @@ use std::time::Duration;
 use futures::FutureExt;
 use tokio::sync::watch;
 use tokio::time::sleep;
-use tracing::{debug, info};
+use tracing::{debug, error, info};
 
 use grpc::{SubmitReply, SubmitRequest};
-use metadata::{Command, Controller, ControllerId, Leadership, codec};
+use metadata::features::Build;
+use metadata::{Command, ControlError, Controller, ControllerId, Leadership, codec};
 
-use crate::peers::Peers;
+use crate::features;
+use crate::peers::{PeerError, Peers};
 
 const SUBMIT_DEADLINE: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
 
+/// Why a registration failed.
+#[derive(Debug, thiserror::Error)]
+enum RegistrationError {
+    #[error(transparent)]
+    Unreachable(#[from] PeerError),
+    #[error("{}", .0.message())]
+    Status(#[from] Box<tonic::Status>),
+    #[error("it is not active yet")]
+    NotActive,
+    #[error(transparent)]
+    Malformed(#[from] codec::DecodeError),
+    #[error(transparent)]
+    Rejected(#[from] ControlError),
+}
+
 /// Registers this controller with every active controller that it learns of.
 pub(crate) struct Standby {
     pub(crate) me: Controller,
+    pub(crate) build: Build,
     pub(crate) leadership: watch::Receiver<Leadership>,
     pub(crate) peers: Peers,
 }
@@ -52,6 +70,9 @@ impl Standby {
                     info!("Registered with the active controller {leader}");
                     return;
                 }
+                Err(RegistrationError::Rejected(ControlError::UnsupportedVersion(reason))) => {
+                    return error!("Controller {leader} rejected the registration: {reason}");
+                }
                 Err(reason) => debug!("Not registered with controller {leader} yet: {reason}"),
             }
             sleep(backoff).await;
@@ -59,23 +80,24 @@ impl Standby {
         }
     }
 
-    async fn try_register(&self, leader: ControllerId) -> Result<(), String> {
-        let mut client = self.peers.connect(leader).await.map_err(|error| error.to_string())?;
+    async fn try_register(&self, leader: ControllerId) -> Result<(), RegistrationError> {
+        let mut client = self.peers.connect(leader).await?;
         let command = Command::RegisterController(self.me.clone());
         let mut request = tonic::Request::new(SubmitRequest {
             cluster_id: self.peers.cluster_id.to_string(),
             commands: vec![codec::encode_command(&command).into()],
             principal: format!("controller {}", self.me.id),
             client: String::new(),
+            build: Some(features::to_wire(&self.build)),
         });
         request.set_timeout(SUBMIT_DEADLINE);
-        let reply = client.submit(request).await.map_err(|status| status.message().to_owned())?;
+        let reply = client.submit(request).await.map_err(Box::new)?;
         match reply.into_inner() {
-            SubmitReply { not_active: Some(_), .. } => Err("it is not active yet".into()),
+            SubmitReply { not_active: Some(_), .. } => Err(RegistrationError::NotActive),
             SubmitReply { outcomes, .. } => {
-                let outcome = outcomes.first().ok_or("it sent no outcome")?;
-                let outcome = codec::decode_outcome(outcome).map_err(|error| error.to_string())?;
-                outcome.map(drop).map_err(|error| error.to_string())
+                let outcome = outcomes.first().cloned().unwrap_or_default();
+                codec::decode_outcome(&outcome)??;
+                Ok(())
             }
         }
     }

@@ -131,8 +131,13 @@ pub(crate) struct Term<'a> {
 }
 
 impl<'a> Term<'a> {
-    pub(crate) fn begin(driver: &'a mut Driver, committed: Snapshot) -> Self {
-        let mut queue = VecDeque::new();
+    /// `features` sets the feature levels of a new cluster.
+    pub(crate) fn begin(
+        driver: &'a mut Driver,
+        committed: Snapshot,
+        features: Option<Command>,
+    ) -> Self {
+        let mut queue = VecDeque::from_iter(features.map(Request::internal));
         let options = &driver.options;
         if committed.image.cluster_id.is_none() {
             let cluster_id = options.cluster_id.clone();

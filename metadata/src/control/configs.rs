@@ -90,7 +90,7 @@ fn apply(
         match operation {
             ConfigOperation::Set(value) => drop(after.insert(key.clone(), value.trim().into())),
             _ if request.replace => {
-                let reason = format!("{key}: everything is replaced, so it can only be set");
+                let reason = format!("{key}: only SET is allowed when replacing a configuration");
                 return Err(ControlError::InvalidRequest(reason));
             }
             ConfigOperation::Delete => drop(after.remove(key)),
@@ -206,7 +206,7 @@ fn check_size(values: &BTreeMap<String, String>) -> Result<(), ControlError> {
     let bytes: usize = values.iter().map(|(key, value)| json_len(key) + json_len(value) + 2).sum();
     if bytes > CONFIG_BYTES_MAX {
         return Err(ControlError::InvalidConfig(format!(
-            "the configuration takes {bytes} bytes, and one resource may have {CONFIG_BYTES_MAX}"
+            "the configuration takes {bytes} bytes, but the limit per resource is {CONFIG_BYTES_MAX}"
         )));
     }
     Ok(())

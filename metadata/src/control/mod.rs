@@ -8,6 +8,7 @@ mod balance;
 mod broker;
 mod configs;
 mod election;
+mod features;
 mod mode;
 mod partition;
 mod placement;
@@ -23,6 +24,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::features::{Report, Server, UpdateFeatures, admit, confine};
 pub use self::state::Defaults;
 use self::state::State;
 pub use self::topic::check_name as check_topic_name;
@@ -102,6 +104,7 @@ pub enum Command {
     RemoveController {
         id: ControllerId,
     },
+    UpdateFeatures(UpdateFeatures),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -215,6 +218,7 @@ pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> O
         }
         Command::ChangeMode(wanted) => mode::change(state, wanted),
         Command::RemoveController { id } => Ok(broker::remove_controller(state, *id)),
+        Command::UpdateFeatures(it) => features::update(image, it),
     }
 }
 
@@ -267,6 +271,8 @@ pub enum ControlError {
     UnsupportedVersion(String),
     #[error("no reassignment of {0} is in progress")]
     NoReassignmentInProgress(String),
+    #[error("{0}")]
+    InvalidFeatureUpdate(String),
 }
 
 fn quoted(name: Option<&str>) -> String {

@@ -13,12 +13,12 @@ pub(super) fn change(state: State<'_>, wanted: &Mode) -> Outcome {
     if wanted.generation != current.map_or(FIRST_GENERATION, |mode| mode.generation)
         || current.is_some_and(|mode| !mode.serves.is(&wanted.serves))
     {
-        return refused("the cluster has switched meanwhile: look with `janus mode status`");
+        return refused("the mode has changed in the meantime; check `janus mode status`");
     }
     let prepared = current.and_then(|mode| mode.next.as_ref());
     match (prepared, &wanted.next) {
         (Some(prepared), Some(next)) if prepared != next => refused(
-            "another switch is under way: wait for it, or cancel it with `janus mode abort`",
+            "another mode switch is in progress; wait for it, or cancel it with `janus mode abort`",
         ),
         (None, None) => Ok(Vec::new()),
         _ => {

@@ -16,7 +16,7 @@ use zookeeper_client::{CheckWriteError, Client, Error, MultiReadResult, MultiWri
 use crate::leadership::Term;
 use crate::session::{PERSISTENT, is_lost, retried};
 use crate::znodes::json::ReadError;
-use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, missing_parents};
+use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, format_after, missing_parents};
 use crate::znodes::signs::{self, OffsetJson};
 use crate::znodes::{CONTROLLER_EPOCH, JANUS, OFFSET};
 
@@ -32,6 +32,8 @@ const REPAIRS_MAX: usize = 3;
 pub(crate) struct Cursor {
     pub(crate) offset: Offset,
     pub(crate) version: i32,
+    /// The format version of the tree.
+    pub(crate) format: u32,
 }
 
 /// Why a transaction is not known to be applied.
@@ -81,14 +83,16 @@ pub(crate) async fn write(
     token: Uuid,
     changes: Vec<Change>,
 ) -> Result<Cursor, WriteError> {
+    let cursor = Cursor { format: format_after(cursor.format, &changes), ..cursor };
     write_at(term, cursor, cursor.offset + 1, token, changes).await
 }
 
 /// Makes sure that nothing which was sent earlier in this term is still under way. Returns the token of the
 /// transaction that was applied last.
 pub(crate) async fn settle(term: &Term) -> Result<(Cursor, Uuid), WriteError> {
-    let (_, OffsetJson { offset, commit: last, .. }, version) = read_fences(&term.client).await?;
-    let (cursor, token) = (Cursor { offset, version }, Uuid::new_v4());
+    let (_, OffsetJson { offset, commit: last, version: format }, version) =
+        read_fences(&term.client).await?;
+    let (cursor, token) = (Cursor { offset, version, format }, Uuid::new_v4());
     Ok((write_at(term, cursor, offset, token, Vec::new()).await?, last))
 }
 
@@ -101,8 +105,8 @@ async fn write_at(
 ) -> Result<Cursor, WriteError> {
     let (mut lost, mut repairs) = (0, 0);
     loop {
-        match try_write(term, cursor.version, offset, token, &changes).await? {
-            Try::Done { version } => return Ok(Cursor { offset, version }),
+        match try_write(term, cursor, offset, token, &changes).await? {
+            Try::Done { version } => return Ok(Cursor { offset, version, ..cursor }),
             Try::Lost if lost + 1 < SENT_MAX => lost += 1,
             Try::Lost => {
                 let reason = "the connection breaks whenever this is sent; if it is large, is the \
@@ -113,7 +117,7 @@ async fn write_at(
             Try::Overtaken => {
                 let (_, found, version) = read_fences(&term.client).await?;
                 if found.commit == token {
-                    return Ok(Cursor { offset, version });
+                    return Ok(Cursor { offset, version, ..cursor });
                 }
                 return Err(WriteError::Unknown(format!(
                     "{OFFSET} was written by another client: it has version {version}"
@@ -123,7 +127,7 @@ async fn write_at(
             Try::Uncounted if repairs < REPAIRS_MAX && lost == 0 => {
                 tracing::warn!("{OFFSET} was deleted by another client; recreating it");
                 repairs += 1;
-                create_offset(&term.client, cursor.offset).await?;
+                create_offset(&term.client, cursor).await?;
                 cursor.version = 0;
             }
             Try::Uncounted => {
@@ -143,7 +147,7 @@ async fn write_at(
 
 async fn try_write(
     term: &Term,
-    version: i32,
+    cursor: Cursor,
     offset: Offset,
     token: Uuid,
     changes: &[Change],
@@ -151,7 +155,11 @@ async fn try_write(
     let client = &term.client;
     let epoch_version = (!mutants::active(Mutant::IgnoreOwnEpoch)).then_some(term.epoch_version);
     let mut writer = client.new_check_writer(CONTROLLER_EPOCH, epoch_version)?;
-    writer.add_set_data(OFFSET, &signs::offset(offset, token), Some(version))?;
+    writer.add_set_data(
+        OFFSET,
+        &signs::offset(cursor.format, offset, token),
+        Some(cursor.version),
+    )?;
     for change in changes {
         match change {
             Change::Create { path, data } => writer.add_create(path, data, &PERSISTENT)?,
@@ -190,8 +198,13 @@ async fn try_write(
 }
 
 /// Creates `/janus/offset` again with the offset that it had: brokers take no metadata with a lower one than they know.
-async fn create_offset(client: &Client, offset: Offset) -> Result<(), Error> {
-    for (path, data) in [(JANUS, signs::format()), (OFFSET, signs::offset(offset, Uuid::nil()))] {
+async fn create_offset(
+    client: &Client,
+    Cursor { offset, format, .. }: Cursor,
+) -> Result<(), Error> {
+    for (path, data) in
+        [(JANUS, signs::format(format)), (OFFSET, signs::offset(format, offset, Uuid::nil()))]
+    {
         match retried(|| client.create(path, &data, &PERSISTENT)).await {
             Ok(_) | Err(Error::NodeExists) => {}
             Err(error) => return Err(error),
@@ -211,7 +224,7 @@ async fn deposed(
 ) -> Result<Cursor, WriteError> {
     let (current, found, version) = read_fences(&term.client).await?;
     if found.commit == token {
-        return Ok(Cursor { offset, version });
+        return Ok(Cursor { offset, version, ..cursor });
     }
     if lost && version != cursor.version {
         let reason = "leadership was lost while the connection was down";

@@ -7,7 +7,7 @@ use zookeeper_client::{Client, Error, MultiReadResult, Stat};
 use crate::commit::{Cursor, WriteError, read_fences};
 use crate::session::retried;
 use crate::znodes::assembly::{Assembled, Assembly};
-use crate::znodes::json::ReadError;
+use crate::znodes::json::{ReadError, format_at};
 use crate::znodes::{DIRECTORIES, OFFSET, SINGLE, Znode};
 
 /// Znodes that one request reads. Topics can be large, states are small.
@@ -32,11 +32,12 @@ pub(crate) async fn load(client: &Client) -> Result<Loaded, WriteError> {
         let (term, offset, version) = read_fences(client).await?;
         if (before.0, before.2) == (term, version) {
             tracing::debug!("loaded the tree at offset {}", offset.offset);
-            let cursor = Cursor { offset: offset.offset, version };
+            let format = offset.version.max(format_at(tree.image.level()));
+            let cursor = Cursor { offset: offset.offset, version, format };
             return Ok(Loaded { cursor, tree });
         }
     }
-    Err(WriteError::Unknown("the tree changes faster than it can be read".into()))
+    Err(WriteError::Unknown("the znodes were modified during every attempt to read them".into()))
 }
 
 async fn read_tree(client: &Client) -> Result<Assembled, WriteError> {

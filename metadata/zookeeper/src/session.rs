@@ -185,8 +185,8 @@ async fn check_tree(client: &Client, config: &ZooKeeperConfig) -> Result<(), Ses
 /// Looks first: a refused creation would be a transaction too.
 async fn create_missing(client: &Client, term: u64) -> Result<(), Error> {
     let base = BASE.into_iter().map(|path| match path {
-        JANUS => (path, signs::format()),
-        OFFSET => (path, signs::offset(0, Uuid::nil())),
+        JANUS => (path, signs::format(json::FORMAT_VERSION)),
+        OFFSET => (path, signs::offset(json::FORMAT_VERSION, 0, Uuid::nil())),
         FEATURE => (path, json::features(&ClusterImage::default())),
         _ => (path, Vec::new()),
     });

@@ -97,7 +97,7 @@ fn a_controller_that_was_replaced_decides_nothing_when_it_resumes() {
             cluster_id: status["cluster_id"].as_str().unwrap().into(),
             commands: vec![codec::encode_command(&delete).into()],
             principal: "test".into(),
-            client: String::new(),
+            ..Default::default()
         });
         request.set_timeout(PATIENCE);
         let submitted = runtime.spawn(async move { client.submit(request).await });

@@ -69,7 +69,9 @@ pub(super) fn differences(before: &ClusterImage, after: &ClusterImage) -> Vec<Di
 }
 
 fn entities(image: &ClusterImage) -> BTreeMap<(&'static str, String), Value> {
-    export::records(image).map(|record| (subject(&record), value(&record))).collect()
+    // The lineage changes with every controller election.
+    let records = export::records(image).filter(|record| !matches!(record, Record::Lineage(_)));
+    records.map(|record| (subject(&record), value(&record))).collect()
 }
 
 impl Difference {
@@ -119,6 +121,10 @@ fn subject(record: &Record) -> (&'static str, String) {
         Record::Config(it) => ("configuration", resource(&it.resource)),
         Record::ProducerIds(_) => ("producer ids", String::new()),
         Record::Feature(it) => ("feature", it.name.clone()),
+        Record::FeatureLevels(_) => ("feature levels", String::new()),
+        Record::Lineage(_) => ("lineage", String::new()),
+        Record::Tombstone(it) => ("tombstone", it.sequence.to_string()),
+        Record::TombstoneRemoved(sequence) => ("tombstone", sequence.to_string()),
         Record::Mode(_) => ("mode", String::new()),
         Record::LastBrokerEpoch(_) => ("last broker epoch", String::new()),
         Record::Copied(_) => ("copied", String::new()),
@@ -138,9 +144,10 @@ fn resource(resource: &ConfigResource) -> String {
 /// What a record says of its entity; `null`: that it is gone.
 fn value(record: &Record) -> Value {
     match record {
-        Record::BrokerRemoved(_) | Record::ControllerRemoved(_) | Record::TopicRemoved(_) => {
-            Value::Null
-        }
+        Record::BrokerRemoved(_)
+        | Record::ControllerRemoved(_)
+        | Record::TopicRemoved(_)
+        | Record::TombstoneRemoved(_) => Value::Null,
         Record::Config(it) if it.values.is_empty() => Value::Null,
         Record::Config(it) => json!(it.values),
         record => match serde_json::to_value(record) {
@@ -179,6 +186,14 @@ fn known(image: &ClusterImage, record: &Record) -> Option<Record> {
             image.last_broker_epoch.as_deref().map(|it| Record::LastBrokerEpoch(*it))
         }
         Record::Copied(_) => image.copied.map(Record::Copied),
+        Record::FeatureLevels(_) => {
+            image.feature_levels.as_deref().cloned().map(Record::FeatureLevels)
+        }
+        Record::Lineage(_) => image.lineage.as_deref().cloned().map(Record::Lineage),
+        Record::Tombstone(metadata::Tombstone { sequence, .. })
+        | Record::TombstoneRemoved(sequence) => {
+            image.tombstones.get(sequence).map(|it| Record::Tombstone(**it))
+        }
         Record::Cluster(_) => None,
     }
 }

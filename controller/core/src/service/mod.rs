@@ -2,12 +2,12 @@
 
 mod mode;
 mod recovery;
+mod submit;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures::stream::{self, BoxStream, StreamExt};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
@@ -25,24 +25,20 @@ use grpc::{
     Leases, MetadataBatch, MetadataCopy, NotActive, OfferMetadataReply, ReadMetadataRequest,
     SubmitReply, SubmitRequest, TransferLeadershipReply, TransferLeadershipRequest, WatchRequest,
 };
-use metadata::{
-    BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, Offset, Outcome,
-    Record, codec,
-};
+use metadata::features::{JANUS_VERSION, LATEST, Level};
+use metadata::{BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, Offset};
 
 pub(crate) use recovery::Collection;
 
 use crate::batch::{Answer, Request as Queued};
+use crate::epoch;
+use crate::features::{self, Builds};
 use crate::heartbeat::Heartbeats;
 use crate::liveness::{Beat, Wish};
 use crate::peers::Peers;
 use crate::quorum::{Quorum, QuorumChange, QuorumState};
 use crate::switch::Coordination;
 use crate::watch::{Connections, Publication};
-use crate::{changes, epoch};
-
-/// Commands of one Submit.
-const SUBMIT_COMMANDS_MAX: usize = 1000;
 
 /// Serves the controller's service. Every field is shared with the driver or fixed.
 pub struct ControllerService {
@@ -60,6 +56,7 @@ pub struct ControllerService {
     pub heartbeats: Arc<Heartbeats>,
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub connections: Connections,
+    pub(crate) builds: Builds,
     pub sought: Sought,
     pub(crate) collection: Collection,
 }
@@ -102,7 +99,7 @@ impl ControllerService {
             return Ok(());
         }
         Err(Status::failed_precondition(format!(
-            "the request is meant for cluster {theirs}, this controller belongs to cluster {}",
+            "the request is for cluster {theirs}, but this controller belongs to cluster {}",
             self.cluster_id
         )))
     }
@@ -112,13 +109,39 @@ impl ControllerService {
         queue: &mpsc::Sender<Queued>,
         commands: Vec<Command>,
     ) -> Result<Answer, Unanswered> {
+        self.decide_for(LATEST, queue, commands).await
+    }
+
+    /// `sender` is the highest `janus.version` that the caller supports.
+    async fn decide_for(
+        &self,
+        sender: Level,
+        queue: &mpsc::Sender<Queued>,
+        commands: Vec<Command>,
+    ) -> Result<Answer, Unanswered> {
         let (request, answer) = Queued::new(commands);
-        queue.try_send(request).map_err(|error| match error {
+        queue.try_send(request.sent_by(sender)).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => Unanswered::Busy,
             mpsc::error::TrySendError::Closed(_) => Unanswered::NotActive,
         })?;
         // A request that is dropped met a controller that stepped down.
         answer.await.map_err(|_| Unanswered::NotActive)
+    }
+
+    /// Rejects a new voter that could not apply the log.
+    async fn check_voter(&self, id: ControllerId, endpoint: &str) -> Result<(), Status> {
+        let build = self.builds.of_controller(id, endpoint).await;
+        let finalized = self.publication.current().map(|it| it.image.level());
+        match build.zip(finalized) {
+            Some((build, finalized)) if build.max_level < finalized => {
+                Err(Status::failed_precondition(format!(
+                    "the cluster is finalized at {JANUS_VERSION} {finalized}, but controller {id} \
+                     only supports levels up to {}; upgrade it first",
+                    build.max_level
+                )))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn is_active(&self) -> bool {
@@ -128,19 +151,6 @@ impl ControllerService {
     pub(crate) fn not_active(&self) -> NotActive {
         not_active(&self.leadership, &self.coordination)
     }
-}
-
-/// An outcome as it is sent. Of many partitions the first tells enough: all of them may be more than a message takes.
-fn brief(outcome: Outcome) -> Bytes {
-    let outcome = outcome.map(|mut records| {
-        let mut partitions = 0;
-        records.retain(|record| {
-            partitions += usize::from(matches!(record, Record::Partition(_)));
-            !matches!(record, Record::Partition(_)) || partitions == 1
-        });
-        records
-    });
-    codec::encode_outcome(&outcome).into()
 }
 
 fn not_active(leadership: &watch::Receiver<Leadership>, coordination: &Coordination) -> NotActive {
@@ -156,9 +166,11 @@ fn not_active(leadership: &watch::Receiver<Leadership>, coordination: &Coordinat
 /// A broker that has proved who it is speaks for nobody else.
 fn check_peer<T>(request: &Request<T>, broker_id: BrokerId) -> Result<(), Status> {
     match request.extensions().get::<Peer>() {
-        Some(Peer { role: Role::Broker, node_id }) if *node_id != broker_id => Err(
-            Status::permission_denied(format!("broker {node_id} may not speak for {broker_id}")),
-        ),
+        Some(Peer { role: Role::Broker, node_id }) if *node_id != broker_id => {
+            Err(Status::permission_denied(format!(
+                "broker {node_id} is not authorized to act as broker {broker_id}"
+            )))
+        }
         _ => Ok(()),
     }
 }
@@ -169,45 +181,8 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
-        let SubmitRequest { cluster_id, commands, principal, client } = request.into_inner();
-        self.check_cluster(&cluster_id)?;
-        if commands.len() > SUBMIT_COMMANDS_MAX {
-            return Err(Status::invalid_argument(format!(
-                "{} commands in one request, at most {SUBMIT_COMMANDS_MAX} are allowed",
-                commands.len()
-            )));
-        }
-        let refuse = || SubmitReply { not_active: Some(self.not_active()), ..Default::default() };
-        if self.publication.current().is_none() {
-            return Ok(Response::new(refuse()));
-        }
-        let commands: Vec<Command> = commands
-            .iter()
-            .map(|command| codec::decode_command(command))
-            .collect::<Result<_, _>>()
-            .map_err(|error| Status::invalid_argument(format!("cannot decode: {error}")))?;
-        let asked: Vec<Option<Command>> = commands.iter().map(changes::asked_for).collect();
-        match self.decide(&self.requests, commands).await {
-            Ok(Answer { epoch, offset, outcomes }) => {
-                let requester = match client.is_empty() {
-                    true => principal,
-                    false => format!("{principal} ({client})"),
-                };
-                for line in changes::lines(&requester, &asked, &outcomes) {
-                    info!("{line}");
-                }
-                Ok(Response::new(SubmitReply {
-                    not_active: None,
-                    epoch: Some(epoch::to_wire(epoch)),
-                    offset,
-                    outcomes: outcomes.into_iter().map(brief).collect(),
-                }))
-            }
-            Err(Unanswered::NotActive) => Ok(Response::new(refuse())),
-            Err(Unanswered::Busy) => Err(Status::resource_exhausted(
-                "the controller's queue is full: try again in a moment",
-            )),
-        }
+        self.check_cluster(&request.get_ref().cluster_id)?;
+        Ok(Response::new(self.submit_reply(request.into_inner()).await?))
     }
 
     async fn heartbeat(
@@ -272,7 +247,11 @@ impl grpc::controller_server::Controller for ControllerService {
         let serves = leader != Some(self.id) || self.publication.current().is_some();
         let QuorumState { mode, committed_offset, members, zookeeper_connect } =
             self.coordination.state();
+        let described = self.publication.current().filter(|_| !seeks_active);
         Ok(Response::new(DescribeQuorumReply {
+            build: Some(features::to_wire(&self.builds.own)),
+            bootstrap_level: self.builds.bootstrap_level.into(),
+            features: described.map(|it| self.builds.describe(&it.image)),
             cluster_id: self.cluster_id.to_string(),
             mode: mode.map_or_else(|| "memory".into(), |it| it.to_string()),
             generation: epoch.generation,
@@ -299,7 +278,7 @@ impl grpc::controller_server::Controller for ControllerService {
         }
         let to = (to_id >= 0).then_some(to_id);
         info!(
-            "Asked to hand leadership to {}",
+            "Received a request to transfer leadership to {}",
             to.map_or("any controller".into(), |it| it.to_string())
         );
         self.coordination.transfer_leadership(to).await?;
@@ -317,16 +296,21 @@ impl grpc::controller_server::Controller for ControllerService {
             return Ok(Response::new(ChangeQuorumReply { not_active }));
         }
         let wanted = match change {
-            Some(Wanted::AddAt(endpoint)) => QuorumChange::Add { id, endpoint },
+            Some(Wanted::AddAt(endpoint)) => {
+                self.check_voter(id, &endpoint).await?;
+                QuorumChange::Add { id, endpoint }
+            }
             Some(Wanted::RemoveDirectoryId(directory_id)) => {
                 let directory_id = parse_uuid(&directory_id).ok_or_else(|| {
-                    Status::invalid_argument(format!("'{directory_id}' is no directory id"))
+                    Status::invalid_argument(format!(
+                        "'{directory_id}' is not a valid directory ID"
+                    ))
                 })?;
                 QuorumChange::Remove { id, directory_id }
             }
-            None => return Err(Status::invalid_argument("the request says no change")),
+            None => return Err(Status::invalid_argument("the request specifies no change")),
         };
-        info!("Asked for a change of the quorum: {wanted:?}");
+        info!("Received a request to change the quorum: {wanted:?}");
         self.coordination.change(wanted).await?;
         Ok(Response::new(ChangeQuorumReply { not_active: None }))
     }
@@ -455,7 +439,7 @@ impl ControllerService {
                 // Another incarnation has registered meanwhile, as the reply will say.
                 Some(Err(ControlError::StaleBrokerEpoch { .. })) | None => Some(None),
                 Some(Err(error)) => {
-                    warn!("Refused {name}: {error}");
+                    warn!("Rejected {name}: {error}");
                     Some(None)
                 }
             },

@@ -45,6 +45,7 @@ fn start(
     let publication = Arc::new(Publication::default());
     let (requests, receiver) = mpsc::channel(16);
     let driver = Driver {
+        bootstrap: Default::default(),
         options,
         store: store.clone(),
         requests: receiver,

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use metadata::{Cluster, ClusterImage, Config, Feature, Partition, Record, Topic, TopicPartition};
+use metadata::{
+    Cluster, ClusterImage, Config, Feature, Partition, Record, Tombstone, Topic, TopicPartition,
+};
 
 use super::json::{self, Assignment, ReadError, TopicValue};
 use super::{Directory, Znode};
@@ -34,7 +36,7 @@ impl Assembly {
     pub(crate) fn child(&mut self, (path, znode): Directory, name: &str) -> Option<Znode> {
         let znode = znode(name);
         if znode.is_none() {
-            self.findings.push(format!("{path}/{name} means nothing and is ignored"));
+            self.findings.push(format!("{path}/{name} has an invalid name and is ignored"));
         }
         znode
     }
@@ -63,6 +65,11 @@ impl Assembly {
             Znode::Mode => Record::Mode(json::parse_mode(path, data)?),
             Znode::LastBrokerEpoch => {
                 Record::LastBrokerEpoch(json::parse_last_broker_epoch(path, data)?)
+            }
+            Znode::FeatureLevels => Record::FeatureLevels(json::parse(path, data)?),
+            Znode::Lineage => Record::Lineage(json::parse(path, data)?),
+            Znode::Tombstone(sequence) => {
+                Record::Tombstone(Tombstone { sequence, ..json::parse(path, data)? })
             }
             Znode::Copied => Record::Copied(json::parse_copied(path, data)?),
             Znode::Broker(id) => Record::Broker(json::parse_broker(path, data, id)?),
@@ -111,7 +118,8 @@ impl Assembly {
         for (id, assignment) in std::mem::take(&mut self.assignments) {
             if self.image.topics.contains_key(&id.topic) {
                 let path = Znode::State(id.clone()).path();
-                self.findings.push(format!("{path} is missing; the partition starts without one"));
+                self.findings
+                    .push(format!("{path} is missing; the partition starts with an initial state"));
                 self.image.apply(&Record::from(new_partition(id, assignment)));
             }
         }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use metadata::features::{LATEST, Level};
 use metadata::{
     Broker, BrokerId, ClusterImage, Controller, ControllerEpoch, ControllerId, Listener, Mode,
     Partition, Position, ProducerIds, Store, Topic, TopicPartition, Uuid, switch::Founder,
@@ -14,8 +15,15 @@ use metadata::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The format of our members and znodes that this program writes. It reads this one.
+/// The format version of the members and znodes that exist at the initial level.
 pub(crate) const FORMAT_VERSION: u32 = 1;
+/// The newest format version that this build reads.
+const FORMAT_VERSION_MAX: u32 = format_at(LATEST);
+
+/// The format version of a znode that requires this `janus.version`.
+pub(crate) const fn format_at(level: Level) -> u32 {
+    level.unsigned_abs() as u32
+}
 
 /// Why a znode's value cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -23,8 +31,8 @@ pub(crate) enum ReadError {
     #[error("{path} cannot be read: {reason}")]
     Malformed { path: String, reason: String },
     #[error(
-        "{path} has format {found}, newer than {FORMAT_VERSION}, the newest that this program \
-         reads: upgrade this server first"
+        "{path} has format {found}, newer than {FORMAT_VERSION_MAX}, the latest that this build \
+         supports; upgrade this server first"
     )]
     NewerFormat { path: String, found: u32 },
 }
@@ -38,7 +46,7 @@ impl ReadError {
 pub(crate) fn parse<T: DeserializeOwned>(path: &str, data: &[u8]) -> Result<T, ReadError> {
     // The format first: what a newer program wrote may look different.
     match format_of(path, data) {
-        Some(found) if found > FORMAT_VERSION => {
+        Some(found) if found > FORMAT_VERSION_MAX => {
             Err(ReadError::NewerFormat { path: path.into(), found })
         }
         _ => serde_json::from_slice(data).map_err(|error| ReadError::malformed(path, error)),
@@ -67,6 +75,17 @@ pub(crate) fn render(value: &impl Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("maps with names as keys are JSON")
 }
 
+/// A znode below `/janus` that holds a record's fields next to a format version.
+pub(crate) fn versioned(level: Level, value: &impl Serialize) -> Vec<u8> {
+    #[derive(Serialize)]
+    struct Versioned<T> {
+        version: u32,
+        #[serde(flatten)]
+        value: T,
+    }
+    render(&Versioned { version: format_at(level), value })
+}
+
 /// Kafka's form of a UUID: base64url without padding, 22 characters.
 fn format_uuid(uuid: &Uuid) -> String {
     URL_SAFE_NO_PAD.encode(uuid.as_bytes())
@@ -75,7 +94,7 @@ fn format_uuid(uuid: &Uuid) -> String {
 fn parse_uuid(path: &str, text: &str) -> Result<Uuid, ReadError> {
     let bytes = URL_SAFE_NO_PAD.decode(text).ok();
     bytes.and_then(|bytes| Uuid::from_slice(&bytes).ok()).ok_or_else(|| {
-        ReadError::malformed(path, format!("'{text}' is no id of 22 base64 characters"))
+        ReadError::malformed(path, format!("'{text}' is not a valid ID of 22 base64 characters"))
     })
 }
 
@@ -264,8 +283,8 @@ pub(crate) fn parse_topic(path: &str, data: &[u8]) -> Result<TopicValue, ReadErr
         }
         (None, Some(_)) => None,
         (None, None) => {
-            let reason = "it has no topic_id; Kafka gives topics one from version 2.8 on: run a \
-                          newer Kafka on this ensemble once";
+            let reason = "it has no topic_id; run Kafka 2.8 or later on this ensemble once to assign \
+                          topic IDs";
             return Err(ReadError::malformed(path, reason));
         }
     };

@@ -24,13 +24,17 @@ pub(crate) const CLUSTER_ID: &str = "/cluster/id";
 pub(crate) const BROKER_IDS: &str = "/brokers/ids";
 pub(crate) const PRODUCER_IDS: &str = "/latest_producer_id_block";
 pub(crate) const FEATURE: &str = "/feature";
-/// Says which format everything of ours has.
+/// Holds the finalized `janus.version` as its format version, which keeps older controllers from starting.
 pub(crate) const JANUS: &str = "/janus";
 /// Counts commits; written with each of them.
 pub(crate) const OFFSET: &str = "/janus/offset";
 pub(crate) const MODE: &str = "/janus/mode";
 pub(crate) const LAST_BROKER_EPOCH: &str = "/janus/last_broker_epoch";
 pub(crate) const COPIED: &str = "/janus/copied";
+/// Separate from `/feature`, because Kafka exits when it finds a feature there that it does not support.
+const FEATURE_LEVELS: &str = "/janus/features";
+const LINEAGE: &str = "/janus/lineage";
+const TOMBSTONES: &str = "/janus/tombstones";
 /// Ephemeral: the controllers that live.
 pub(crate) const CANDIDATES: &str = "/janus/candidates";
 
@@ -87,6 +91,10 @@ pub(crate) enum Znode {
     LastBrokerEpoch,
     /// Missing unless this tree was prepared as a copy.
     Copied,
+    /// Missing at the initial level.
+    FeatureLevels,
+    Lineage,
+    Tombstone(u64),
     Broker(BrokerId),
     Controller(ControllerId),
     Config(ConfigResource),
@@ -97,7 +105,9 @@ pub(crate) enum Znode {
 }
 
 /// Those that are always at the same place.
-pub(crate) const SINGLE: [Znode; 6] = [
+pub(crate) const SINGLE: [Znode; 8] = [
+    Znode::Lineage,
+    Znode::FeatureLevels,
     Znode::ClusterId,
     Znode::ProducerIds,
     Znode::Features,
@@ -109,7 +119,7 @@ pub(crate) const SINGLE: [Znode; 6] = [
 /// A znode whose children hold entities, and what a child of some name is.
 pub(crate) type Directory = (&'static str, fn(&str) -> Option<Znode>);
 
-pub(crate) const DIRECTORIES: [Directory; 7] = [
+pub(crate) const DIRECTORIES: [Directory; 8] = [
     (TOPICS, |name| Some(Znode::Topic(decode_name(name)?))),
     (TOPIC_CONFIGS, |name| Some(Znode::Config(ConfigResource::Topic(decode_name(name)?)))),
     (BROKER_CONFIGS, |name| {
@@ -121,6 +131,7 @@ pub(crate) const DIRECTORIES: [Directory; 7] = [
     (GROUP_CONFIGS, |name| Some(Znode::Config(ConfigResource::Group(decode_name(name)?)))),
     (CLIENT_METRICS, |name| Some(Znode::Config(ConfigResource::ClientMetrics(decode_name(name)?)))),
     (BROKERS, |name| Some(Znode::Broker(name.parse().ok()?))),
+    (TOMBSTONES, |name| Some(Znode::Tombstone(name.parse().ok()?))),
     (CONTROLLERS, |name| Some(Znode::Controller(name.parse().ok()?))),
 ];
 
@@ -132,6 +143,9 @@ impl Znode {
             Self::Features => FEATURE.into(),
             Self::Mode => MODE.into(),
             Self::LastBrokerEpoch => LAST_BROKER_EPOCH.into(),
+            Self::FeatureLevels => FEATURE_LEVELS.into(),
+            Self::Lineage => LINEAGE.into(),
+            Self::Tombstone(sequence) => format!("{TOMBSTONES}/{sequence}"),
             Self::Copied => COPIED.into(),
             Self::Broker(id) => format!("{BROKERS}/{id}"),
             Self::Controller(id) => format!("{CONTROLLERS}/{id}"),

@@ -10,9 +10,10 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use metadata::features::DATA_SAFETY;
 use metadata::{ClusterImage, ConfigResource, Partition, Record};
 
-use super::{Znode, json, partition_path, partitions_path};
+use super::{JANUS, TOMBSTONES, Znode, json, partition_path, partitions_path, signs};
 
 /// The longest packet that a server takes by default (`jute.maxbuffer`).
 const PACKET_BYTES_MAX: usize = 0xf_ffff;
@@ -182,7 +183,17 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) ->
     });
     configs(before, after, &mut changes);
     topics(before, after, term, &mut changes);
+    tombstones(before, after, &mut changes);
     changes
+}
+
+/// The format version of the tree after `changes`, if it was `before`.
+pub(crate) fn format_after(before: u32, changes: &[Change]) -> u32 {
+    let set = changes.iter().find_map(|change| match change {
+        Change::Set { path, data } if path == JANUS => signs::check_format(path, data).ok(),
+        _ => None,
+    });
+    set.map_or(before, |format| format.max(before))
 }
 
 fn put(exists: bool, znode: &Znode, data: Vec<u8>) -> Change {
@@ -191,6 +202,20 @@ fn put(exists: bool, znode: &Znode, data: Vec<u8>) -> Change {
 }
 
 fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
+    if let Some(levels) = &after.feature_levels
+        && before.feature_levels != after.feature_levels
+    {
+        let data = json::versioned(after.level(), levels);
+        changes.push(put(before.feature_levels.is_some(), &Znode::FeatureLevels, data));
+        let data = signs::format(json::format_at(after.level()));
+        changes.push(Change::Set { path: JANUS.into(), data });
+    }
+    if let Some(lineage) = &after.lineage
+        && before.lineage != after.lineage
+    {
+        let data = json::versioned(DATA_SAFETY, lineage);
+        changes.push(put(before.lineage.is_some(), &Znode::Lineage, data));
+    }
     if let Some(id) = &after.cluster_id
         && before.cluster_id != after.cluster_id
     {
@@ -220,6 +245,21 @@ fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     }
     if before.features != after.features {
         changes.push(put(true, &Znode::Features, json::features(after)));
+    }
+}
+
+/// Their parent exists only while there are any, so a tree at the initial level does not have it.
+fn tombstones(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
+    let (had, has) = (!before.tombstones.is_empty(), !after.tombstones.is_empty());
+    if has && !had {
+        changes.push(Change::Create { path: TOMBSTONES.into(), data: Vec::new() });
+    }
+    differences(&before.tombstones, &after.tombstones, changes, |sequence, value| {
+        let data = value.map(|it| json::versioned(Record::Tombstone(**it).level(), it));
+        (Znode::Tombstone(*sequence), data)
+    });
+    if had && !has {
+        changes.push(Change::Delete { path: TOMBSTONES.into() });
     }
 }
 

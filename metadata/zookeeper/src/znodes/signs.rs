@@ -66,14 +66,15 @@ pub(crate) fn parse_candidate(path: &str, data: &[u8]) -> Result<String, ReadErr
 /// How many commits there were, and which was the last one.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OffsetJson {
-    version: u32,
+    /// The finalized `janus.version`, which keeps an older standby that is still running from committing.
+    pub(crate) version: u32,
     pub(crate) offset: Offset,
     /// Tells a commit whose answer was lost from everybody else's.
     pub(crate) commit: Uuid,
 }
 
-pub(crate) fn offset(offset: Offset, commit: Uuid) -> Vec<u8> {
-    render(&OffsetJson { version: FORMAT_VERSION, offset, commit })
+pub(crate) fn offset(format: u32, offset: Offset, commit: Uuid) -> Vec<u8> {
+    render(&OffsetJson { version: format, offset, commit })
 }
 
 pub(crate) fn parse_offset(path: &str, data: &[u8]) -> Result<OffsetJson, ReadError> {
@@ -87,13 +88,13 @@ struct FormatJson {
     version: u32,
 }
 
-pub(crate) fn format() -> Vec<u8> {
-    render(&FormatJson { version: FORMAT_VERSION })
+pub(crate) fn format(format: u32) -> Vec<u8> {
+    render(&FormatJson { version: format })
 }
 
-/// Refuses a tree that a newer program has taken over.
-pub(crate) fn check_format(path: &str, data: &[u8]) -> Result<(), ReadError> {
-    parse::<FormatJson>(path, data).map(drop)
+/// Returns the format version of the tree, or rejects one that is too new.
+pub(crate) fn check_format(path: &str, data: &[u8]) -> Result<u32, ReadError> {
+    parse::<FormatJson>(path, data).map(|it| it.version)
 }
 
 // `/controller`
@@ -175,5 +176,5 @@ pub(crate) fn parse_lock(path: &str, data: &[u8]) -> Result<Lock, ReadError> {
 
 pub(crate) fn parse_controller_epoch(path: &str, data: &[u8]) -> Result<u64, ReadError> {
     let text = String::from_utf8_lossy(data);
-    text.parse().map_err(|_| ReadError::malformed(path, format!("'{text}' is no epoch")))
+    text.parse().map_err(|_| ReadError::malformed(path, format!("'{text}' is not a valid epoch")))
 }

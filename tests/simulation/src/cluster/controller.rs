@@ -38,6 +38,8 @@ impl ControllerProcess {
         let options = Options {
             cluster_id: CLUSTER_ID.into(),
             me: me.clone(),
+            build: Default::default(),
+            pinned_features: BTreeMap::new(),
             defaults: Defaults::new(&server.settings),
             fence_on_process_death: true,
             probe_on_takeover: true,

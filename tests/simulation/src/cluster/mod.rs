@@ -192,7 +192,9 @@ impl Cluster {
         if is_broker {
             let server = self.configuration(node, Role::Broker);
             self.world.start(node, async move {
-                if let Err(error) = janus_broker::run(server, terminated(stop)).await {
+                if let Err(error) =
+                    janus_broker::run(server, Default::default(), terminated(stop)).await
+                {
                     tracing::error!("broker {} ended: {error}", id_of(node));
                 }
             });

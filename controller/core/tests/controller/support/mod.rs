@@ -19,6 +19,7 @@ use grpc::{
     WatchRequest,
 };
 use metadata::control::{CreateTopic, RegisterBroker};
+use metadata::features::{Build, LATEST};
 use metadata::memory::MemoryStore;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
@@ -159,6 +160,8 @@ pub fn options(id: ControllerId, endpoint: &str) -> Options {
             endpoint: endpoint.into(),
             directory_id: Uuid::from_u128(id as u128),
         },
+        build: Build::default(),
+        pinned_features: BTreeMap::new(),
         defaults: Defaults::default(),
         fence_on_process_death: false,
         probe_on_takeover: false,
@@ -401,6 +404,7 @@ pub async fn submit(
         commands: commands.iter().map(|it| codec::encode_command(it).into()).collect(),
         principal: "User:test".into(),
         client: String::new(),
+        build: Some(grpc::Build { id: "test".into(), max_level: LATEST.into() }),
     };
     Ok(client.submit(request).await?.into_inner())
 }

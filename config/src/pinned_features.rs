@@ -1,0 +1,58 @@
+//! `bootstrap-features.properties`: upper bounds for the feature levels of a new cluster.
+//!
+//! `janus format --feature` writes the file into a controller's metadata directory. It is not a key of
+//! `server.properties`, because an older release rejects unknown keys there and could not be rolled back to.
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+
+use crate::properties;
+
+pub const FILE: &str = "bootstrap-features.properties";
+
+/// Why the file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum PinError {
+    #[error("cannot access {}: {error}", path.display())]
+    Io { path: PathBuf, error: io::Error },
+    #[error("{}, line {line}: expected FEATURE=LEVEL; correct or delete the file", path.display())]
+    Malformed { path: PathBuf, line: usize },
+}
+
+/// The pinned levels by feature name; none if there is no file.
+pub fn read(directory: &Path) -> Result<BTreeMap<String, i16>, PinError> {
+    let path = directory.join(FILE);
+    let text = match fs::read_to_string(&path) {
+        Ok(text) => text,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
+        Err(error) => return Err(PinError::Io { path, error }),
+    };
+    let malformed = |line| PinError::Malformed { path: path.clone(), line };
+    let (properties, errors) = properties::parse(&text);
+    if let Some(error) = errors.first() {
+        return Err(malformed(error.line));
+    }
+    properties
+        .into_iter()
+        .map(|it| Ok((it.key, it.value.trim().parse().map_err(|_| malformed(it.line))?)))
+        .collect()
+}
+
+/// Writes the file atomically and durably, unless nothing is pinned.
+pub fn write(directory: &Path, levels: &BTreeMap<String, i16>) -> Result<(), PinError> {
+    if levels.is_empty() {
+        return Ok(());
+    }
+    let path = directory.join(FILE);
+    let write = || -> io::Result<()> {
+        let temporary = path.with_added_extension("tmp");
+        let mut file = File::create(&temporary)?;
+        levels.iter().try_for_each(|(feature, level)| writeln!(file, "{feature}={level}"))?;
+        file.sync_all()?;
+        fs::rename(&temporary, &path)?;
+        File::open(directory)?.sync_all()
+    };
+    write().map_err(|error| PinError::Io { path: path.clone(), error })
+}

@@ -1,0 +1,174 @@
+//! Which build each server runs: for finalizing feature levels, and for the level of a new cluster.
+//!
+//! Builds travel in protobuf fields and stay in memory, because a record of them would itself need a new level.
+//! Every server registers again with each new active controller.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::join_all;
+use mutants::Mutant;
+use tokio::time::timeout;
+use tracing::info;
+
+use grpc::{DescribeQuorumReply, DescribeQuorumRequest};
+use metadata::control::{Report, Server, UpdateFeatures};
+use metadata::features::{Build, INITIAL, JANUS_VERSION, Level, Levels, TABLE, level_of};
+use metadata::{ClusterImage, Command, ControllerId, Uuid};
+
+use crate::peers::Peers;
+use crate::watch::Connections;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) fn to_wire(build: &Build) -> grpc::Build {
+    grpc::Build { id: build.id.clone(), max_level: build.max_level.into() }
+}
+
+pub(crate) fn from_wire(build: Option<grpc::Build>) -> Build {
+    let grpc::Build { id, max_level } = build.unwrap_or_default();
+    Build::reported(&id, max_level)
+}
+
+/// Chooses the feature levels of a new cluster. The default is a controller without peers.
+#[derive(Default)]
+pub struct Bootstrap(pub(crate) Option<Peers>);
+
+impl Bootstrap {
+    /// The first command of a new cluster: the highest levels that all responding quorum members accept.
+    pub(crate) async fn command(&self, build: &Build, pinned: &Levels) -> Command {
+        let mut level = build.max_level;
+        if let Some(peers) = &self.0 {
+            let members = members(peers);
+            let probes = members.iter().map(|(id, endpoint)| probe(peers, *id, endpoint));
+            for reply in join_all(probes).await.into_iter().flatten() {
+                level =
+                    Level::try_from(reply.bootstrap_level).unwrap_or(level).clamp(INITIAL, level);
+            }
+        }
+        let levels = TABLE.bootstrap(level, pinned);
+        info!("Bootstrapping the cluster at {JANUS_VERSION} {}", level_of(&levels, JANUS_VERSION));
+        Command::UpdateFeatures(UpdateFeatures::upgrade(levels))
+    }
+}
+
+/// The builds that servers have reported to this controller.
+pub(crate) struct Builds {
+    pub(crate) own: Build,
+    /// The highest `janus.version` at which this controller would start a new cluster.
+    pub(crate) bootstrap_level: Level,
+    peers: Peers,
+    /// At most one entry for each registered server.
+    reported: Mutex<BTreeMap<Server, (Uuid, Build)>>,
+}
+
+impl Builds {
+    pub(crate) fn new(own: Build, pinned: &Levels, peers: Peers) -> Self {
+        let bootstrap_level = level_of(&TABLE.bootstrap(own.max_level, pinned), JANUS_VERSION);
+        Self { own, bootstrap_level, peers, reported: Mutex::default() }
+    }
+
+    /// Remembers the build of an incarnation, if `image` shows that its registration was accepted.
+    pub(crate) fn record(
+        &self,
+        image: &ClusterImage,
+        server: Server,
+        incarnation: Uuid,
+        build: &Build,
+    ) {
+        let mut reported = self.lock();
+        reported.retain(|server, _| server.incarnation(image).is_some());
+        if mutants::active(Mutant::TrustEarlierIncarnation) && build.max_level == INITIAL {
+            return;
+        }
+        if server.incarnation(image) == Some(incarnation) {
+            reported.insert(server, (incarnation, build.clone()));
+        }
+    }
+
+    /// What the running servers support. A stopped server has no report: it may return with another build.
+    ///
+    /// Controllers are asked directly, because they take part in the quorum before they register.
+    pub(crate) async fn reports(
+        &self,
+        image: &ClusterImage,
+        connections: &Connections,
+    ) -> BTreeMap<Server, Option<Report>> {
+        let mut endpoints: BTreeMap<ControllerId, String> =
+            image.controllers.values().map(|it| (it.id, it.endpoint.clone())).collect();
+        endpoints.extend(members(&self.peers));
+        let probes = endpoints.iter().map(|(id, endpoint)| async move {
+            let server = Server::Controller(*id);
+            let incarnation = server.incarnation(image);
+            let build = self.of_controller(*id, endpoint).await;
+            (server, build.map(|build| Report { incarnation, max_level: build.max_level }))
+        });
+        let mut reports: BTreeMap<_, _> = join_all(probes).await.into_iter().collect();
+        let reported = self.lock();
+        for broker in image.brokers.values().filter(|it| connections.is_connected(it.id, it.epoch))
+        {
+            let server = Server::Broker(broker.id);
+            let report = reported.get(&server).map(|(incarnation, build)| Report {
+                incarnation: Some(*incarnation),
+                max_level: build.max_level,
+            });
+            reports.insert(server, report);
+        }
+        reports
+    }
+
+    /// The build that a controller runs now, if it responds.
+    pub(crate) async fn of_controller(&self, id: ControllerId, endpoint: &str) -> Option<Build> {
+        if id == self.peers.me {
+            return Some(self.own.clone());
+        }
+        probe(&self.peers, id, endpoint).await.map(|reply| from_wire(reply.build))
+    }
+
+    /// The finalized levels, and the build with which each server last registered.
+    pub(crate) fn describe(&self, image: &ClusterImage) -> grpc::ClusterFeatures {
+        let members = members(&self.peers).into_keys().map(Server::Controller);
+        let servers: BTreeSet<Server> = Server::registered(image).chain(members).collect();
+        let reported = self.lock();
+        let describe = |server: Server| {
+            let current =
+                reported.get(&server).filter(|(it, _)| server.incarnation(image) == Some(*it));
+            let own = (server == Server::Controller(self.peers.me)).then_some(&self.own);
+            let (Server::Controller(id) | Server::Broker(id)) = server;
+            grpc::ServerBuild {
+                id,
+                controller: matches!(server, Server::Controller(_)),
+                build: own.or(current.map(|(_, build)| build)).map(to_wire),
+            }
+        };
+        let finalized = image.feature_levels.as_deref().cloned().unwrap_or_default();
+        let level =
+            |(name, level): (String, Level)| grpc::FeatureLevel { name, level: level.into() };
+        grpc::ClusterFeatures {
+            epoch: finalized.epoch,
+            finalized: finalized.levels.into_iter().map(level).collect(),
+            servers: servers.into_iter().map(describe).collect(),
+        }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Server, (Uuid, Build)>> {
+        self.reported.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The endpoints of the other raft members or ZooKeeper candidates.
+fn members(peers: &Peers) -> BTreeMap<ControllerId, String> {
+    let members = peers.quorum.state().members.into_iter();
+    members.filter(|it| it.id != peers.me).map(|it| (it.id, it.endpoint)).collect()
+}
+
+async fn probe(peers: &Peers, id: ControllerId, endpoint: &str) -> Option<DescribeQuorumReply> {
+    let request =
+        DescribeQuorumRequest { cluster_id: peers.cluster_id.to_string(), ..Default::default() };
+    let reply = async {
+        let mut client = peers.connect_to(&peers.address(id, endpoint)).await.ok()?;
+        Some(client.describe_quorum(request).await.ok()?.into_inner())
+    };
+    timeout(PROBE_TIMEOUT, reply).await.ok()?.filter(|reply| reply.answered_by == id)
+}

@@ -1,0 +1,108 @@
+//! Submit: decodes commands, passes them to the driver, and encodes their outcomes.
+
+use bytes::Bytes;
+use tonic::Status;
+use tracing::info;
+
+use grpc::{SubmitReply, SubmitRequest};
+use metadata::codec::{self, DecodeError};
+use metadata::control::Server;
+use metadata::features::{JANUS_VERSION, LATEST, Level};
+use metadata::{ClusterImage, Command, ControlError, Outcome, Record};
+
+use super::{ControllerService, Unanswered};
+use crate::batch::Answer;
+use crate::{changes, epoch, features};
+
+/// Commands of one Submit.
+const COMMANDS_MAX: usize = 1000;
+
+impl ControllerService {
+    pub(super) async fn submit_reply(&self, request: SubmitRequest) -> Result<SubmitReply, Status> {
+        if request.commands.len() > COMMANDS_MAX {
+            return Err(Status::invalid_argument(format!(
+                "the request has {} commands, but at most {COMMANDS_MAX} are allowed",
+                request.commands.len()
+            )));
+        }
+        let redirect = || SubmitReply { not_active: Some(self.not_active()), ..Default::default() };
+        let Some(published) = self.publication.current() else { return Ok(redirect()) };
+        let (mut commands, mut unknown) = (Vec::new(), Vec::new());
+        for (index, bytes) in request.commands.iter().enumerate() {
+            match codec::decode_command(bytes) {
+                Ok(command) => commands.push(command),
+                Err(DecodeError::NewerFormat { found }) => unknown.push((index, found)),
+                Err(error) => {
+                    return Err(Status::invalid_argument(format!("cannot decode: {error}")));
+                }
+            }
+        }
+        self.attach_reports(&published.image, &mut commands).await;
+        let build = features::from_wire(request.build);
+        let registering: Vec<_> = commands.iter().filter_map(Server::registering).collect();
+        let asked: Vec<Option<Command>> = commands.iter().map(changes::asked_for).collect();
+        let answer = self.decide_for(build.max_level, &self.requests, commands).await;
+        let Answer { epoch, offset, mut outcomes } = match answer {
+            Ok(answer) => answer,
+            Err(Unanswered::NotActive) => return Ok(redirect()),
+            Err(Unanswered::Busy) => {
+                return Err(Status::resource_exhausted(
+                    "the controller's queue is full; retry later",
+                ));
+            }
+        };
+        for (server, incarnation) in registering {
+            // The sender must register again if its build could not be recorded.
+            let Some(published) = self.publication.current() else { return Ok(redirect()) };
+            self.builds.record(&published.image, server, incarnation, &build);
+        }
+        let requester = match request.client.is_empty() {
+            true => request.principal,
+            false => format!("{} ({})", request.principal, request.client),
+        };
+        for line in changes::lines(&requester, &asked, &outcomes) {
+            info!("{line}");
+        }
+        for (index, level) in unknown {
+            let reason = format!(
+                "this operation requires {JANUS_VERSION} {level}, but controller {} only supports \
+                 levels up to {LATEST}; upgrade the controllers",
+                self.id
+            );
+            outcomes.insert(index, Err(ControlError::UnsupportedVersion(reason)));
+        }
+        Ok(SubmitReply {
+            not_active: None,
+            epoch: Some(epoch::to_wire(epoch)),
+            offset,
+            outcomes: outcomes.into_iter().map(|it| brief(it, build.max_level)).collect(),
+        })
+    }
+
+    async fn attach_reports(&self, image: &ClusterImage, commands: &mut [Command]) {
+        if !commands.iter().any(|command| matches!(command, Command::UpdateFeatures(_))) {
+            return;
+        }
+        let reports = self.builds.reports(image, &self.connections).await;
+        for command in commands {
+            if let Command::UpdateFeatures(request) = command {
+                request.reports = reports.clone();
+            }
+        }
+    }
+}
+
+/// Encodes an outcome with only its first partition, since all of them may not fit into a message, and without
+/// records that the sender cannot decode.
+fn brief(outcome: Outcome, sender: Level) -> Bytes {
+    let outcome = outcome.map(|mut records| {
+        let mut partitions = 0;
+        records.retain(|record| {
+            let is_partition = matches!(record, Record::Partition(_));
+            partitions += usize::from(is_partition);
+            (!is_partition || partitions == 1) && record.level() <= sender
+        });
+        records
+    });
+    codec::encode_outcome(&outcome).into()
+}

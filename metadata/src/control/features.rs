@@ -1,0 +1,209 @@
+//! Finalizing feature levels, and the gate that keeps commands, records and servers within them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use mutants::Mutant;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::{Command, ControlError, Outcome};
+use crate::features::{
+    FeatureLevels, FeatureUpdate, INITIAL, JANUS_VERSION, Level, Levels, RESERVED_TOPICS, TABLE,
+};
+use crate::{BrokerId, ClusterImage, ConfigResource, ControllerId, Record};
+
+/// Obstacles that one error message lists.
+const OBSTACLES_MAX: usize = 20;
+
+/// Changes finalized levels atomically.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UpdateFeatures {
+    pub updates: Vec<FeatureUpdate>,
+    pub validate_only: bool,
+    /// Attached by the active controller, never by the sender. `None` is a quorum member that did not respond.
+    #[serde(skip)]
+    pub reports: BTreeMap<Server, Option<Report>>,
+}
+
+impl UpdateFeatures {
+    /// Upgrades to these levels.
+    pub fn upgrade(levels: Levels) -> Self {
+        let update = |(feature, level)| FeatureUpdate { feature, level, allow_downgrade: false };
+        let updates = levels.into_iter().map(update).collect();
+        Self { updates, validate_only: false, reports: BTreeMap::new() }
+    }
+
+    /// Upgrades every feature as far as `janus_version` allows.
+    pub fn finalize(janus_version: Level) -> Self {
+        Self::upgrade(TABLE.highest(janus_version))
+    }
+}
+
+/// A broker or a controller.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Server {
+    Controller(ControllerId),
+    Broker(BrokerId),
+}
+
+impl Server {
+    /// The server and incarnation that a command registers.
+    pub fn registering(command: &Command) -> Option<(Self, Uuid)> {
+        match command {
+            Command::RegisterBroker(it) => Some((Self::Broker(it.id), it.incarnation)),
+            Command::RegisterController(it) => Some((Self::Controller(it.id), it.incarnation)),
+            _ => None,
+        }
+    }
+
+    /// All registered servers, including fenced brokers.
+    pub fn registered(image: &ClusterImage) -> impl Iterator<Item = Self> {
+        let controllers = image.controllers.keys().copied().map(Self::Controller);
+        controllers.chain(image.brokers.keys().copied().map(Self::Broker))
+    }
+
+    /// The registered incarnation.
+    pub fn incarnation(self, image: &ClusterImage) -> Option<Uuid> {
+        match self {
+            Self::Controller(id) => image.controllers.get(&id).map(|it| it.incarnation),
+            Self::Broker(id) => image.brokers.get(&id).map(|it| it.incarnation),
+        }
+    }
+}
+
+impl fmt::Display for Server {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Controller(id) => write!(f, "controller {id}"),
+            Self::Broker(id) => write!(f, "broker {id}"),
+        }
+    }
+}
+
+/// What a running server supports.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Report {
+    /// The incarnation that was registered when the server reported. A later one may run another build.
+    pub incarnation: Option<Uuid>,
+    pub max_level: Level,
+}
+
+pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> Outcome {
+    let current = image.feature_levels.as_deref().cloned().unwrap_or_default();
+    let levels = TABLE
+        .update(&current.levels, &request.updates)
+        .map_err(|error| ControlError::InvalidFeatureUpdate(error.to_string()))?;
+    if levels == current.levels {
+        return Ok(Vec::new());
+    }
+    if image.mode.as_ref().is_some_and(|mode| mode.next.is_some()) {
+        return Err(ControlError::InvalidFeatureUpdate(
+            "cannot update features during a mode switch; wait for it to complete, or cancel it \
+             with `janus mode abort`"
+                .into(),
+        ));
+    }
+    let next = FeatureLevels { epoch: current.epoch.saturating_add(1), levels };
+    let target = next.level(JANUS_VERSION);
+    // Every server that could register supports the current level, and so all features that require it.
+    if target > image.level() {
+        let mut obstacles = unready_servers(image, request, target);
+        obstacles.extend(misconfigured_topics(image));
+        if obstacles.len() > OBSTACLES_MAX {
+            let more = obstacles.split_off(OBSTACLES_MAX).len();
+            obstacles.push(format!("and {more} more"));
+        }
+        if !obstacles.is_empty() {
+            return Err(ControlError::InvalidFeatureUpdate(format!(
+                "cannot finalize {JANUS_VERSION} {target}: {}",
+                obstacles.join("; ")
+            )));
+        }
+    }
+    Ok(if request.validate_only { Vec::new() } else { vec![Record::FeatureLevels(next)] })
+}
+
+fn unready_servers(image: &ClusterImage, request: &UpdateFeatures, target: Level) -> Vec<String> {
+    let mut reports: BTreeMap<Server, Option<Report>> =
+        Server::registered(image).map(|server| (server, None)).collect();
+    reports.extend(&request.reports);
+    if mutants::active(Mutant::FinalizeWithoutFencedBroker) {
+        reports.retain(|server, _| !matches!(server, Server::Broker(id) if !image.is_active(*id)));
+    }
+    let obstacle = |(server, report): (Server, Option<Report>)| match report {
+        None => Some(format!("{server} is unreachable (start it, or remove it from the cluster)")),
+        Some(Report { max_level, .. }) if max_level < target => {
+            Some(format!("{server} only supports levels up to {max_level} (upgrade it)"))
+        }
+        Some(Report { incarnation, .. })
+            if incarnation != server.incarnation(image)
+                && !mutants::active(Mutant::TrustEarlierIncarnation) =>
+        {
+            Some(format!("{server} has just restarted (try again)"))
+        }
+        Some(_) => None,
+    };
+    reports.into_iter().filter_map(obstacle).collect()
+}
+
+/// Reserved topics that were created as ordinary ones. A coordinator always sets its topic's cleanup policy.
+fn misconfigured_topics(image: &ClusterImage) -> impl Iterator<Item = String> {
+    let is_ordinary = |name: &&str| {
+        let config = image.configs.get(&ConfigResource::Topic((*name).into()));
+        image.topics.contains_key(*name)
+            && config.is_none_or(|it| !it.contains_key("cleanup.policy"))
+    };
+    RESERVED_TOPICS.into_iter().filter(is_ordinary).map(|name| {
+        format!("topic {name} is an ordinary topic with the name of an internal one (delete it)")
+    })
+}
+
+/// Rejects a command above the finalized level, and the registration of a server that does not support that level.
+/// `sender` is the highest `janus.version` that the sender supports.
+pub fn admit(image: &ClusterImage, command: &Command, sender: Level) -> Result<(), ControlError> {
+    let finalized = image.level();
+    if let Some((server, _)) = Server::registering(command).filter(|_| sender < finalized) {
+        return Err(ControlError::UnsupportedVersion(format!(
+            "the cluster is finalized at {JANUS_VERSION} {finalized}, but {server} only supports \
+             levels up to {sender}; upgrade this server"
+        )));
+    }
+    match command {
+        Command::UpdateFeatures(_) => Ok(()),
+        _ => require(finalized, command.level()),
+    }
+}
+
+/// Rejects a decision with a record that some server may be unable to read, and replaces an error that the sender
+/// cannot decode.
+pub fn confine(image: &ClusterImage, outcome: Outcome, sender: Level) -> Outcome {
+    let mut records = outcome.map_err(|error| match error.level() > sender {
+        true => ControlError::InvalidRequest(error.to_string()),
+        false => error,
+    })?;
+    let mut finalized = image.level();
+    for record in &records {
+        if let Record::FeatureLevels(levels) = record {
+            finalized = levels.level(JANUS_VERSION);
+        }
+        require(finalized, record.level())?;
+    }
+    if mutants::active(Mutant::WriteAboveLevel)
+        && finalized == INITIAL
+        && matches!(records.last(), Some(Record::Broker(_)))
+    {
+        records.push(Record::FeatureLevels(FeatureLevels::default()));
+    }
+    Ok(records)
+}
+
+fn require(finalized: Level, required: Level) -> Result<(), ControlError> {
+    if required <= finalized {
+        return Ok(());
+    }
+    Err(ControlError::UnsupportedVersion(format!(
+        "this operation requires {JANUS_VERSION} {required}, but the cluster is at level \
+         {finalized}; upgrade all servers, then run `janus features finalize`"
+    )))
+}

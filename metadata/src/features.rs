@@ -1,0 +1,235 @@
+//! Feature levels: which formats a cluster may use, and which a server supports.
+//!
+//! `janus.version` covers everything that servers store or send to each other. A server writes only what the
+//! finalized level allows, so any server can be rolled back until an operator raises the level. Kafka's own
+//! features (`transaction.version`, `group.version`) are switches that each require a `janus.version`.
+//!
+//! To change a format, add a row to [`TABLE`], raise [`LATEST`], and give the new records, commands and errors
+//! that level in their `level` methods. A released level never changes, so a new row for one of Kafka's features
+//! requires a new `janus.version` too. That is why one number describes all that a server supports.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::RangeInclusive;
+
+use serde::{Deserialize, Serialize};
+
+/// A level of a feature.
+pub type Level = i16;
+/// Levels by feature name.
+pub type Levels = BTreeMap<String, Level>;
+
+pub const JANUS_VERSION: &str = "janus.version";
+
+/// The formats of the releases without feature levels, and the level of metadata that records none.
+pub const INITIAL: Level = 1;
+/// Feature levels, store identity, deletion tombstones and unclean recovery.
+pub const DATA_SAFETY: Level = 2;
+/// The highest `janus.version` that this build supports.
+pub const LATEST: Level = DATA_SAFETY;
+
+/// Every level above the lowest of each feature.
+pub const TABLE: Table =
+    Table(&[Row { feature: JANUS_VERSION, level: DATA_SAFETY, requires: DATA_SAFETY }]);
+
+/// Names of Kafka's internal topics that a broker without feature levels auto-creates as ordinary topics.
+pub const RESERVED_TOPICS: [&str; 2] = ["__transaction_state", "__share_group_state"];
+
+/// One level of one feature.
+#[derive(Clone, Copy, Debug)]
+pub struct Row {
+    pub feature: &'static str,
+    pub level: Level,
+    /// The `janus.version` that introduced it.
+    pub requires: Level,
+}
+
+/// The known features and their levels.
+#[derive(Clone, Copy, Debug)]
+pub struct Table(pub &'static [Row]);
+
+/// A requested change of one feature.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeatureUpdate {
+    pub feature: String,
+    pub level: Level,
+    pub allow_downgrade: bool,
+}
+
+/// Why a combination of levels is invalid.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum LevelError {
+    #[error("unknown feature '{}'; the supported features are: {known}", .feature.escape_debug())]
+    Unknown { feature: String, known: String },
+    #[error("{feature} {level} is not supported; the supported levels are {min} to {max}")]
+    OutOfRange { feature: String, level: Level, min: Level, max: Level },
+    #[error("feature '{}' is listed more than once", .0.escape_debug())]
+    Duplicate(String),
+    #[error("{JANUS_VERSION} cannot be downgraded from {from} to {to}")]
+    Irreversible { from: Level, to: Level },
+    #[error("cannot lower {feature} from {from} to {to} unless the update is a downgrade")]
+    NotADowngrade { feature: String, from: Level, to: Level },
+    #[error("{feature} {level} requires {JANUS_VERSION} {requires}")]
+    Requires { feature: &'static str, level: Level, requires: Level },
+}
+
+/// The level of `feature`. Kafka's features are at 0 until they are enabled.
+pub fn level_of(levels: &Levels, feature: &str) -> Level {
+    levels.get(feature).copied().unwrap_or_else(|| lowest(feature))
+}
+
+fn lowest(feature: &str) -> Level {
+    if feature == JANUS_VERSION { INITIAL } else { 0 }
+}
+
+impl Table {
+    /// The levels of each feature that are available up to `janus_version`.
+    pub fn supported(self, janus_version: Level) -> BTreeMap<&'static str, RangeInclusive<Level>> {
+        let mut supported = BTreeMap::from([(JANUS_VERSION, INITIAL..=INITIAL)]);
+        for row in self.0.iter().filter(|row| row.requires <= janus_version) {
+            let range = supported.entry(row.feature).or_insert(0..=0);
+            *range = *range.start()..=row.level.max(*range.end());
+        }
+        supported
+    }
+
+    /// The highest level of each feature at `janus_version`.
+    pub fn highest(self, janus_version: Level) -> Levels {
+        let supported = self.supported(janus_version).into_iter();
+        supported.map(|(feature, range)| (feature.to_owned(), *range.end())).collect()
+    }
+
+    /// The levels of a new cluster whose controllers support `janus_version`: the highest that `pinned` allows.
+    pub fn bootstrap(self, janus_version: Level, pinned: &Levels) -> Levels {
+        let capped =
+            |feature: &str, level: Level| pinned.get(feature).map_or(level, |pin| level.min(*pin));
+        let mut levels = self.highest(capped(JANUS_VERSION, janus_version));
+        levels.iter_mut().for_each(|(feature, level)| *level = capped(feature, *level));
+        levels
+    }
+
+    /// Checks that a new cluster can start with these levels.
+    pub fn check_pinned(self, pinned: &Levels) -> Result<(), LevelError> {
+        pinned.iter().try_for_each(|(feature, level)| self.check_range(feature, *level))?;
+        self.check_requirements(pinned, pinned.get(JANUS_VERSION).copied().unwrap_or(Level::MAX))
+    }
+
+    /// Applies all updates or none. The result leaves out features at their lowest level.
+    pub fn update(self, current: &Levels, updates: &[FeatureUpdate]) -> Result<Levels, LevelError> {
+        let (mut next, mut seen) = (current.clone(), BTreeSet::new());
+        for FeatureUpdate { feature, level, allow_downgrade } in updates {
+            if !seen.insert(feature) {
+                return Err(LevelError::Duplicate(feature.clone()));
+            }
+            let (from, to) = (level_of(current, feature), *level);
+            if from == to {
+                continue;
+            }
+            self.check_range(feature, to)?;
+            if to < from && feature == JANUS_VERSION {
+                return Err(LevelError::Irreversible { from, to });
+            }
+            if to < from && !allow_downgrade {
+                return Err(LevelError::NotADowngrade { feature: feature.clone(), from, to });
+            }
+            match to == lowest(feature) {
+                true => next.remove(feature),
+                false => next.insert(feature.clone(), to),
+            };
+        }
+        self.check_requirements(&next, level_of(&next, JANUS_VERSION))?;
+        Ok(next)
+    }
+
+    fn check_range(self, feature: &str, level: Level) -> Result<(), LevelError> {
+        let supported = self.supported(Level::MAX);
+        let Some(range) = supported.get(feature) else {
+            let known = supported.into_keys().collect::<Vec<_>>().join(", ");
+            return Err(LevelError::Unknown { feature: feature.into(), known });
+        };
+        if range.contains(&level) {
+            return Ok(());
+        }
+        let (min, max) = (*range.start(), *range.end());
+        Err(LevelError::OutOfRange { feature: feature.into(), level, min, max })
+    }
+
+    fn check_requirements(self, levels: &Levels, janus_version: Level) -> Result<(), LevelError> {
+        let mut enabled = self.0.iter().filter(|row| row.level == level_of(levels, row.feature));
+        match enabled.find(|row| row.requires > janus_version) {
+            Some(&Row { feature, level, requires }) => {
+                Err(LevelError::Requires { feature, level, requires })
+            }
+            None => Ok(()),
+        }
+    }
+}
+
+/// The finalized levels of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FeatureLevels {
+    /// Incremented by every change. Clients keep the levels with the highest epoch, and store offsets are not
+    /// ordered across a mode switch.
+    pub epoch: i64,
+    pub levels: Levels,
+}
+
+impl FeatureLevels {
+    /// The record of a cluster that was created at `janus_version`.
+    pub fn at(janus_version: Level) -> Self {
+        Self { epoch: 1, levels: TABLE.highest(janus_version) }
+    }
+
+    pub fn level(&self, feature: &str) -> Level {
+        level_of(&self.levels, feature)
+    }
+}
+
+/// Which program a server runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Build {
+    /// The commit that it was built from.
+    pub id: String,
+    /// The highest `janus.version` that it supports. Every build supports all lower levels.
+    pub max_level: Level,
+}
+
+impl Build {
+    /// The release of this program.
+    pub const VERSION: &str = env!("CARGO_PKG_VERSION");
+    const ID_CHARS_MAX: usize = 64;
+
+    /// This program.
+    pub fn new(id: Option<&str>) -> Self {
+        Self::reported(id.unwrap_or_default(), LATEST.into())
+    }
+
+    /// A build that supports only up to `max_level`.
+    pub fn capped(max_level: Level) -> Self {
+        Self::reported("", max_level.into())
+    }
+
+    /// Another server's build. Releases without feature levels send neither field.
+    pub fn reported(id: &str, max_level: i32) -> Self {
+        let id: String =
+            id.chars().filter(char::is_ascii_graphic).take(Self::ID_CHARS_MAX).collect();
+        Self {
+            id: if id.is_empty() { "unknown".into() } else { id },
+            max_level: max_level.max(INITIAL.into()).try_into().unwrap_or(Level::MAX),
+        }
+    }
+}
+
+impl Default for Build {
+    fn default() -> Self {
+        Self::new(None)
+    }
+}
+
+/// The text of `--version`.
+impl fmt::Display for Build {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { id, max_level } = self;
+        write!(f, "{} (build {id}, {JANUS_VERSION} {INITIAL}-{max_level})", Self::VERSION)
+    }
+}

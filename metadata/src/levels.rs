@@ -1,0 +1,125 @@
+//! The lowest `janus.version` at which each record, command and error may be written.
+//!
+//! Every match is exhaustive, nested enums included, so a new variant does not compile until it has a level.
+
+use crate::control::{ConfigOperation, Election, TopicSelector};
+use crate::features::{DATA_SAFETY, INITIAL, JANUS_VERSION, Level};
+use crate::{Command, ConfigResource, ControlError, Mode, Record, Store, TombstoneCause};
+
+impl Record {
+    /// The lowest `janus.version` that has this record.
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Cluster(_)
+            | Self::Broker(_)
+            | Self::BrokerRemoved(_)
+            | Self::Controller(_)
+            | Self::ControllerRemoved(_)
+            | Self::Topic(_)
+            | Self::TopicRemoved(_)
+            | Self::Partition(_)
+            | Self::ProducerIds(_)
+            | Self::Feature(_)
+            | Self::LastBrokerEpoch(_)
+            | Self::Copied(_) => INITIAL,
+            Self::Config(it) => resource(&it.resource),
+            Self::Mode(it) => mode(it),
+            // A server that does not support the finalized level must fail to read this record.
+            Self::FeatureLevels(it) => it.level(JANUS_VERSION).max(DATA_SAFETY),
+            Self::Lineage(_) | Self::TombstoneRemoved(_) => DATA_SAFETY,
+            Self::Tombstone(it) => match it.cause {
+                TombstoneCause::TopicDeleted
+                | TombstoneCause::Reassigned { .. }
+                | TombstoneCause::UncleanElection { .. } => DATA_SAFETY,
+            },
+        }
+    }
+}
+
+impl Command {
+    /// The lowest `janus.version` that has this command.
+    pub fn level(&self) -> Level {
+        match self {
+            Self::RegisterBroker(_)
+            | Self::RegisterController(_)
+            | Self::UnregisterBroker { .. }
+            | Self::FenceBroker { .. }
+            | Self::UnfenceBroker { .. }
+            | Self::BeginControlledShutdown { .. }
+            | Self::CreateTopic(_)
+            | Self::DeleteTopic { topic: TopicSelector::Name(_) | TopicSelector::Id(_) }
+            | Self::CreatePartitions { .. }
+            | Self::AlterPartition(_)
+            | Self::ElectLeader { election: Election::Preferred | Election::Unclean, .. }
+            | Self::BalanceLeaders { .. }
+            | Self::AllocateProducerIds { .. }
+            | Self::Reconcile
+            | Self::FormCluster { .. }
+            | Self::ReassignPartition { .. }
+            | Self::RemoveController { .. } => INITIAL,
+            Self::AlterConfigs(it) => {
+                let operations = it.operations.iter().map(|(_, it)| operation(it));
+                operations.fold(resource(&it.resource), Level::max)
+            }
+            Self::ChangeMode(it) => mode(it),
+            Self::UpdateFeatures(_) => DATA_SAFETY,
+        }
+    }
+}
+
+impl ControlError {
+    /// The lowest `janus.version` that has this error.
+    pub fn level(&self) -> Level {
+        match self {
+            Self::TopicAlreadyExists(_)
+            | Self::UnknownTopicOrPartition(_)
+            | Self::UnknownTopicId(_)
+            | Self::InvalidTopic(_)
+            | Self::InvalidPartitions(_)
+            | Self::InvalidReplicationFactor(_)
+            | Self::InvalidReplicaAssignment(_)
+            | Self::InvalidConfig(_)
+            | Self::InvalidRequest(_)
+            | Self::PolicyViolation(_)
+            | Self::StaleBrokerEpoch { .. }
+            | Self::BrokerIdNotRegistered(_)
+            | Self::DuplicateBrokerRegistration(_)
+            | Self::FencedLeaderEpoch { .. }
+            | Self::InvalidUpdateVersion { .. }
+            | Self::NotController
+            | Self::IneligibleReplica(_)
+            | Self::PreferredLeaderNotAvailable
+            | Self::EligibleLeadersNotAvailable
+            | Self::ElectionNotNeeded
+            | Self::UnsupportedVersion(_)
+            | Self::NoReassignmentInProgress(_) => INITIAL,
+            Self::InvalidFeatureUpdate(_) => DATA_SAFETY,
+        }
+    }
+}
+
+fn resource(resource: &ConfigResource) -> Level {
+    match resource {
+        ConfigResource::Topic(_)
+        | ConfigResource::Broker(_)
+        | ConfigResource::BrokerDefault
+        | ConfigResource::Group(_)
+        | ConfigResource::ClientMetrics(_) => INITIAL,
+    }
+}
+
+fn operation(operation: &ConfigOperation) -> Level {
+    match operation {
+        ConfigOperation::Set(_)
+        | ConfigOperation::Delete
+        | ConfigOperation::Append(_)
+        | ConfigOperation::Subtract(_) => INITIAL,
+    }
+}
+
+fn mode(mode: &Mode) -> Level {
+    let store = |store: &Store| match store {
+        Store::Raft { .. } | Store::ZooKeeper { .. } => INITIAL,
+    };
+    mode.next.iter().map(store).fold(store(&mode.serves), Level::max)
+}
