@@ -39,11 +39,11 @@ pub enum PeerError {
     NoAddress(BrokerId, String),
     #[error("{0}")]
     Io(#[from] io::Error),
-    #[error("no answer in time")]
+    #[error("the request timed out")]
     TimedOut,
-    #[error("refused: {}", .0.name())]
+    #[error("the request was rejected: {}", .0.name())]
     Refused(ErrorCode),
-    #[error("the answer cannot be read: {0}")]
+    #[error("cannot decode the response: {0}")]
     Garbled(String),
 }
 
@@ -131,7 +131,8 @@ impl PeerConnection {
     /// again gives the other side no more time.
     pub async fn receive<R: Request>(&mut self, version: i16) -> Result<R::Response, PeerError> {
         let oldest = self.due.front().copied();
-        let (due, deadline) = oldest.ok_or_else(|| PeerError::Garbled("not asked for".into()))?;
+        let (due, deadline) =
+            oldest.ok_or_else(|| PeerError::Garbled("no request is in flight".into()))?;
         let frame = timeout_at(deadline, self.read_frame()).await;
         let frame = frame.map_err(|_| PeerError::TimedOut)??;
         self.due.pop_front();

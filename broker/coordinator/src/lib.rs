@@ -118,13 +118,13 @@ pub struct Record {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
     /// Too few replicas, or no such partition: clients retry.
-    #[error("the write was refused for want of replicas")]
+    #[error("the write was rejected: not enough in-sync replicas")]
     NotEnoughReplicas,
     /// The broker no longer leads the partition, or its disk failed: clients look elsewhere.
-    #[error("the partition is no longer led here")]
+    #[error("this broker is no longer the leader of the partition")]
     NotLeader,
     /// The batch exceeds `max.message.bytes` of the internal topic.
-    #[error("the write is larger than the topic accepts")]
+    #[error("the write exceeds the maximum batch size of the topic")]
     TooLarge,
     /// Anything else.
     #[error("the write failed")]

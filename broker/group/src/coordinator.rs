@@ -122,7 +122,7 @@ impl Shard for Coordinator {
         if let Err(error) = result
             && !failed_before
         {
-            warn!(?id, %error, "writes to the offsets topic fail");
+            warn!(?id, %error, "failed to write to the offsets topic");
         }
         self.settle(write, result.map_err(|error| Unwritten::Refused(error.into())));
         self.context.take_effects()
@@ -144,7 +144,7 @@ impl Shard for Coordinator {
                     })
                 }
                 Timer::Write(id) => {
-                    warn!(?id, "a write to the offsets topic was not replicated in time");
+                    warn!(?id, "a write to the offsets topic timed out");
                     let overdue = self.context.expire_write(id);
                     self.settle(overdue, Err(Unwritten::Overdue));
                 }

@@ -49,8 +49,8 @@ impl Coordinator {
                 group.renew_session(context, member_id);
             }
             if group.members.len() > context.config.group_max_size {
-                warn!(group = &*group.id, "the group has more members than it may have");
-                group.prepare_rebalance(context, "the group is over its size");
+                warn!(group = &*group.id, "the group exceeds group.max.size");
+                group.prepare_rebalance(context, "the group exceeds its maximum size");
             }
         }
         let interval_ms = context.config.offsets_retention_check_interval_ms;
@@ -72,7 +72,11 @@ fn restored(group_id: &Name, metadata: GroupMetadata) -> Group {
         let is_twin =
             loaded.group_instance_id.as_ref().is_some_and(|id| !instance_ids.insert(id.clone()));
         if is_twin || group.members.contains_key(&loaded.member_id) {
-            warn!(group = &**group_id, member = &*loaded.member_id, "a member is recorded twice");
+            warn!(
+                group = &**group_id,
+                member = &*loaded.member_id,
+                "duplicate member in the group metadata"
+            );
             continue;
         }
         let name = metadata.protocol_name.clone().unwrap_or_default();

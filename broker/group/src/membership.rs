@@ -77,7 +77,7 @@ impl Group {
         // Clients that gave up on an earlier answer must not leave a member behind each time, so
         // the member only counts once it has come back with its id.
         let error = if self.pending_members.len() < context.config.pending_members_max {
-            info!(group = &*self.id, member = &*member_id, "a new member is given its id");
+            info!(group = &*self.id, member = &*member_id, "assigned a member id to a new member");
             self.schedule_session(context, &member_id, join.session_timeout_ms.into());
             self.pending_members.insert(member_id.clone());
             GroupError::MemberIdRequired
@@ -136,7 +136,7 @@ impl Group {
             return context.reply(token, Reply::Join(reply));
         }
         self.take_in(context, &join.member_id, &join.protocols, &join, token);
-        let reason = reason("a member joined again", join.reason.as_ref());
+        let reason = reason("a member rejoined", join.reason.as_ref());
         self.rebalance_or_complete(context, &reason);
     }
 
@@ -153,7 +153,7 @@ impl Group {
             group = &*self.id,
             member = &**old_id,
             successor = &*member_id,
-            "a static member returned"
+            "a static member rejoined"
         );
         let previous_leader = self.leader_id();
         let predecessor = self.replace(context, old_id, member_id.clone());
@@ -163,7 +163,7 @@ impl Group {
             // It may have been a member that the leader is just now assigning work to, under its
             // old id; only another rebalance gets it any.
             State::CompletingRebalance => {
-                let reason = reason("a static member returned", join.reason.as_ref());
+                let reason = reason("a static member rejoined", join.reason.as_ref());
                 self.prepare_rebalance(context, &reason);
             }
             State::Stable if self.vote() == self.protocol_name => {
@@ -185,7 +185,8 @@ impl Group {
                 context.write(vec![record], InFlight { outcome, ..InFlight::default() });
             }
             State::Stable => {
-                let reason = reason("a static member changed the vote", join.reason.as_ref());
+                let reason =
+                    reason("a static member changed the selected protocol", join.reason.as_ref());
                 self.prepare_rebalance(context, &reason);
             }
             State::PreparingRebalance | State::Empty | State::Dead => {

@@ -350,7 +350,7 @@ impl Coordinator {
     fn remove_group(&mut self, group_id: &Name) -> Option<Group> {
         let group = self.groups.remove(group_id)?;
         group.cancel_timers(&mut self.context);
-        info!(group = &**group_id, "the group is deleted");
+        info!(group = &**group_id, "deleted the group");
         Some(group)
     }
 }

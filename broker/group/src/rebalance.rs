@@ -89,7 +89,7 @@ impl Group {
         }
         if !self.members.is_empty() && !self.elect_leader() {
             // Static members only, all absent: they keep their place until their sessions end.
-            warn!(group = &*self.id, "nobody joined the rebalance: it is postponed");
+            warn!(group = &*self.id, "no member rejoined; postponing the rebalance");
             let timeout_ms = self.rebalance_timeout_ms().max(POSTPONED_REBALANCE_MS);
             return context.schedule(Timer::Join { group_id: self.id.clone() }, timeout_ms);
         }
@@ -117,7 +117,7 @@ impl Group {
             group = &*self.id,
             generation = self.generation_id,
             members = self.members.len(),
-            "a new generation"
+            "started a new generation"
         );
         let member_ids: Vec<Name> = self.members.keys().cloned().collect();
         for member_id in member_ids {
@@ -251,7 +251,11 @@ impl Group {
                 let reply = JoinReply::failed(Name::default(), error.reason());
                 context.reply(token, Reply::Join(reply));
                 if let ReplaceError::Refused(_) = error {
-                    debug!(group = &*self.id, member = &*predecessor.id, "putting a member back");
+                    debug!(
+                        group = &*self.id,
+                        member = &*predecessor.id,
+                        "restoring the replaced static member"
+                    );
                     self.replace(context, &member_id, predecessor.id.clone());
                     self.update(
                         &predecessor.id,

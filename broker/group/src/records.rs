@@ -25,10 +25,10 @@ const GROUP_VALUE_VERSION: i16 = 3;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum RecordError {
     /// The key.
-    #[error("read the key of a record of __consumer_offsets: {0}")]
+    #[error("cannot decode the key of a __consumer_offsets record: {0}")]
     Key(DecodeError),
     /// The value; the key says what it should be.
-    #[error("read the value of a record of __consumer_offsets: {0}")]
+    #[error("cannot decode the value of a __consumer_offsets record: {0}")]
     Value(DecodeError),
 }
 

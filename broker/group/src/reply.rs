@@ -170,28 +170,28 @@ pub enum GroupError {
     #[error("the group id must not be empty")]
     InvalidGroupId,
     /// Configure a session timeout within the broker's bounds.
-    #[error("the session timeout is outside of what the broker allows")]
+    #[error("the session timeout is outside the range allowed by the broker")]
     InvalidSessionTimeout,
     /// Agree on a protocol with the other members.
     #[error("the member shares no protocol with the group")]
     InconsistentGroupProtocol,
     /// Join again without a member id.
-    #[error("the group has no such member: join anew")]
+    #[error("unknown member id: rejoin the group")]
     UnknownMemberId,
     /// Join again with the member id that comes with this error.
-    #[error("join again with the member id given")]
+    #[error("rejoin with the assigned member id")]
     MemberIdRequired,
     /// Join again.
-    #[error("the generation has passed: join again")]
+    #[error("the generation id is stale: rejoin the group")]
     IllegalGeneration,
     /// Join again.
-    #[error("the group is rebalancing: join again")]
+    #[error("the group is rebalancing: rejoin the group")]
     RebalanceInProgress,
     /// Stop: another member has taken this instance id.
     #[error("another member took over this group instance id")]
     FencedInstanceId,
     /// Stop: the group (or the shard) is full.
-    #[error("the group has as many members as it may have")]
+    #[error("the group has reached its maximum size")]
     GroupMaxSizeReached,
     /// The group does not exist.
     #[error("the group does not exist")]
@@ -209,7 +209,7 @@ pub enum GroupError {
     #[error("the metadata of an offset is too large")]
     OffsetMetadataTooLarge,
     /// Send less: it could not be persisted.
-    #[error("the request holds more than one record batch can")]
+    #[error("the request exceeds the maximum record batch size")]
     MessageTooLarge,
     /// The log failed in a way that has no other name.
     #[error("the coordinator failed to persist a change")]

@@ -74,7 +74,7 @@ pub enum AppendError {
     #[error(transparent)]
     Io(#[from] StorageError),
     /// `KAFKA_STORAGE_ERROR`: an earlier write failed and could not be undone.
-    #[error("the log is offline since a write to it failed")]
+    #[error("the log is offline after a failed write")]
     Offline,
 }
 

@@ -171,7 +171,7 @@ impl Log {
                 }
                 Err(WalkError::Storage(error)) => return Err(error.into()),
                 Err(corrupt) => {
-                    tracing::warn!(error = %corrupt, "recovering a log closed properly")
+                    tracing::warn!(error = %corrupt, "recovering the log despite a clean shutdown")
                 }
             }
         }
@@ -278,7 +278,7 @@ impl Log {
                 Err(WalkError::Storage(error)) => return Err(error.into()),
                 // This was synced, and nobody else has it: what follows it is kept.
                 Err(error) if irreplaceable && end_offset < self.recovery_point => {
-                    tracing::error!("{error}: passing over records from offset {end_offset} on");
+                    tracing::error!("{error}: skipping corrupt records from offset {end_offset}");
                     self.damage = Some(self.damage.map_or(end_offset, |it| it.min(end_offset)));
                     after_damage = walk.skip_damage(position, fits)?;
                     continue;
@@ -337,7 +337,7 @@ impl Log {
             directory = %self.home.directory.display(),
             offset = self.log_end_offset,
             error = %torn.error,
-            "an unclean stop left a torn batch: the log ends before it"
+            "truncating an incomplete batch after an unclean shutdown"
         );
         self.segments[index].truncate(&self.home, torn.position)?;
         for segment in self.segments.drain(index + 1..) {

@@ -283,7 +283,7 @@ impl Producers {
         let Some(bytes) = disk::read_small(&path)? else { return Ok(None) };
         let producers = Self::decode(&bytes);
         if producers.is_none() {
-            tracing::warn!(path = %path.display(), "ignoring a damaged producer snapshot");
+            tracing::warn!(path = %path.display(), "ignoring a corrupt producer snapshot");
         }
         Ok(producers)
     }

@@ -357,7 +357,7 @@ fn check(bytes: Bytes, mut offsets: Range<i64>) -> Result<Bytes, BatchError> {
 fn in_order(header: &BatchHeader, left: &mut Range<i64>) -> Result<(), BatchError> {
     let offsets = header.base_offset..header.next_offset();
     if offsets.start < left.start || offsets.end > left.end {
-        return Err(BatchError::Corrupt(format!("offsets {offsets:?} where {left:?} are left")));
+        return Err(BatchError::Corrupt(format!("offsets {offsets:?} are outside {left:?}")));
     }
     left.start = offsets.end;
     Ok(())

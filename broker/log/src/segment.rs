@@ -214,7 +214,7 @@ impl Segment {
         if self.offset_index.must_write() || self.time_index.must_write() {
             // The batches are in the log: an index that lags behind it only costs time.
             if let Err(error) = self.write_indexes(home) {
-                tracing::warn!(%error, "cannot write an index; it will be tried again");
+                tracing::warn!(%error, "cannot write an index; will retry");
             }
         }
         Ok(())
@@ -484,7 +484,7 @@ fn rename_if_there(from: &Path, to: &Path) -> Result<bool, StorageError> {
 
 /// The log goes on without the index: the next unclean start makes it anew, and so does removing it.
 pub(crate) fn warn_of_damaged_index(log: &Path) {
-    tracing::warn!(log = %log.display(), "the offset index is damaged; remove it to have it rebuilt");
+    tracing::warn!(log = %log.display(), "the offset index is corrupt; delete it to have it rebuilt");
 }
 
 /// Sizes of a segment's files, 0 where one is missing.

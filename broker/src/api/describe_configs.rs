@@ -50,7 +50,7 @@ pub(super) async fn describe_configs(
         .map(|it| {
             let described = match room {
                 0 => Err(Refusal::invalid_request(format!(
-                    "The answer would have more than {ENTRIES_MAX} entries: ask for fewer \
+                    "The response would have more than {ENTRIES_MAX} entries: request fewer \
                      resources at once"
                 ))),
                 _ => describe(it, &image, &settings),

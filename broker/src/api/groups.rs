@@ -89,7 +89,7 @@ async fn create_offsets_topic(context: &Context) {
     if !context.broker.image().topics.contains_key(OFFSETS_TOPIC) {
         let names = [Str::from_static(OFFSETS_TOPIC)];
         for (name, code) in create_topics_on_demand(context, &names, CREATE_TIMEOUT).await {
-            tracing::warn!("creating {name}: {}", code.name());
+            tracing::warn!("cannot create topic {name}: {}", code.name());
         }
     }
 }

@@ -82,7 +82,7 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
             return kafka::unsupported_api_versions(correlation_id)
                 .map_or_else(|error| Reply::Close(error.to_string()), Reply::Now);
         }
-        return Reply::Close(format!("{key} version {version} is not served"));
+        return Reply::Close(format!("{key} version {version} is not supported"));
     }
     let context = Context {
         broker: broker.clone(),
@@ -153,7 +153,7 @@ impl Asked {
             ApiKey::ListConfigResources => {
                 self.answer(list_config_resources::list_config_resources)
             }
-            key => Reply::Close(format!("{key} is not served")),
+            key => Reply::Close(format!("{key} is not supported")),
         }
     }
 
@@ -216,7 +216,7 @@ fn later<M: Message + 'static>(
     Reply::Later(Box::pin(async move {
         let response = response.await;
         kafka::encode_response(correlation_id, &response, version)
-            .inspect_err(|error| tracing::error!("encoding {}: {error}", M::NAME))
+            .inspect_err(|error| tracing::error!("cannot encode {}: {error}", M::NAME))
             .ok()
     }))
 }

@@ -35,7 +35,7 @@ pub(super) async fn authenticate(
             broker.membership.images.connected(id);
             SaslAuthenticateResponse::default()
         }
-        Some(_) => refuse(ErrorCode::IllegalSaslState, "the connection is authenticated already"),
+        Some(_) => refuse(ErrorCode::IllegalSaslState, "the connection is already authenticated"),
         None => {
             tracing::warn!("{}: not a broker of this cluster", caller.address);
             refuse(ErrorCode::SaslAuthenticationFailed, "not a broker of this cluster")

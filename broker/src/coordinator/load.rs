@@ -66,7 +66,7 @@ impl<S: Shard> Loader<S> {
                     return shard;
                 }
                 Err(error) => {
-                    tracing::warn!("{}: loading its coordinator: {error}", partition.id);
+                    tracing::warn!("{}: cannot load the coordinator state: {error}", partition.id);
                     // The ISR task knows which partitions are damaged, and looks at all from time to
                     // time: a full queue only delays it.
                     self.damaged.try_send(partition.clone()).ok();
@@ -117,12 +117,15 @@ impl<S: Shard> Loader<S> {
                 }
             };
             let next = next.and_then(|next| {
-                next.ok_or_else(|| ReplicaError::Corrupt(format!("nothing is at offset {at}")))
+                next.ok_or_else(|| ReplicaError::Corrupt(format!("no batch at offset {at}")))
             });
             at = match next {
                 Ok(next) => {
                     if let Some(from) = damaged_from.take() {
-                        tracing::error!("{}: passed over offsets {from} to {at}", partition.id);
+                        tracing::error!(
+                            "{}: skipped unreadable offsets {from} to {at}",
+                            partition.id
+                        );
                     }
                     next
                 }
@@ -136,7 +139,7 @@ impl<S: Shard> Loader<S> {
             };
         }
         if let Some(from) = damaged_from {
-            tracing::error!("{}: passed over offsets {from} to {at}", partition.id);
+            tracing::error!("{}: skipped unreadable offsets {from} to {at}", partition.id);
         }
         Ok((shard, at))
     }
@@ -180,12 +183,12 @@ fn feed<S: Shard>(
 fn feed_batch<S: Shard>(shard: &mut S, batch: Bytes, name: &impl std::fmt::Display) {
     let records = match RecordIter::new(&batch, DECOMPRESSED_BYTES) {
         Ok(records) => records,
-        Err(error) => return tracing::error!("{name}: passing over a batch: {error}"),
+        Err(error) => return tracing::error!("{name}: skipping a corrupt batch: {error}"),
     };
     for record in records {
         let record = match record {
             Ok(record) => record,
-            Err(error) => return tracing::error!("{name}: passing over a batch: {error}"),
+            Err(error) => return tracing::error!("{name}: skipping a corrupt batch: {error}"),
         };
         let Some(key) = &record.key else { continue };
         if let Err(error) = shard.replay(key, record.value.as_ref()) {

@@ -107,7 +107,7 @@ impl Requests {
             }
         }
         let name = "kafka_network_requestmetrics_errors_total";
-        let help = "Partitions in requests that were refused";
+        let help = "Partition-level errors in responses";
         let mut family = page.family(name, Kind::Counter, help);
         for (key, counters) in COUNTED_ERRORS.iter().zip(&self.errors) {
             for error in ErrorCode::ALL {
@@ -118,7 +118,7 @@ impl Requests {
             }
         }
         let name = "kafka_network_requestmetrics_totaltimems";
-        let help = "Milliseconds from a request's arrival to its answer";
+        let help = "Milliseconds from receiving a request to sending its response";
         let mut family = page.family(name, Kind::Summary, help);
         let mut fetches = [Durations::default(), Durations::default()];
         for (request, row) in self.used() {
@@ -132,7 +132,7 @@ impl Requests {
         let [all, recent] = fetches;
         all.write_summary_ms(&recent, &mut family, &[("request", ApiKey::Fetch.name())]);
         let name = "janus_network_request_seconds";
-        let help = "Seconds from a request's arrival to its answer";
+        let help = "Seconds from receiving a request to sending its response";
         let mut family = page.family(name, Kind::Histogram, help);
         for (request, row) in self.used() {
             row.time.write_seconds(&mut family, &[("request", request)]);

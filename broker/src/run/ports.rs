@@ -22,16 +22,17 @@ impl Ports {
         let mut listeners = Vec::new();
         let mut advertised = Vec::new();
         for listener in &wanted.listeners {
-            let bound = bind(listener)
-                .await
-                .map_err(|error| failed(format!("bind {}: {error}", listener.bind_address())))?;
+            let bound = bind(listener).await.map_err(|error| {
+                failed(format!("cannot bind {}: {error}", listener.bind_address()))
+            })?;
             advertised.push(advertise(listener, bound.address.port()));
             listeners.push(bound);
         }
         let mut metrics = Vec::new();
         for address in settings.list("janus.metrics.listener") {
             let listener = TcpListener::bind(address).await;
-            metrics.push(listener.map_err(|error| failed(format!("bind {address}: {error}")))?);
+            metrics
+                .push(listener.map_err(|error| failed(format!("cannot bind {address}: {error}")))?);
         }
         Ok(Self { listeners, advertised, metrics })
     }

@@ -256,8 +256,8 @@ impl Connection {
             return Ok(());
         }
         Err(invalid(format!(
-            "{arrived} bytes of a request of {length} have come, and {} in the last {} s, while \
-             others wait for the memory that it has (queued.max.request.bytes)",
+            "received {arrived} of {length} request bytes, only {} in the last {} s, while \
+             other requests wait for memory (queued.max.request.bytes)",
             arrived.saturating_sub(before),
             SLOW_REQUEST_TIME.as_secs()
         )))

@@ -17,8 +17,8 @@ pub(super) struct Frames {
 /// The peer does not speak the protocol: nothing after this can be trusted.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "a request of {length} bytes was announced; the limit is {max} (socket.request.max.bytes), and \
-     a client that speaks another protocol looks the same"
+    "invalid request size {length}: the limit is {max} (socket.request.max.bytes); \
+     the client may be using another protocol"
 )]
 pub(super) struct BadLength {
     length: i32,

@@ -42,7 +42,7 @@ pub async fn serve(bound: Bound, broker: Arc<Broker>, connections: Arc<Semaphore
             Ok(accepted) => accepted,
             Err(error) => {
                 // Out of descriptors, usually: connections end and make room.
-                tracing::warn!("accept on listener {name}: {error}");
+                tracing::warn!("cannot accept a connection on listener {name}: {error}");
                 tokio::time::sleep(Duration::from_millis(100)).await;
                 continue;
             }

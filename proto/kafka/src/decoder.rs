@@ -47,7 +47,7 @@ pub enum DecodeReason {
     #[error("varint is longer than {0} bytes")]
     VarintTooLong(usize),
     /// A tagged field whose declared size is not the size of its value.
-    #[error("tagged field {tag} has {left} bytes behind its value")]
+    #[error("tagged field {tag} has {left} trailing bytes")]
     TaggedFieldSize {
         /// The tag of the field.
         tag: u32,

@@ -156,16 +156,16 @@ mod xerial {
             return Ok(records.into());
         }
         let mut rest =
-            framed.get(HEADER_BYTES..).ok_or_else(|| corrupt("the header is cut off"))?;
+            framed.get(HEADER_BYTES..).ok_or_else(|| corrupt("the header is truncated"))?;
         while let Some((length, after)) = rest.split_first_chunk::<4>() {
             let length = u32::from_be_bytes(*length) as usize;
-            let block = after.get(..length).ok_or_else(|| corrupt("a block is cut off"))?;
+            let block = after.get(..length).ok_or_else(|| corrupt("a block is truncated"))?;
             append_block(block, &mut records, limit_bytes)?;
             rest = &after[length..];
         }
         match rest.is_empty() {
             true => Ok(records.into()),
-            false => Err(corrupt("a block length is cut off")),
+            false => Err(corrupt("a block length is truncated")),
         }
     }
 

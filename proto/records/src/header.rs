@@ -188,7 +188,7 @@ impl BatchHeader {
         let computed = crc32c(covered);
         if computed != self.crc {
             return Err(BatchError::Corrupt(format!(
-                "CRC is {computed:#010x}, the header says {:#010x}",
+                "CRC is {computed:#010x}, but the stored CRC is {:#010x}",
                 self.crc
             )));
         }

@@ -35,7 +35,7 @@ pub use record::{ControlRecord, Record, RecordIter};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The bytes end inside a batch: wait for more, or ignore the rest (a fetch cuts where it likes).
-    #[error("a batch at byte {at} needs {needs} bytes, {has} are there")]
+    #[error("a batch at byte {at} needs {needs} bytes, but only {has} are available")]
     Incomplete { at: usize, needs: usize, has: usize },
     /// Written in message format v0 or v1. `UNSUPPORTED_FOR_MESSAGE_FORMAT`.
     #[error("message format v{0} is not supported; clients must send record batches (v2)")]
@@ -50,6 +50,6 @@ pub enum BatchError {
     #[error("unknown compression codec {0}")]
     UnsupportedCompression(u8),
     /// The records of the batch inflate to more than the reader allows.
-    #[error("the records of the batch take more than {limit_bytes} bytes")]
+    #[error("the batch decompresses to more than {limit_bytes} bytes")]
     TooLarge { limit_bytes: usize },
 }

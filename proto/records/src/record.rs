@@ -159,7 +159,7 @@ fn length(declared: i32, rest: &Bytes, what: &str) -> Result<usize, BatchError> 
 
 fn read_varint(rest: &mut Bytes) -> Result<i32, BatchError> {
     let zigzag = read_unsigned(rest, 5)?;
-    let zigzag = u32::try_from(zigzag).map_err(|_| corrupt("a number beyond 32 bits"))?;
+    let zigzag = u32::try_from(zigzag).map_err(|_| corrupt("a varint exceeds 32 bits"))?;
     Ok((zigzag >> 1) as i32 ^ -((zigzag & 1) as i32))
 }
 
@@ -181,7 +181,7 @@ fn read_unsigned(rest: &mut Bytes, bytes_max: usize) -> Result<u64, BatchError> 
             return Ok(value);
         }
     }
-    Err(corrupt("a number that does not end"))
+    Err(corrupt("an unterminated varint"))
 }
 
 fn corrupt(what: &str) -> BatchError {

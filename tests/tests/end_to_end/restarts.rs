@@ -78,7 +78,7 @@ fn a_broker_that_was_quiet_reads_next_to_nothing_after_a_kill() {
 fn an_only_replica_keeps_its_offsets_and_what_can_be_read() {
     with_cluster(&RESTING, |cluster| {
         cluster.expect_error("unreadable");
-        cluster.expect_error("passing over records");
+        cluster.expect_error("skipping corrupt records");
         cluster.expect_error("no other replica is in sync");
         cluster.expect_error("Is a directory");
         cluster.json("topics create orders --partitions 1 --replication-factor 1");
