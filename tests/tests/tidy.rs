@@ -9,7 +9,7 @@ use std::process::Command;
 const MAY_USE_ALL: [&str; 3] = ["tests", "simulation", "mutant-servers"];
 
 /// Leaf crates that any other may use.
-const USABLE_BY_ALL: [&str; 2] = ["mutants", "procinfo"];
+const USABLE_BY_ALL: [&str; 3] = ["mutants", "procinfo", "resolver"];
 
 /// What each other crate may use of the others.
 ///
@@ -24,6 +24,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("kafka", &[]),
     ("records", &[]),
     ("grpc", &[]),
+    ("resolver", &[]),
     ("config", &[]),
     ("mutants", &[]),
     ("disk-faults", &[]),

@@ -1,9 +1,14 @@
 //! How brokers, controllers and tools reach a controller.
 
+use std::io;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
+use hyper_util::rt::TokioIo;
+use tokio::net::TcpStream;
+use tonic::codegen::{BoxFuture, Service};
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::{Channel, Endpoint};
+use tonic::transport::{Channel, Endpoint, Uri};
 
 use crate::MESSAGE_BYTES_MAX;
 use crate::auth::Credentials;
@@ -48,13 +53,33 @@ pub async fn connect_channel(endpoint: &str, deadline: Duration) -> Result<Chann
     Endpoint::from_shared(format!("http://{endpoint}"))
         .map_err(|source| ConnectError::Address { endpoint: name(), source })?
         .connect_timeout(deadline)
-        .tcp_nodelay(true)
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
-        .connect()
+        .connect_with_connector(Connector)
         .await
         .map_err(|source| ConnectError::Unreachable { endpoint: name(), source })
+}
+
+/// Opens the sockets of a channel through [`resolver`], so that slow DNS does not block it.
+#[derive(Clone, Copy, Debug)]
+pub struct Connector;
+
+impl Service<Uri> for Connector {
+    type Response = TokioIo<TcpStream>;
+    type Error = io::Error;
+    type Future = BoxFuture<Self::Response, io::Error>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, uri: Uri) -> Self::Future {
+        Box::pin(async move {
+            let endpoint = uri.authority().map_or("", |authority| authority.as_str());
+            resolver::connect(endpoint).await.map(TokioIo::new)
+        })
+    }
 }
 
 /// tonic says "transport error"; what happened stands at the end of its chain of sources.

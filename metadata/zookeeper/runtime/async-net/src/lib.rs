@@ -6,17 +6,13 @@ use std::task::{Context, Poll, ready};
 
 use futures::io::{AsyncRead, AsyncWrite};
 use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
-use tokio::net::ToSocketAddrs;
 
 #[derive(Debug)]
 pub struct TcpStream(tokio::net::TcpStream);
 
 impl TcpStream {
-    pub async fn connect(address: impl ToSocketAddrs) -> Result<Self> {
-        let stream = tokio::net::TcpStream::connect(address).await?;
-        // A request does not wait for the answer to the one before it.
-        stream.set_nodelay(true)?;
-        Ok(Self(stream))
+    pub async fn connect((host, port): (&str, u16)) -> Result<Self> {
+        resolver::connect_to(host, port).await.map(Self)
     }
 }
 
