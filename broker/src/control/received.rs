@@ -23,11 +23,11 @@ pub struct Update {
 /// Why the stream cannot be followed any further.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
-    #[error("the controller sent what cannot be read: {0}")]
+    #[error("cannot decode the metadata update: {0}")]
     Garbled(#[from] DecodeError),
     #[error(
-        "what was sent up to offset {offset} does not lead to the controller's image (fingerprint \
-         {found:016x}, there {expected:016x})"
+        "the metadata at offset {offset} differs from the controller's (fingerprint \
+         {found:016x}, expected {expected:016x})"
     )]
     Diverged { offset: Offset, found: u64, expected: u64 },
 }
@@ -125,8 +125,8 @@ impl Received {
         }
         self.trust = incomparable;
         tracing::warn!(
-            "{error}; that was all of it: not compared any more, are the servers of different \
-             versions?"
+            "{error}; this was a full snapshot, so fingerprint checks are disabled for this \
+             controller; check whether the servers run different versions"
         );
         Ok(())
     }

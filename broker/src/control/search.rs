@@ -139,7 +139,7 @@ pub(super) async fn find_active(
             }
         }
         let Some(answer) = asked.join_next().await else {
-            return Err("no address of a controller is known".into());
+            return Err("no controller address is configured".into());
         };
         // A task that panicked has said so; the others go on.
         let Ok(answer) = answer else { continue };

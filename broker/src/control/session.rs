@@ -104,17 +104,17 @@ enum Ended {
     Status(Box<tonic::Status>),
     #[error("the stream ended")]
     EndOfStream,
-    #[error("the controller is not active any more")]
+    #[error("the controller is no longer active")]
     NotActive,
-    #[error("the registration was refused: {0}")]
+    #[error("the registration was rejected: {0}")]
     Refused(String),
-    #[error("the registration was answered with what cannot be read: {0}")]
+    #[error("invalid registration response: {0}")]
     Garbled(String),
     #[error(transparent)]
     Stream(#[from] StreamError),
-    #[error("the registration is not known any more")]
+    #[error("the broker epoch is stale")]
     StaleBrokerEpoch,
-    #[error("the controller has answered nothing for {0} ms")]
+    #[error("no heartbeat response for {0} ms")]
     Silent(i64),
     #[error("the broker is stopping")]
     Stopping,
@@ -149,8 +149,10 @@ impl Session {
                 return Ok(());
             }
             match ended {
-                Ended::Stream(_) => tracing::error!("left controller {endpoint}: {ended}"),
-                _ => tracing::info!("left controller {endpoint}: {ended}"),
+                Ended::Stream(_) => {
+                    tracing::error!("disconnected from controller {endpoint}: {ended}")
+                }
+                _ => tracing::info!("disconnected from controller {endpoint}: {ended}"),
             }
             if served && !matches!(ended, Ended::Stream(_) | Ended::StaleBrokerEpoch) {
                 setbacks = 0;

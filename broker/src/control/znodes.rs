@@ -60,7 +60,7 @@ impl Znodes {
                     held.insert(wanted.connect.clone(), new);
                 }
                 Err(error) => {
-                    tracing::error!("cannot hold a lease as the controller asks: {error}")
+                    tracing::error!("cannot register this broker in ZooKeeper: {error}")
                 }
             }
         }

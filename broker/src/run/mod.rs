@@ -79,12 +79,12 @@ pub async fn run(
         () = stop => {}
         ended = session => return Err(match ended {
             Ok(Err(refusal)) => storage::foreign_cluster(&storage.locks, &refusal),
-            Ok(Ok(())) => failed("the metadata thread has ended"),
-            Err(error) => failed(format!("the membership has ended: {error}")),
+            Ok(Ok(())) => failed("the metadata thread exited"),
+            Err(error) => failed(format!("the controller session failed: {error}")),
         }),
         // Nothing is closed in order: the next start finds out what the disk holds.
         error = broker.replicas.disks().failed() => {
-            let next = "repair the disk and start this broker again, the others have taken over";
+            let next = "repair the disk and restart this broker";
             return Err(failed(format!("{error}; {next}")));
         }
     }
@@ -129,7 +129,7 @@ async fn leave(broker: &Broker) {
     let mut granted = broker.membership.may_shutdown.clone();
     if tokio::time::timeout(LEAVE_TIMEOUT, granted.wait_for(|it| *it)).await.is_err() {
         tracing::warn!(
-            "no leave to shut down after {} s: stopping anyway",
+            "controlled shutdown timed out after {} s; stopping anyway",
             LEAVE_TIMEOUT.as_secs()
         );
     }

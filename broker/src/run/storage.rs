@@ -30,7 +30,7 @@ impl Storage {
             directories.push(LogDirectory::read(path, open.directory_id).map_err(failed)?);
             locks.push(open);
         }
-        let cluster_id = cluster_id.ok_or_else(|| configuration("log.dirs names no directory"))?;
+        let cluster_id = cluster_id.ok_or_else(|| configuration("log.dirs is empty"))?;
         // Clean is only what every directory says is clean.
         let previous_epoch = directories.iter().map(|it| it.clean_epoch).min().flatten();
         Ok(Self { locks, directories, cluster_id, previous_epoch })
@@ -43,7 +43,7 @@ pub(super) fn foreign_cluster(locks: &[FormattedDirectory], refusal: &str) -> Ru
     let files: Vec<_> = files.iter().map(|it| it.display().to_string()).collect();
     let cluster = locks.first().map(|it| it.cluster_id.to_string()).unwrap_or_default();
     configuration(format!(
-        "the controllers refuse this broker: {refusal}; {} names cluster {cluster}: point log.dirs at \
+        "the controllers rejected this broker: {refusal}; {} names cluster {cluster}: point log.dirs at \
          this cluster's directory, the controllers' addresses at that cluster, or \
          janus.cluster.secret.file at its secret",
         files.join(", ")

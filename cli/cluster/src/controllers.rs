@@ -145,7 +145,7 @@ impl LocalCluster {
                 return Ok(active);
             }
             if Instant::now() >= deadline {
-                bail!("no controller is active; most of them must run: look with `janus status`");
+                bail!("no controller is active; a majority must be running: run `janus status`");
             }
             tokio::time::sleep(ELECTION_POLL_INTERVAL).await;
         }

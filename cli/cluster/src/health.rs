@@ -43,8 +43,10 @@ pub(super) fn judge(status: &Status) -> (Health, Vec<String>) {
     let nothing_runs = status.brokers.iter().all(|it| it.state == BrokerState::Down)
         && status.controllers.iter().all(|it| it.role == ControllerRole::Down);
     if nothing_runs {
-        problems =
-            vec![(Health::Failing, "nothing runs; start it with `janus up --detach`".into())];
+        problems = vec![(
+            Health::Failing,
+            "no server is running; start the cluster with `janus up --detach`".into(),
+        )];
     }
     // Within one degree the order is that of the causes.
     problems.sort_by_key(|(health, _)| std::cmp::Reverse(*health));
@@ -60,7 +62,7 @@ fn coordination(status: &Status, problems: &mut Problems) {
         if down.len() * 2 >= all {
             let (up, needed) = (all - down.len(), all / 2 + 1);
             let sentence = format!(
-                "the ZooKeeper ensemble has no majority: {up} of {all} servers answer, {needed} are needed"
+                "the ZooKeeper ensemble has no majority: {up} of {all} servers respond, {needed} are needed"
             );
             problems.add(Health::Failing, sentence);
         } else if !down.is_empty() {
@@ -79,13 +81,13 @@ fn coordination(status: &Status, problems: &mut Problems) {
         let up = all - down.len() - voteless.len();
         let why = match up < needed {
             true => format!(
-                "{up} of {all} run, {needed} {} needed",
+                "{up} of {all} running, {needed} {} needed",
                 if needed == 1 { "is" } else { "are" }
             ),
-            false => "those that run elect one, or do not answer".to_owned(),
+            false => "an election is in progress, or the controllers are not responding".to_owned(),
         };
         let sentence = format!(
-            "no controller is active: {why}; until then nothing can be changed, and no leader replaced"
+            "no controller is active: {why}; metadata changes and leader elections are unavailable"
         );
         problems.add(Health::Failing, sentence);
     } else if !down.is_empty() {
@@ -93,7 +95,8 @@ fn coordination(status: &Status, problems: &mut Problems) {
     }
     if let Some(id) = voteless.first() {
         let sentence = format!(
-            "{} no vote: its disk is not the one that had it; `janus quorum replace {id}` gives it one",
+            "{} no vote: run `janus quorum replace {id}` if its disk was replaced, or \
+             `janus quorum add {id}@HOST:PORT` if it is not a quorum member",
             with_verb("controller", &voteless, "has", "have")
         );
         problems.add(Health::Degraded, sentence);
@@ -106,7 +109,7 @@ fn brokers(status: &Status, problems: &mut Problems) {
     };
     let down = of_state(BrokerState::Down);
     if down.len() == status.brokers.len() {
-        return problems.add(Health::Failing, "no broker runs");
+        return problems.add(Health::Failing, "no broker is running");
     }
     if !down.is_empty() {
         let start = match down[..] {
@@ -118,8 +121,10 @@ fn brokers(status: &Status, problems: &mut Problems) {
     }
     let fenced = of_state(BrokerState::Fenced);
     if !fenced.is_empty() {
-        let sentence =
-            format!("{} fenced: silent, starting, or out of disk space", are("broker", &fenced));
+        let sentence = format!(
+            "{} fenced: unreachable, starting, or out of disk space",
+            are("broker", &fenced)
+        );
         problems.add(Health::Degraded, sentence);
     }
     for broker in &status.brokers {
@@ -133,7 +138,7 @@ fn brokers(status: &Status, problems: &mut Problems) {
             let percent = free * 100 / all.max(1);
             problems.add(
                 Health::Healthy,
-                format!("a disk of broker {} has {percent} % left", broker.id),
+                format!("a disk of broker {} has {percent} % free space", broker.id),
             );
         }
     }
@@ -141,7 +146,10 @@ fn brokers(status: &Status, problems: &mut Problems) {
 
 fn partitions(status: &Status, problems: &mut Problems) {
     let Some(offline) = status.offline else {
-        return problems.add(Health::Failing, "nobody answers who knows the partitions");
+        return problems.add(
+            Health::Failing,
+            "partition state is unknown: no broker or active controller responded",
+        );
     };
     if offline > 0 {
         let sentence = format!(
@@ -154,7 +162,7 @@ fn partitions(status: &Status, problems: &mut Problems) {
     let starved = status.under_min_isr_partitions.len();
     if starved > 0 {
         let sentence = format!(
-            "{} fewer replicas in sync than writes with acks=all need: {}",
+            "{} fewer in-sync replicas than min.insync.replicas, so writes with acks=all fail: {}",
             have_partitions(starved),
             some(&status.under_min_isr_partitions, starved)
         );
@@ -164,7 +172,7 @@ fn partitions(status: &Status, problems: &mut Problems) {
     // Those that refuse writes were named.
     if behind > starved {
         let names = some(&status.under_replicated_partitions, behind);
-        let sentence = format!("{} not all replicas in sync: {names}", have_partitions(behind));
+        let sentence = format!("{} out-of-sync replicas: {names}", have_partitions(behind));
         problems.add(Health::Degraded, sentence);
     }
 }

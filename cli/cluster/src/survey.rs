@@ -89,8 +89,8 @@ impl Status {
         let credentials = tool_credentials(secret, &self.cluster_id);
         let told = quorum.ask(&self.cluster_id, &credentials).await;
         let reply = told.view.context(
-            "the controllers do not answer; is this the secret of that cluster, and does it run \
-             Janus?",
+            "the controllers did not respond; check that the cluster runs Janus and that the \
+             secret is correct",
         )?;
         let active = quorum.controllers.get(&reply.active_id);
         if let Some(active) = active {
@@ -169,7 +169,7 @@ fn has_vote(quorum: &Quorum, server: ServerId, data: &Path) -> bool {
 pub(super) async fn leader_of(bootstrap: &str, topic: &str, partition: i32) -> Result<i32> {
     let mut client = Client::connect(bootstrap).await?;
     let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
-    let found = metadata.topics.first().context("the answer names no topic")?;
+    let found = metadata.topics.first().context("the response contains no topic")?;
     check(format!("find topic '{topic}'"), found.error_code, None)?;
     let partitions = &found.partitions;
     let found =
@@ -177,7 +177,7 @@ pub(super) async fn leader_of(bootstrap: &str, topic: &str, partition: i32) -> R
             format!("topic '{topic}' has no partition {partition}, only {}", partitions.len())
         })?;
     Some(found.leader_id).filter(|id| *id >= 0).with_context(|| {
-        format!("partition {partition} of topic '{topic}' has no leader; look with `janus status`")
+        format!("partition {partition} of topic '{topic}' has no leader; run `janus status`")
     })
 }
 
@@ -464,7 +464,7 @@ mod tests {
             "1 partition has no leader: orders-2",
             "controller 102 is down",
             "broker 2 is down; `janus start broker 2` starts it",
-            "2 partitions have not all replicas in sync: orders-1, orders-2",
+            "2 partitions have out-of-sync replicas: orders-1, orders-2",
         ];
         assert_eq!(problems, expected);
     }

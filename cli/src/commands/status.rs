@@ -10,9 +10,9 @@ use crate::arguments::Common;
 use crate::output::{Format, Table};
 use cluster::{Health, Status};
 
-/// Say what is wrong with a cluster, and show its servers
+/// Show cluster health, problems and servers
 ///
-/// The exit status is 1 while requests of clients fail or wait.
+/// The exit status is 1 if client requests are failing or blocked.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus status\n  janus status -o json\n  \
     janus status --bootstrap localhost:9092")]
@@ -90,7 +90,7 @@ fn table(status: &Status) -> Table {
 fn title(status: &Status) -> String {
     let verdict = match status.health {
         Health::Healthy => {
-            let well = "healthy: everything runs, and every replica is in sync".to_owned();
+            let well = "healthy: all servers are running and all replicas are in sync".to_owned();
             [vec![well], status.problems.clone()].concat().join("\n  but: ")
         }
         health => format!("{}: {}", word(&health), status.problems.join("\n  also: ")),

@@ -109,10 +109,10 @@ impl Driver {
             self.publication.withdraw();
             match ended {
                 StepDown::Left(mode) => {
-                    info!("Resigned: the metadata is in {} from now on", mode.serves.mode());
+                    info!("Resigned: the cluster switched to {} mode", mode.serves.mode());
                     fenced = Some(epoch);
                 }
-                StepDown::Lost => info!("Resigned: epoch {epoch} is over"),
+                StepDown::Lost => info!("Resigned: lost leadership of epoch {epoch}"),
                 StepDown::Store(error @ CommitError::Fenced { .. }) => {
                     info!("Resigned: {error}");
                     fenced = Some(epoch);
@@ -120,7 +120,9 @@ impl Driver {
                 StepDown::Store(
                     error @ (CommitError::Unavailable(_) | CommitError::Refused(_)),
                 ) => {
-                    warn!("Stopped serving in epoch {epoch} until the store is back: {error}");
+                    warn!(
+                        "Stopped serving in epoch {epoch} until the metadata store is available: {error}"
+                    );
                     sleep(RELOAD_DELAY).await;
                 }
                 StepDown::Foreign(error) => return Err(error),
@@ -211,7 +213,7 @@ impl Driver {
             && self.is_replaced(old, registration)
         {
             let (id, epoch) = (old.id, old.epoch);
-            info!("Fencing broker {id} of epoch {epoch}: it has been started again");
+            info!("Fencing broker {id} of epoch {epoch}: it was restarted");
             match decide(defaults, image, &Command::FenceBroker { id, epoch }) {
                 Ok(records) => before = records,
                 Err(error) => warn!("Cannot fence broker {id} of epoch {epoch}: {error}"),

@@ -47,7 +47,9 @@ impl Handover {
                 && !mutants::active(Mutant::ControlWithoutBrokers)
                 && let Some(heir) = self.sought_by_brokers().await
             {
-                warn!("No broker is heard here, and brokers look for controller {heir}");
+                warn!(
+                    "No broker heartbeats received; transferring leadership to controller {heir}"
+                );
                 self.transfer(Some(heir)).await;
             }
         }
@@ -90,10 +92,10 @@ impl Handover {
             Ok::<_, StoreError>(leadership.borrow().leader)
         });
         match moved.await {
-            Ok(Ok(Some(leader))) => info!("Handed leadership over to controller {leader}"),
+            Ok(Ok(Some(leader))) => info!("Transferred leadership to controller {leader}"),
             Ok(Ok(None)) => {}
-            Ok(Err(reason)) => warn!("Leadership is not handed over: {reason}"),
-            Err(_) => warn!("Nobody took over leadership within {DEADLINE:?}"),
+            Ok(Err(reason)) => warn!("Leadership transfer failed: {reason}"),
+            Err(_) => warn!("Leadership transfer timed out after {DEADLINE:?}"),
         }
     }
 }

@@ -427,7 +427,7 @@ impl<'a> Term<'a> {
             .map(|it| (it.id, it.epoch))
             .collect();
         for (id, epoch) in dead {
-            self.to_fence.entry(id).or_insert((epoch, "its session has ended"));
+            self.to_fence.entry(id).or_insert((epoch, "its session expired"));
         }
     }
 
@@ -478,7 +478,7 @@ impl<'a> Term<'a> {
             self.probing.remove(&id);
         }
         if !self.driver.connections.is_connected(id, broker_epoch) {
-            self.to_fence.insert(id, (broker_epoch, "its process is gone"));
+            self.to_fence.insert(id, (broker_epoch, "its process has exited"));
         }
     }
 
@@ -520,7 +520,7 @@ impl<'a> Term<'a> {
 async fn probe_ports(id: BrokerId, broker_epoch: i64, addresses: Vec<String>) -> Probe {
     for address in &addresses {
         probe::until_refused(address, || {
-            info!("Broker {id} of epoch {broker_epoch} is not connected, but {address} answers");
+            info!("Broker {id} of epoch {broker_epoch} is not connected, but {address} accepts connections");
         })
         .await;
     }
@@ -543,7 +543,10 @@ fn log_brokers(before: &ClusterImage, after: &ClusterImage) {
             DiffItem::Update { old: (id, old), new: (_, new) } => {
                 let Broker { epoch, .. } = **new;
                 if old.epoch != epoch {
-                    info!("Registered broker {id} with epoch {epoch}, {} before", old.epoch);
+                    info!(
+                        "Registered broker {id} with epoch {epoch} (previous epoch {})",
+                        old.epoch
+                    );
                 } else if old.fenced != new.fenced {
                     let state = if new.fenced { "Fenced" } else { "Unfenced" };
                     info!("{state} broker {id} of epoch {epoch}");

@@ -65,7 +65,7 @@ fn a_day_with_it() {
         let status = problem(cluster, "broker 2 is down; `janus start broker 2`");
         assert_eq!((&status["health"], &status["offline"]), (&json!("degraded"), &json!(0)));
         cluster.kill("broker 3");
-        let status = problem(cluster, "54 partitions have fewer replicas in sync");
+        let status = problem(cluster, "54 partitions have fewer in-sync replicas");
         assert_eq!(status["health"], "failing");
         let refused = cluster.janus("produce orders --timeout 4").input("d\n").run().failure(1);
         assert!(refused.contains("has 1 in-sync replica, 2 are needed"), "{refused}");
@@ -74,7 +74,10 @@ fn a_day_with_it() {
 
         cluster.json("down");
         let status = cluster.status();
-        assert_eq!(status["problems"], json!(["nothing runs; start it with `janus up --detach`"]));
+        assert_eq!(
+            status["problems"],
+            json!(["no server is running; start the cluster with `janus up --detach`"])
+        );
         assert_eq!((&status["health"], &status["topics"]), (&json!("failing"), &Value::Null));
     });
 }

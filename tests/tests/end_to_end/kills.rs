@@ -173,7 +173,7 @@ fn where_process_death_counts_for_nothing_the_session_decides() {
         });
         assert_nothing_broken(&report_of_load);
         let said = |words: &str| cluster.logs().iter().any(|(_, log)| log.contains(words));
-        assert!(said("its session has ended"));
-        assert!(!said("its process is gone"));
+        assert!(said("its session expired"));
+        assert!(!said("its process has exited"));
     });
 }

@@ -218,7 +218,10 @@ fn a_wait_says_what_for_and_ends() {
     folder.run("kill controller 101");
     let status = folder.status();
     let problem = status["problems"][0].as_str().unwrap();
-    assert!(problem.starts_with("no controller is active: 0 of 1 run, 1 is needed"), "{problem}");
+    assert!(
+        problem.starts_with("no controller is active: 0 of 1 running, 1 is needed"),
+        "{problem}"
+    );
     let mut produce = folder.command("produce orders --timeout 5");
     let mut child = produce.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     std::io::Write::write_all(&mut child.stdin.take().unwrap(), b"a\n").unwrap();
