@@ -71,10 +71,10 @@ impl Cleanable {
 /// A cleaning that did not happen. The log is as it was.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
-    #[error("the cleaning was cancelled")]
+    #[error("compaction was cancelled")]
     Cancelled,
     /// The log changed while it was cleaned: plan again.
-    #[error("the log was truncated or replaced meanwhile")]
+    #[error("the log was truncated or replaced during compaction")]
     Superseded,
     #[error(transparent)]
     Storage(#[from] StorageError),

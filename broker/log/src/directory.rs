@@ -238,7 +238,7 @@ fn end_of_file(path: &Path, base_offset: i64) -> Result<i64, LogError> {
 fn size_of(path: &Path, len: u64) -> Result<u32, LogError> {
     u32::try_from(len).map_err(|_| LogError::Unreadable {
         path: path.to_owned(),
-        what: "a segment of more than 4 GiB is none of Kafka's".into(),
+        what: "the segment exceeds the maximum size of 4 GiB".into(),
     })
 }
 

@@ -77,8 +77,8 @@ pub enum LogError {
     Corrupt { path: PathBuf, position: u64, error: BatchError },
     /// What was synced is not there any more. Another replica has it.
     #[error(
-        "{} ends at offset {log_end_offset}, and was synced up to {recovery_point}; if it stays closed, restart this \
-         broker: then it is fetched anew",
+        "{} ends at offset {log_end_offset}, below its recovery point {recovery_point}; if the replica stays offline, \
+         restart this broker to replicate it from the leader",
         directory.display()
     )]
     Short { directory: PathBuf, log_end_offset: i64, recovery_point: i64 },
@@ -504,7 +504,7 @@ impl Log {
             && plan.recovery_point == self.log_end_offset
             && let Err(error) = self.write_snapshot(self.log_end_offset)
         {
-            tracing::warn!(%error, "the log will recover from an earlier point than it has to");
+            tracing::warn!(%error, "failed to write a producer snapshot; log recovery will take longer");
         }
     }
 

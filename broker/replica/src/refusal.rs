@@ -3,7 +3,7 @@
 /// What is wrong with a request, as far as roles, epochs and the ISR go.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    #[error("this broker does not lead the partition")]
+    #[error("this broker is not the leader of the partition")]
     NotLeader,
     #[error("the leader epoch is behind")]
     FencedLeaderEpoch,

@@ -47,7 +47,7 @@ impl Observed for Observer {
     fn ready(&self) -> Result<(), String> {
         let broker = &self.broker;
         match *self.broker.membership.intent.borrow() {
-            Intent::StayFenced => return Err("not all logs are open, or a disk is full".into()),
+            Intent::StayFenced => return Err("logs are still loading, or a disk is full".into()),
             Intent::ShutDown => return Err("stopping".into()),
             Intent::Serve => {}
         }
@@ -59,7 +59,7 @@ impl Observed for Observer {
             return Err(format!("fenced: the registration with epoch {epoch} is not active"));
         }
         if !broker.membership.lease.is_valid(monotonic_ms()) {
-            return Err("the lease has run out: nobody who counts has answered in time".into());
+            return Err("the lease has expired: the broker session was not renewed in time".into());
         }
         Ok(())
     }
@@ -88,12 +88,12 @@ impl Observed for Observer {
         let prefix = "kafka_server_replicamanager";
         page.counter(
             &format!("{prefix}_isrshrinks_total"),
-            "Times that the ISR of a led partition shrank",
+            "ISR shrinks of partitions that this broker leads",
             metrics.isr_shrinks.get(),
         );
         page.counter(
             &format!("{prefix}_isrexpands_total"),
-            "Times that the ISR of a led partition grew",
+            "ISR expansions of partitions that this broker leads",
             metrics.isr_expands.get(),
         );
         self.write_groups(page);
@@ -135,7 +135,7 @@ impl Observer {
             opened - closed
         });
         family("connection_creation_total", Kind::Counter, "Connections accepted", |it, _| it);
-        family("connection_close_total", Kind::Counter, "Connections ended", |_, it| it);
+        family("connection_close_total", Kind::Counter, "Connections closed", |_, it| it);
     }
 
     /// The groups that this broker coordinates, and how far they are.
@@ -166,11 +166,11 @@ impl Observer {
         }
         page.gauge(
             "janus_metrics_groups_left_out",
-            "Groups of this broker without series of their own, because there are too many",
+            "Groups omitted from the per-group metrics because of the series limit",
             left_out,
         );
         let name = "kafka_consumergroup_current_offset";
-        let help = "The next offset that a group reads, by its coordinator";
+        let help = "Committed offset of a consumer group, reported by its coordinator";
         let mut family = page.family(name, Kind::Gauge, help);
         for Position { group, topic, partition, offset } in offsets {
             let partition = partition.to_string();
@@ -197,30 +197,34 @@ impl Observer {
         page.gauge("janus_metadata_offset", "Offset of the newest metadata", published.offset);
         page.gauge(
             "janus_controller_generation",
-            "Rises with every switch of the coordination",
+            "Controller generation, increased by every mode switch and recovery",
             published.epoch.generation,
         );
         page.gauge(
             "janus_controller_term",
-            "Rises with every election of a controller",
+            "Controller term, increased by every controller election",
             published.epoch.term,
         );
-        page.gauge("janus_ready", "Whether /readyz says yes", u8::from(self.ready().is_ok()));
+        page.gauge("janus_ready", "Whether the server is ready", u8::from(self.ready().is_ok()));
         page.gauge(
             "janus_broker_epoch",
             "Epoch of the registration, or -1",
             broker.membership.epoch(),
         );
-        page.gauge("janus_broker_fenced", "Whether it is fenced", u8::from(!self.is_active()));
+        page.gauge(
+            "janus_broker_fenced",
+            "Whether the broker is fenced",
+            u8::from(!self.is_active()),
+        );
         let left_ms = broker.membership.lease.valid_until_ms() - now_ms;
         page.gauge(
             "janus_broker_lease_valid",
-            "Whether everybody who counts vouches for this broker",
+            "Whether the broker holds all required leases",
             u8::from(broker.membership.lease.is_valid(now_ms)),
         );
         page.gauge(
             "janus_broker_lease_remaining_seconds",
-            "How long the lease still holds",
+            "Time until the lease expires",
             left_ms.max(0) as f64 / 1_000.0,
         );
     }

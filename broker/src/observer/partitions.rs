@@ -58,7 +58,7 @@ pub(super) fn write(page: &mut Page, broker: &Broker, image: &ClusterImage) {
     let shown = &replicas[..replicas.len().min(MEASURED_PARTITIONS)];
     page.gauge(
         "janus_metrics_partitions_left_out",
-        "Replicas of this broker without series of their own, because there are too many",
+        "Replicas omitted from the per-partition metrics because of the series limit",
         replicas.len() - shown.len(),
     );
     write_each(page, shown);
@@ -71,26 +71,24 @@ fn write_counts(page: &mut Page, replicas: &[Replica<'_>]) {
     };
     gauge("partitioncount", "Replicas on this broker", |it| it.measured.is_some());
     gauge("leadercount", "Partitions that this broker leads", |it| it.leads);
-    gauge("underreplicatedpartitions", "Led partitions with a replica out of sync", |it| {
+    gauge("underreplicatedpartitions", "Under-replicated leader partitions", |it| {
         it.is_under_replicated()
     });
-    gauge("underminisrpartitioncount", "Led partitions that take no acks=all writes", |it| {
+    gauge("underminisrpartitioncount", "Leader partitions below min.insync.replicas", |it| {
         it.is_under_min_isr()
     });
-    gauge("atminisrpartitioncount", "Led partitions that can lose no replica more", |it| {
+    gauge("atminisrpartitioncount", "Leader partitions at min.insync.replicas", |it| {
         it.is_at_min_isr()
     });
     gauge("offlinereplicacount", "Replicas that this broker could not open", |it| {
         it.measured.is_none()
     });
-    gauge("reassigningpartitions", "Led partitions that are being reassigned", |it| {
-        it.is_reassigned()
-    });
+    gauge("reassigningpartitions", "Leader partitions being reassigned", |it| it.is_reassigned());
     let lag = replicas.iter().filter_map(|it| it.measured?.follower_lag).max().unwrap_or(0);
     page.family(
         "kafka_server_replicafetchermanager_maxlag",
         Kind::Gauge,
-        "Records that the follower which is behind most lacks, on this broker",
+        "Maximum lag in records of the follower replicas on this broker",
     )
     .sample(&[("clientid", "Replica")], lag);
 }
@@ -108,19 +106,19 @@ fn write_each(page: &mut Page, replicas: &[Replica<'_>]) {
         }
     };
     let led = |it: &Replica<'_>, value: i64| it.leads.then_some(value);
-    each("kafka_cluster_partition_replicascount", "Replicas of a led partition", &|it| {
+    each("kafka_cluster_partition_replicascount", "Number of assigned replicas", &|it| {
         led(it, it.partition.replicas.len() as i64)
     });
-    each("kafka_cluster_partition_insyncreplicascount", "ISR of a led partition", &|it| {
+    each("kafka_cluster_partition_insyncreplicascount", "Number of in-sync replicas", &|it| {
         led(it, it.partition.isr.len() as i64)
     });
     each("kafka_cluster_partition_underreplicated", "Whether a replica is out of sync", &|it| {
         led(it, i64::from(it.is_under_replicated()))
     });
-    each("kafka_cluster_partition_underminisr", "Whether it takes no acks=all writes", &|it| {
+    each("kafka_cluster_partition_underminisr", "Whether the ISR is below its minimum", &|it| {
         led(it, i64::from(it.is_under_min_isr()))
     });
-    each("kafka_cluster_partition_atminisr", "Whether it can lose no replica more", &|it| {
+    each("kafka_cluster_partition_atminisr", "Whether the ISR is at its minimum", &|it| {
         led(it, i64::from(it.is_at_min_isr()))
     });
     each("kafka_log_log_size", "Bytes of a replica's log", &|it| {
@@ -136,10 +134,10 @@ fn write_each(page: &mut Page, replicas: &[Replica<'_>]) {
         Some(it.measured?.offsets.log_end_offset)
     });
     // The names of kafka_exporter, so that it need not run.
-    each("kafka_topic_partition_oldest_offset", "First offset, by its leader", &|it| {
+    each("kafka_topic_partition_oldest_offset", "Log start offset of the leader", &|it| {
         it.leads.then_some(it.measured?.offsets.log_start_offset)
     });
-    each("kafka_topic_partition_current_offset", "High watermark, by its leader", &|it| {
+    each("kafka_topic_partition_current_offset", "High watermark of the leader", &|it| {
         it.leads.then_some(it.measured?.offsets.high_watermark)
     });
 }

@@ -8,23 +8,23 @@ use replica::Refusal;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReplicaError {
-    #[error("this broker does not lead the partition")]
+    #[error("this broker is not the leader of the partition")]
     NotLeader,
     #[error("no such partition on this broker")]
     UnknownTopicOrPartition,
     /// Only its coordinator writes there: it would not notice, and the next one would believe it.
     #[error("cannot append to an internal topic")]
     InternalTopic,
-    #[error("the topic id is not known")]
+    #[error("unknown topic id")]
     UnknownTopicId,
-    #[error("the client's leader epoch is behind")]
+    #[error("the leader epoch in the request is older than the broker's")]
     FencedLeaderEpoch,
-    #[error("the client's leader epoch is ahead")]
+    #[error("the leader epoch in the request is newer than the broker's")]
     UnknownLeaderEpoch,
-    #[error("the offset is outside the log")]
+    #[error("the offset is out of range")]
     OffsetOutOfRange,
     /// A new leader has not heard yet how far its followers are (KIP-207).
-    #[error("the leader does not know the end of the log yet")]
+    #[error("the leader's high watermark has not caught up after a leader election")]
     OffsetNotAvailable,
     #[error("fewer replicas in sync than min.insync.replicas")]
     NotEnoughReplicas,

@@ -507,7 +507,7 @@ fn take_data(following: &Following, data: PartitionData) -> Taken {
         }
         code => {
             // Usually one of the two brokers has not heard of a change of leader yet.
-            tracing::debug!("{}: fetch answered {}", partition.id, code.name());
+            tracing::debug!("{}: fetch failed with {}", partition.id, code.name());
             return Taken::SetAside { rest: Duration::ZERO };
         }
     };

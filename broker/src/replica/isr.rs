@@ -225,8 +225,11 @@ impl IsrChanges {
                 Ok(_) => {
                     let isr: Vec<BrokerId> = proposal.isr.iter().map(|it| it.0).collect();
                     match isr.contains(&self.options.me) {
-                        true => tracing::info!("{}: ISR is {isr:?} now", partition.id),
-                        false => tracing::warn!("{}: handed over to {isr:?}", partition.id),
+                        true => tracing::info!("{}: ISR updated to {isr:?}", partition.id),
+                        false => tracing::warn!(
+                            "{}: resigned as leader; the new ISR is {isr:?}",
+                            partition.id
+                        ),
                     }
                 }
                 // The controller, or this broker's registration, is behind: ask again.
@@ -241,7 +244,7 @@ impl IsrChanges {
                     | ControlError::UnknownTopicOrPartition(_),
                 ) => {}
                 Err(error) => {
-                    tracing::info!("{}: ISR change refused: {error}", partition.id);
+                    tracing::info!("{}: ISR change rejected: {error}", partition.id);
                     partition.withdraw_isr(proposal);
                 }
             }

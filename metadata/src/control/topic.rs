@@ -32,7 +32,7 @@ pub(super) fn create(state: State<'_>, request: &CreateTopic) -> Outcome {
         return Err(ControlError::InvalidTopic(reason));
     }
     if request.id.is_nil() || state.image.topic_names.contains_key(&request.id) {
-        let reason = format!("topic id {} is taken or reserved; draw another one", request.id);
+        let reason = format!("topic id {} is already in use or reserved", request.id);
         return Err(ControlError::InvalidRequest(reason));
     }
     configs::check_topic(state, &request.configs)?;
@@ -342,8 +342,8 @@ pub(super) fn check_replaced(
     let (bytes, _) = json_len(all.map(|it| if it.id == *id { new } else { assignment(it) }));
     if bytes > ASSIGNMENT_BYTES_MAX {
         return Err(ControlError::InvalidReplicaAssignment(format!(
-            "The assignment of topic '{}' would take {bytes} bytes, and {ASSIGNMENT_BYTES_MAX} is \
-             the most that one topic may take; reassign fewer partitions at once",
+            "The assignment of topic '{}' would take {bytes} bytes, which exceeds the limit of \
+             {ASSIGNMENT_BYTES_MAX}; reassign fewer partitions at once",
             id.topic
         )));
     }
@@ -353,8 +353,7 @@ pub(super) fn check_replaced(
 fn too_large(name: &str, partitions: usize, bytes: usize) -> ControlError {
     ControlError::InvalidPartitions(format!(
         "Topic '{name}' cannot have {partitions} partitions: their assignment takes at least \
-         {bytes} bytes, and {ASSIGNMENT_BYTES_MAX} is the most that one topic may take; use \
-         several topics"
+         {bytes} bytes, which exceeds the limit of {ASSIGNMENT_BYTES_MAX}; use several topics"
     ))
 }
 

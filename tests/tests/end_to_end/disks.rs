@@ -130,8 +130,8 @@ fn as_root_a_broker_with_a_full_disk_steps_back_and_returns_when_there_is_space(
         });
         assert_nothing_broken(&report);
         let log = cluster.janus("logs broker 3").success();
-        assert!(log.contains("this broker leads nothing until"), "{log}");
-        assert!(log.contains("there is space again"), "{log}");
+        assert!(log.contains("this broker is fenced until"), "{log}");
+        assert!(log.contains("disk space is available again"), "{log}");
         cluster.json("down");
         let partitions = ["orders-0", "orders-1", "orders-2", "orders-3", "orders-4", "orders-5"];
         assert_logs_are_equal(cluster, &partitions);
@@ -168,7 +168,7 @@ const SMALL_AND_COLD: [&str; 2] =
 #[test]
 fn a_damaged_batch_is_never_served_and_comes_back_from_another_replica() {
     with_cluster(&SMALL_AND_COLD, |cluster| {
-        cluster.expect_error("another replica takes over");
+        cluster.expect_error("moving leadership to another replica");
         cluster.create_topic("orders", 1, &[]);
         let written = lines("orders", 50_000);
         produce(cluster, &written);

@@ -299,7 +299,7 @@ fn who_cannot_prove_to_be_alive_is_healthy_but_not_ready() {
                 let (ready, reason) = ready(endpoint);
                 (!ready).then_some(reason)
             });
-            assert!(reason.contains("lease has run out"), "{server}: {reason}");
+            assert!(reason.contains("lease has expired"), "{server}: {reason}");
             assert_eq!(get(endpoint, "/healthz").0, 200, "{server}");
             let samples = read(&get(endpoint, "/metrics").1).unwrap();
             assert_eq!(samples["janus_broker_lease_valid"], 0.0, "{server}");

@@ -112,7 +112,7 @@ pub(super) fn unreadable(
         Err(refusal) => refusal.into(),
         Ok(Damage { is_news, has_successor: true }) => {
             if is_news {
-                tracing::error!("{id}: {reason}; another replica takes over");
+                tracing::error!("{id}: {reason}; moving leadership to another replica");
             }
             ReplicaError::Storage(reason)
         }
@@ -127,7 +127,7 @@ pub(super) fn unreadable(
 }
 
 pub(super) fn gone() -> ReplicaError {
-    ReplicaError::Storage("the replica is gone".into())
+    ReplicaError::Storage("the replica is offline or was removed".into())
 }
 
 /// Nothing was appended. Where a disk is the reason, it is reported.
