@@ -23,6 +23,7 @@ use controller_core::switch::Stores;
 use grpc::ZnodeLease;
 use grpc::auth::Secret;
 use metadata::switch::{FIRST_GENERATION, Founder, Hint};
+use metadata::target::Contents;
 use metadata::{ClusterImage, Controller, ControllerId, Store, Uuid};
 use metadata_raft::{Groups, RaftConfig, Voter};
 
@@ -251,7 +252,14 @@ impl Stores for ControllerStores {
     async fn check(&self, store: &Store) -> Result<(), StoreError> {
         let Store::ZooKeeper { connect } = store else { return Ok(()) };
         let config = self.zookeeper_config(connect, FIRST_GENERATION);
-        metadata_zookeeper::check(&config).await.map_err(StoreError::rejected)
+        Ok(metadata_zookeeper::check(&config).await.map_err(zookeeper::failure)?)
+    }
+
+    async fn inspect(&self, store: &Store) -> Result<Contents, StoreError> {
+        // A raft target is always a new group.
+        let Store::ZooKeeper { connect } = store else { return Ok(Contents::default()) };
+        let config = self.zookeeper_config(connect, FIRST_GENERATION);
+        Ok(metadata_zookeeper::contents(&config).await.map_err(zookeeper::failure)?)
     }
 
     async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError> {

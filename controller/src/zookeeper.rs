@@ -22,16 +22,26 @@ use crate::{Failure, positive};
 /// Begins a session with the ensemble. One that does not answer is waited for in the background.
 pub async fn open(config: ZooKeeperConfig) -> Result<ZooKeeperQuorum, Failure> {
     let (connect, session_timeout_ms) = (config.connect.clone(), config.session_timeout_ms);
-    let store = ZooKeeperStore::open(config).await.map_err(|error| match error {
-        OpenError::Unreadable { .. } | OpenError::Lost { .. } => Failure::Runtime(error.into()),
-        OpenError::Config(_) | OpenError::Foreign { .. } => Failure::configuration(error),
-    })?;
+    let store = ZooKeeperStore::open(config).await.map_err(failure)?;
     if store.describe().session_timeout.is_none() {
         warn!(
             "ZooKeeper {connect} has not responded yet: no controller can be elected until it does"
         );
     }
     Ok(ZooKeeperQuorum { store: Arc::new(store), session_timeout_ms })
+}
+
+/// Classifies an error by whether an operator has to change something.
+pub(crate) fn failure(error: OpenError) -> Failure {
+    match error {
+        OpenError::Unreadable { .. } | OpenError::Unreachable { .. } | OpenError::Lost { .. } => {
+            Failure::Runtime(error.into())
+        }
+        OpenError::Config(_)
+        | OpenError::Foreign { .. }
+        | OpenError::Unsupported { .. }
+        | OpenError::KafkaRunning { .. } => Failure::configuration(error),
+    }
 }
 
 /// What the store of this controller is told in a cluster that never switched.
@@ -48,6 +58,12 @@ pub fn configuration(
         controller_id: me.id,
         endpoint: me.endpoint.clone(),
         cluster_id: directory.cluster_id.to_string(),
+        directory_id: directory.directory_id,
+        ignored_metadata: settings
+            .list("janus.zookeeper.ignored.metadata")
+            .into_iter()
+            .map(str::to_owned)
+            .collect(),
         generation: FIRST_GENERATION,
         fast_failover: settings.bool("janus.fence.on.process.death"),
         address_map: addresses.clone(),
@@ -55,9 +71,12 @@ pub fn configuration(
     }
 }
 
-/// Of the sessions of controllers, and of those that hold the brokers' znodes.
+/// The session timeout of controllers and brokers. Unless it is set, it follows a configured
+/// `broker.session.timeout.ms`, so that a switch from raft mode does not slow down failover.
 pub fn session_timeout_ms(settings: &Settings) -> u32 {
-    u32::try_from(positive(settings, "zookeeper.session.timeout.ms")).unwrap_or(u32::MAX)
+    let (own, brokers) = ("zookeeper.session.timeout.ms", "broker.session.timeout.ms");
+    let key = if !settings.is_set(own) && settings.is_set(brokers) { brokers } else { own };
+    u32::try_from(positive(settings, key)).unwrap_or(u32::MAX)
 }
 
 /// The controllers that have a session with the ensemble.
@@ -130,5 +149,21 @@ fn state(store: &ZooKeeperStore) -> QuorumState {
         committed_offset: view.committed_offset,
         members: view.candidates.into_iter().map(member).collect(),
         zookeeper_connect: view.connect,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_session_timeout_follows_the_broker_session_unless_it_is_set() {
+        let timeout = |text| session_timeout_ms(&Settings::from_text(text, "test", &[]).unwrap());
+        assert_eq!(timeout(""), 18_000);
+        assert_eq!(timeout("broker.session.timeout.ms=3000"), 3000);
+        assert_eq!(
+            timeout("broker.session.timeout.ms=3000\nzookeeper.session.timeout.ms=18000"),
+            18_000
+        );
     }
 }

@@ -100,6 +100,8 @@ impl Place {
             generation,
             fast_failover: true,
             address_map: BTreeMap::new(),
+            directory_id: Uuid::nil(),
+            ignored_metadata: Vec::new(),
             server_address_map: BTreeMap::new(),
         };
         let store = Arc::new(ZooKeeperStore::open(config).await.unwrap());

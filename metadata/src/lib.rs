@@ -27,6 +27,7 @@ mod record;
 pub mod recovery;
 mod store;
 pub mod switch;
+pub mod target;
 
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};

@@ -2,7 +2,7 @@
 //!
 //! A switch is a failover into the next generation. One store serves while the other one is prepared as
 //! its copy; then one record in the store that serves names the other as its successor. Nothing else
-//! decides. `docs/operations/switching.md` tells the steps, and `tests/switch-model` walks through every order of
+//! decides. `docs/internals/mode-switch.md` has the steps, and `tests/switch-model` walks through every order of
 //! them with the functions of this file.
 //!
 //! ```text
@@ -269,8 +269,8 @@ pub fn successor<S: Place, P: PartialEq>(
     })
 }
 
-/// Whether the leader of the copy `target` lets it serve now: the record `source` of its source names
-/// it, and the copy does not know that yet.
+/// Whether the leader of the copy `target` must finish the switch: the record `source` of its source
+/// names it, and the copy does not have that record yet. It verifies the copy first.
 pub fn takes_over<S: Place>(target: &S, stored: Option<&Mode<S>>, source: &Mode<S>) -> bool {
     source.serves.is(target) && stored.is_none_or(|it| source.generation > it.generation)
 }

@@ -60,7 +60,7 @@ table! {
     /// chroot path.
     "zookeeper.connect": string, connect, both;
     /// Session timeout requested from ZooKeeper. A server whose session expires is considered
-    /// failed.
+    /// failed. If this is not set and `broker.session.timeout.ms` is, that value is used.
     "zookeeper.session.timeout.ms": int = "18000", at_least(1), both;
     /// Timeout for connecting to ZooKeeper. Defaults to the session timeout.
     "zookeeper.connection.timeout.ms": int, at_least(1), both, unused;

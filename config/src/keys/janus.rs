@@ -11,6 +11,14 @@ table! {
     "janus.peer.address.map": list = "", each("=", "ID=HOST:PORT"), both;
     /// Overrides the addresses used to connect to the servers in the ZooKeeper connection string.
     "janus.zookeeper.address.map": list = "", address_map, both;
+    /// Kinds of Kafka metadata in ZooKeeper that Janus does not support and may ignore. A controller
+    /// rejects an ensemble that contains any other kind. Ignored ACLs are not enforced.
+    "janus.zookeeper.ignored.metadata": list = "",
+        one_of(&[
+            "acls", "scram-credentials", "quotas", "delegation-tokens", "topic-deletions",
+            "reassignments", "kraft-migration", "tiered-storage",
+        ]),
+        controller;
     /// Whether to fence a broker immediately when its connection closes and its port refuses
     /// connections, without waiting for the session timeout.
     "janus.fence.on.process.death": boolean = "true", controller;

@@ -76,6 +76,7 @@ impl Peers {
             },
         };
         drop(client);
+        resolver::forget(endpoint);
         let error = PeerError::WrongPeer { id, endpoint: endpoint.to_owned(), found };
         tracing::warn!("Closed a connection; the address will be resolved again: {error}");
         tokio::time::sleep(WRONG_PEER_BACKOFF).await;

@@ -13,6 +13,7 @@ use tonic::service::Routes;
 use uuid::Uuid;
 
 use grpc::{QuorumMember, ZnodeLease};
+use metadata::target::TargetError;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerId, Coordination, MetadataStore, Mode, Offset,
     Position,
@@ -45,6 +46,12 @@ impl From<CommitError> for StoreError {
             CommitError::Refused(_) => Self::rejected(error),
             _ => Self::unavailable(error),
         }
+    }
+}
+
+impl From<TargetError> for StoreError {
+    fn from(error: TargetError) -> Self {
+        Self::rejected(error)
     }
 }
 

@@ -14,7 +14,7 @@ use zookeeper_client::{Client, Error};
 
 use crate::config::{Ensemble, OpenError};
 use crate::lease::{self, Renewal};
-use crate::session::{self, SessionError, retried};
+use crate::session::{self, retried};
 use crate::znodes::{BROKER_IDS, signs};
 
 /// Rest before another session is asked for.
@@ -101,13 +101,14 @@ enum Stop {
 impl Holder {
     async fn run(mut self) {
         loop {
-            let ended = match session::connect(&self.ensemble).await {
-                Ok(client) => match self.hold(&client).await {
+            let root = session::connect(&self.ensemble).await;
+            let ended = match root.map(|root| session::chrooted(root, &self.ensemble)) {
+                Ok(Ok(client)) => match self.hold(&client).await {
                     Ok(Stop::Replaced) => self.wait_for_its_end(&client).await,
                     ended => ended,
                 },
-                Err(SessionError::Lost(error)) => Err(error),
-                Err(SessionError::Refused(error)) => {
+                Err(error) => Err(error),
+                Ok(Err(error)) => {
                     tracing::error!("{error}");
                     return;
                 }

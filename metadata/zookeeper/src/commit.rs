@@ -42,6 +42,12 @@ pub(crate) enum WriteError {
     /// Somebody else was elected, and this changed nothing.
     #[error("epoch {current} has begun")]
     Fenced { current: ControllerEpoch },
+    /// The outcome is unknown. A server closes the connection on a request that is too large for it.
+    #[error(
+        "ZooKeeper closes the connection on a transaction of {bytes} bytes; check that its \
+         jute.maxbuffer is at least 1048575"
+    )]
+    Disconnects { bytes: usize },
     /// It is not known whether this was applied, or somebody must do something.
     #[error("{0}")]
     Unknown(String),
@@ -109,9 +115,8 @@ async fn write_at(
             Try::Done { version } => return Ok(Cursor { offset, version, ..cursor }),
             Try::Lost if lost + 1 < SENT_MAX => lost += 1,
             Try::Lost => {
-                let reason = "the connection breaks whenever this is sent; if it is large, is the \
-                              ensemble's jute.maxbuffer lower than 1 MiB?";
-                return Err(WriteError::Unknown(reason.into()));
+                let bytes = changes.iter().map(|it| it.encoded_len(term.client.path())).sum();
+                return Err(WriteError::Disconnects { bytes });
             }
             Try::Deposed => return deposed(term, cursor, offset, token, lost > 0).await,
             Try::Overtaken => {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use metadata::ControllerId;
+use metadata::{ControllerId, Uuid};
 
 /// Everything that [`crate::ZooKeeperStore::open`] needs to know.
 #[derive(Clone, Debug)]
@@ -17,6 +17,10 @@ pub struct ZooKeeperConfig {
     /// controllers that find it refusing connections take this process for dead.
     pub endpoint: String,
     pub cluster_id: String,
+    /// From this controller's `meta.properties`.
+    pub directory_id: Uuid,
+    /// `janus.zookeeper.ignored.metadata`: kinds of unsupported Kafka metadata that are tolerated.
+    pub ignored_metadata: Vec<String>,
     /// First half of the epochs of this store: rises with every mode switch.
     pub generation: u32,
     /// Elect as soon as the active controller's process is seen to be dead (its connection broke and
@@ -26,6 +30,12 @@ pub struct ZooKeeperConfig {
     pub address_map: BTreeMap<ControllerId, String>,
     /// Where to reach servers of the ensemble instead of where `connect` says, likewise.
     pub server_address_map: BTreeMap<String, String>,
+}
+
+impl ZooKeeperConfig {
+    pub(crate) fn unsupported(&self, reason: impl ToString) -> OpenError {
+        OpenError::Unsupported { connect: self.connect.clone(), reason: reason.to_string() }
+    }
 }
 
 /// Why a store does not open.
@@ -47,6 +57,18 @@ pub enum OpenError {
          reattach its data directories or run `janus mode recover`"
     )]
     Lost { connect: String },
+    /// The ensemble lacks something that Janus needs, or holds something that Janus cannot honor.
+    #[error("ZooKeeper {connect} cannot be used: {reason}")]
+    Unsupported { connect: String, reason: String },
+    /// Apache Kafka owns the ephemeral znode `path`.
+    #[error(
+        "Apache Kafka is running on ZooKeeper {connect} (it owns {path}): stop all of its brokers \
+         before you start a Janus controller there, or use another chroot"
+    )]
+    KafkaRunning { connect: String, path: String },
+    /// Try again later.
+    #[error("ZooKeeper {connect} cannot be reached: {reason}")]
+    Unreachable { connect: String, reason: String },
     /// What is stored there cannot be read, because a newer program wrote it or it is damaged.
     #[error("ZooKeeper {connect}: {reason}")]
     Unreadable { connect: String, reason: String },

@@ -36,7 +36,8 @@ use zookeeper_client::{Client, Error, MultiReadResult, MultiWriteResult, Stat};
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::leadership::{Standing, Term};
 use crate::lease;
-use crate::session::{self, EPHEMERAL, PERSISTENT, Session, SessionError, is_lost, retried};
+use crate::registration::{self, Session};
+use crate::session::{self, EPHEMERAL, PERSISTENT, SessionError, is_lost, retried};
 use crate::znodes::signs::{self, Lock};
 use crate::znodes::{
     BROKER_IDS, CANDIDATES, CONTROLLER, CONTROLLER_EPOCH, MODE, candidate_path, json,
@@ -73,7 +74,7 @@ pub(crate) struct Election {
     pub(crate) resigned_until: Option<Instant>,
 }
 
-/// The store is being closed.
+/// This controller takes no further part in elections.
 struct Closed;
 
 impl Election {
@@ -82,11 +83,28 @@ impl Election {
     pub(crate) async fn run(mut self, opened: oneshot::Sender<Result<(), OpenError>>) {
         let mut opened = Some(opened);
         let mut tell = |result| drop(opened.take().map(|opened| opened.send(result)));
+        let mut tree = None;
         loop {
             let (config, standing) = (self.config.clone(), self.standing.clone());
-            let session = match session::begin(&self.ensemble, &config, standing.epoch().term).await
+            let term = standing.epoch().term;
+            let session = match registration::begin(&self.ensemble, &config, term, &mut tree).await
             {
                 Ok(session) => session,
+                // No retry: it would take over as soon as Kafka's brokers restart.
+                Err(SessionError::Refused(error @ OpenError::KafkaRunning { .. })) => {
+                    tracing::error!("{error}");
+                    return tell(Err(error));
+                }
+                Err(SessionError::WrongEnsemble(reason)) => {
+                    tracing::warn!(
+                        "ZooKeeper {} may be the ensemble of another cluster: {reason}. Closed the \
+                         connection; the address will be resolved again",
+                        config.connect
+                    );
+                    tell(Ok(()));
+                    sleep(REPAIR_PAUSE).await;
+                    continue;
+                }
                 Err(SessionError::Refused(error)) => {
                     tracing::error!("{error}");
                     tell(Err(error));
@@ -139,6 +157,14 @@ impl Election {
                 sleep(REPAIR_PAUSE).await;
                 continue;
             };
+            if view.lock.as_ref().is_some_and(|lock| lock.value.term.is_none() && lock.owner != 0) {
+                let connect = self.config.connect.clone();
+                let error = OpenError::KafkaRunning { connect, path: CONTROLLER.into() };
+                tracing::error!(
+                    "This controller stays out of elections until it is restarted. {error}"
+                );
+                return Ok(Closed);
+            }
             if self.is_leader(client, &view) {
                 live = self.lead(session, &view).await?;
             } else {
@@ -253,6 +279,10 @@ impl Election {
                 .config
                 .fast_failover
                 .then_some("an earlier session of this controller owns /controller");
+        }
+        if view.term < self.standing.epoch().term {
+            // Epochs only rise, so this controller could never follow that leader.
+            return Some("the controller epoch went backwards");
         }
         (lock.value.successor == Some(me))
             .then_some("the active controller requested a leadership transfer")

@@ -5,6 +5,10 @@
 //! which a request was *sent* that the ensemble's leader answered. When it runs out nobody is
 //! believed to lead, this controller included; an answer that comes later begins a new lease, unless
 //! the session is over.
+//!
+//! The request is `sync`, which a ZooKeeper leader with no pending proposal serves without its quorum.
+//! A partitioned leader can therefore renew leases for up to `syncLimit` times `tickTime`; the session
+//! timeout must be well above that. Commits do not depend on the lease: version checks fence them.
 
 use std::time::Duration;
 

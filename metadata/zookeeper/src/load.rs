@@ -40,7 +40,7 @@ pub(crate) async fn load(client: &Client) -> Result<Loaded, WriteError> {
     Err(WriteError::Unknown("the znodes were modified during every attempt to read them".into()))
 }
 
-async fn read_tree(client: &Client) -> Result<Assembled, WriteError> {
+pub(crate) async fn read_tree(client: &Client) -> Result<Assembled, WriteError> {
     let mut assembly = Assembly::default();
     let offset = retried(|| client.check_stat(OFFSET)).await?;
     let committed = offset.map_or(i64::MAX, |stat| stat.mzxid);

@@ -1,30 +1,13 @@
-//! A session with the ensemble, and the tree that must be there before anything else.
+//! Sessions with the ensemble, and requests that survive a lost connection.
 
-use futures::future::join_all;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error};
 
-use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
-use crate::znodes::json::{self, ReadError};
-use crate::znodes::signs;
-use crate::znodes::{BASE, CLUSTER_ID, CONTROLLER_EPOCH, FEATURE, JANUS, OFFSET, candidate_path};
-use metadata::{ClusterImage, Uuid};
+use crate::config::{Ensemble, OpenError};
 
 pub(crate) const PERSISTENT: CreateOptions<'static> =
     CreateMode::Persistent.with_acls(Acls::anyone_all());
 pub(crate) const EPHEMERAL: CreateOptions<'static> =
     CreateMode::Ephemeral.with_acls(Acls::anyone_all());
-
-/// A controller's session with the ensemble, and a second one.
-pub(crate) struct Session {
-    /// Holds what is ephemeral, watches, and proves by answers that it is alive.
-    pub(crate) client: Client,
-    /// Reads and writes the tree. Over one connection the question whether the session is alive would wait
-    /// behind megabytes, until the answer comes too late.
-    pub(crate) bulk: Client,
-    /// The transaction by which this controller registered. What was written under its id before is
-    /// from an earlier session.
-    pub(crate) registered: i64,
-}
 
 /// Why a session cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -35,21 +18,9 @@ pub(crate) enum SessionError {
     /// This will not change by itself.
     #[error(transparent)]
     Refused(#[from] OpenError),
-}
-
-/// Begins a session, prepares the tree and registers this controller. The session stays when its
-/// client is dropped, as it would if the process died; a controller that stops in order deletes its ephemeral
-/// znodes. `term` is the newest one that was ever seen here.
-pub(crate) async fn begin(
-    ensemble: &Ensemble,
-    config: &ZooKeeperConfig,
-    term: u64,
-) -> Result<Session, SessionError> {
-    let client = connect(ensemble).await?;
-    prepare(&client, config, term).await?;
-    let path = candidate_path(config.controller_id);
-    let registered = claim(&client, &path, &signs::candidate(&config.endpoint)).await?;
-    Ok(Session { bulk: connect(ensemble).await?, client, registered })
+    /// The address led to another ensemble. Close the connection and resolve the address again.
+    #[error("{0}")]
+    WrongEnsemble(String),
 }
 
 /// Returns when a session is over.
@@ -62,9 +33,9 @@ pub(crate) async fn ended(client: &Client) -> Error {
     Error::SessionExpired
 }
 
-/// A session below the chroot, which is created where it is missing.
-pub(crate) async fn connect(ensemble: &Ensemble) -> Result<Client, SessionError> {
-    let Ensemble { servers, chroot, session_timeout } = ensemble;
+/// A session that outlives its client, at the root of the ensemble.
+pub(crate) async fn connect(ensemble: &Ensemble) -> Result<Client, Error> {
+    let Ensemble { servers, session_timeout, .. } = ensemble;
     let connector = Client::connector().with_session_timeout(*session_timeout);
     let client = connector.with_detached().connect(servers).await?;
     tracing::info!(
@@ -73,12 +44,17 @@ pub(crate) async fn connect(ensemble: &Ensemble) -> Result<Client, SessionError>
         client.session_timeout().as_millis(),
         session_timeout.as_millis()
     );
+    Ok(client)
+}
+
+/// The same session below the chroot, which need not exist.
+pub(crate) fn chrooted(root: Client, ensemble: &Ensemble) -> Result<Client, OpenError> {
+    let chroot = ensemble.chroot.as_str();
     if chroot.is_empty() {
-        return Ok(client);
+        return Ok(root);
     }
-    retried(|| client.mkdir(chroot, &PERSISTENT)).await?;
-    let unusable = |_| OpenError::Config(format!("zookeeper.connect: unusable chroot {chroot}"));
-    Ok(client.chroot(chroot.as_str()).map_err(unusable)?)
+    root.chroot(chroot)
+        .map_err(|_| OpenError::Config(format!("zookeeper.connect: invalid chroot {chroot}")))
 }
 
 /// Creates an ephemeral znode of this session, instead of what an earlier one left, and says by
@@ -135,74 +111,12 @@ pub(crate) async fn read(client: &Client, path: &str) -> Result<Option<Vec<u8>>,
     }
 }
 
-/// Sees to it that the tree is there, that it is ours, and that this program can read it.
-async fn prepare(client: &Client, config: &ZooKeeperConfig, term: u64) -> Result<(), SessionError> {
-    check_tree(client, config).await?;
-    let is_there = async |path| Ok::<_, Error>(read(client, path).await?.is_some());
-    if term > 0 && !is_there(CONTROLLER_EPOCH).await? && !is_there(JANUS).await? {
-        return Err(OpenError::Lost { connect: config.connect.clone() }.into());
-    }
-    Ok(retried(|| create_missing(client, term)).await?)
-}
-
-/// Whether a cluster could keep its metadata there. Changes nothing.
-pub(crate) async fn inspect(
-    ensemble: &Ensemble,
-    config: &ZooKeeperConfig,
-) -> Result<(), SessionError> {
-    let connector = Client::connector().with_session_timeout(ensemble.session_timeout);
-    let client = connector.connect(&ensemble.servers).await?;
-    if ensemble.chroot.is_empty() {
-        return check_tree(&client, config).await;
-    }
-    match client.check_stat(&ensemble.chroot).await? {
-        None => Ok(()),
-        Some(_) => {
-            let client = client.chroot(ensemble.chroot.as_str());
-            let unusable = |_| OpenError::Config("zookeeper.connect: unusable chroot".into());
-            check_tree(&client.map_err(unusable)?, config).await
-        }
-    }
-}
-
-async fn check_tree(client: &Client, config: &ZooKeeperConfig) -> Result<(), SessionError> {
-    let connect = || config.connect.clone();
-    let unreadable =
-        |error: ReadError| OpenError::Unreadable { connect: connect(), reason: error.to_string() };
-    if let Some(data) = read(client, JANUS).await? {
-        signs::check_format(JANUS, &data).map_err(unreadable)?;
-    }
-    if let Some(data) = read(client, CLUSTER_ID).await? {
-        let found = json::parse_cluster_id(CLUSTER_ID, &data).map_err(unreadable)?;
-        if found != config.cluster_id {
-            let expected = config.cluster_id.clone();
-            return Err(OpenError::Foreign { connect: connect(), found, expected }.into());
-        }
-    }
-    Ok(())
-}
-
-/// Looks first: a refused creation would be a transaction too.
-async fn create_missing(client: &Client, term: u64) -> Result<(), Error> {
-    let base = BASE.into_iter().map(|path| match path {
-        JANUS => (path, signs::format(json::FORMAT_VERSION)),
-        OFFSET => (path, signs::offset(json::FORMAT_VERSION, 0, Uuid::nil())),
-        FEATURE => (path, json::features(&ClusterImage::default())),
-        _ => (path, Vec::new()),
-    });
-    let base: Vec<_> = base.chain([(CONTROLLER_EPOCH, term.to_string().into_bytes())]).collect();
-    let looks: Vec<_> = base.iter().map(|(path, _)| client.check_stat(path)).collect();
-    let mut missing = Vec::new();
-    for (found, (path, data)) in join_all(looks).await.into_iter().zip(&base) {
-        if found?.is_none() {
-            missing.push(client.create(path, data, &PERSISTENT));
-        }
-    }
-    for created in join_all(missing).await {
-        match created {
-            Ok(_) | Err(Error::NodeExists) => {}
-            Err(error) => return Err(error),
-        }
-    }
-    Ok(())
+/// The names of a znode's children, sorted; none if it does not exist.
+pub(crate) async fn children(client: &Client, path: &str) -> Result<Vec<String>, Error> {
+    let mut names = match retried(|| client.list_children(path)).await {
+        Err(Error::NoNode) => Vec::new(),
+        other => other?,
+    };
+    names.sort();
+    Ok(names)
 }

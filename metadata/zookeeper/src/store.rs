@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::Mutex as SyncMutex;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -23,9 +23,8 @@ use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::election::{Election, Request};
 use crate::leadership::{Standing, Term};
 use crate::load::{self, Loaded};
-use crate::session::{self, SessionError};
 use crate::znodes::Znode;
-use crate::znodes::plan::{self, CHANGES_BYTES_MAX, Change, Limits, Step};
+use crate::znodes::plan::{self, CHANGES_BYTES_MAX, Change, Limits, Step, TooLarge};
 
 /// A transaction that is not known to be applied after this time is given up.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,6 +35,8 @@ const DEPOSED_GRACE: Duration = Duration::from_millis(250);
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
 /// What is left behind by a close that takes longer goes with the session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+/// Smaller transactions are not split further: their size is not what breaks a connection.
+const TRANSACTION_BYTES_MIN: usize = 16 << 10;
 /// Requests to the election that wait for it.
 const REQUESTS: usize = 16;
 /// Findings about one tree that are logged one by one.
@@ -54,6 +55,8 @@ pub struct ZooKeeperStore {
     /// One load or commit at a time.
     known: Mutex<Known>,
     committed: AtomicU64,
+    /// Halved whenever the ensemble keeps closing the connection on a transaction.
+    transaction_bytes_max: AtomicUsize,
     /// Ends with the store.
     tasks: SyncMutex<JoinSet<()>>,
 }
@@ -121,24 +124,10 @@ pub enum TransferError {
     NotTaken(ControllerId),
 }
 
-/// Whether a cluster could keep its metadata in this ensemble: it answers, and holds nothing of another
-/// cluster. Changes nothing there.
-pub async fn check(config: &ZooKeeperConfig) -> Result<(), OpenError> {
-    let ensemble =
-        Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
-    session::inspect(&ensemble, config).await.map_err(|error| match error {
-        SessionError::Refused(error) => error,
-        SessionError::Lost(error) => OpenError::Unreadable {
-            connect: config.connect.clone(),
-            reason: format!("{error}; does the ensemble run?"),
-        },
-    })
-}
-
 /// Whether an ensemble can hold all of this: a znode has at most 1 MiB. Takes a second for a large cluster.
-pub fn fits(image: &ClusterImage) -> Result<(), String> {
+pub fn fits(image: &ClusterImage) -> Result<(), TooLarge> {
     let limits = Limits { chroot: "", bytes_max: CHANGES_BYTES_MAX };
-    plan::misfit(image, limits).map_or(Ok(()), |misfit| Err(misfit.to_string()))
+    plan::misfit(image, limits).map_or(Ok(()), Err)
 }
 
 impl ZooKeeperStore {
@@ -176,6 +165,7 @@ impl ZooKeeperStore {
             requests,
             known: Mutex::default(),
             committed: AtomicU64::new(0),
+            transaction_bytes_max: AtomicUsize::new(CHANGES_BYTES_MAX),
             tasks: SyncMutex::new(tasks),
         };
         opened.await.unwrap_or(Ok(())).map(|()| store)
@@ -353,7 +343,10 @@ impl ZooKeeperStore {
         let tree = known.tree.as_ref().expect("it has just been loaded");
         switch::check(tree.image.mode.as_deref(), term.epoch, records)?;
         let mut cursor = tree.cursor;
+        // A reduced limit is a guess, so it never causes a record to be rejected.
+        let full = Limits { bytes_max: CHANGES_BYTES_MAX, ..self.limits() };
         let steps = plan::plan(&tree.image, records, term.epoch.term, self.limits())
+            .or_else(|_| plan::plan(&tree.image, records, term.epoch.term, full))
             .map_err(|error| CommitError::Refused(error.to_string()))?;
         let count = steps.len();
         tracing::debug!("{} records take {count} transactions", records.len());
@@ -406,6 +399,12 @@ impl ZooKeeperStore {
                     WriteError::Fenced { current } => {
                         CommitError::Fenced { ours: term.epoch, current }
                     }
+                    WriteError::Disconnects { bytes } => {
+                        if bytes / 2 >= TRANSACTION_BYTES_MIN {
+                            self.transaction_bytes_max.fetch_min(bytes / 2, Ordering::Relaxed);
+                        }
+                        CommitError::Unavailable(error.to_string())
+                    }
                     WriteError::Unknown(reason) => CommitError::Unavailable(reason),
                 })
             }
@@ -434,7 +433,8 @@ impl ZooKeeperStore {
     }
 
     fn limits(&self) -> Limits<'_> {
-        Limits { chroot: &self.ensemble.chroot, bytes_max: CHANGES_BYTES_MAX }
+        let bytes_max = self.transaction_bytes_max.load(Ordering::Relaxed);
+        Limits { chroot: &self.ensemble.chroot, bytes_max }
     }
 }
 

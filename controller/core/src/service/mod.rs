@@ -218,14 +218,18 @@ impl grpc::controller_server::Controller for ControllerService {
         let leases = move |image: &ClusterImage| coordination.leases(&base, image);
         let changes = self.publication.stream(has, leases, connection);
         let (leadership, coordination) = (self.leadership.clone(), self.coordination.clone());
+        let publication = self.publication.clone();
         let is_broker = request.broker_id >= 0;
         let end = stream::once(async move {
             // Brokers look for the next controller at once. The leader of a copy waits for the last record.
             let left = if is_broker { None } else { coordination.progress().left().await };
+            // The leader of the copy compares its image with the last one that was published.
+            let last = left.as_ref().and_then(|_| publication.newest());
+            let fingerprint = last.map(|last| last.image.fingerprint.value());
             let left = left.map(|mode| serde_json::to_string(&mode).expect("a record is JSON"));
             let not_active = Some(not_active(&leadership, &coordination));
             let left = left.unwrap_or_default();
-            Ok(MetadataBatch { not_active, left, ..Default::default() })
+            Ok(MetadataBatch { not_active, left, fingerprint, ..Default::default() })
         });
         Ok(Response::new(changes.chain(end).boxed()))
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::switch::{Confirmation, FIRST_GENERATION, Founder};
-use metadata::{ClusterImage, Command, Controller, Mode, Position, Store};
+use metadata::{ClusterImage, Command, Controller, Mode, Position, Store, target};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tracing::info;
@@ -139,14 +139,32 @@ impl ControllerService {
         ];
         if *next != (Store::ZooKeeper { connect: String::new() }) {
             // Each of them will have to open it.
-            let (here, elsewhere) =
-                tokio::join!(reach(&**stores, next), self.out_of_reach(next, image));
+            let (here, elsewhere) = tokio::join!(
+                self.check_target(&**stores, next, image),
+                self.out_of_reach(next, image)
+            );
             preconditions.push(check(
                 &next.mode().to_string(),
                 here.err().map(|it| it.to_string()).or(elsewhere),
             ));
         }
         preconditions
+    }
+
+    /// Checks that this controller can use `next`, and that the switch may overwrite its contents.
+    async fn check_target(
+        &self,
+        stores: &dyn Stores,
+        next: &Store,
+        image: &ClusterImage,
+    ) -> Result<(), StoreError> {
+        let found = within_deadline(async {
+            stores.check(next).await?;
+            stores.inspect(next).await
+        })
+        .await?;
+        target::check_overwrite(image, next, &found.image, self.coordination.hint().lost_before)?;
+        Ok(target::check_unused(image, &found)?)
     }
 
     /// What the other controllers that answer say against a store.
@@ -178,8 +196,11 @@ impl ControllerService {
         let store = parse_store(&request.store)?;
         let stores = self.coordination.stores();
         let stores = stores.ok_or_else(|| Status::failed_precondition(ONE_STORE))?;
-        let problem =
-            reach(&**stores, &store).await.err().map(|it| it.to_string()).unwrap_or_default();
+        let problem = within_deadline(stores.check(&store))
+            .await
+            .err()
+            .map(|it| it.to_string())
+            .unwrap_or_default();
         Ok(CheckStoreReply { problem })
     }
 
@@ -234,9 +255,10 @@ impl ControllerService {
     }
 }
 
-/// Whether this controller could open a store.
-async fn reach(stores: &dyn Stores, store: &Store) -> Result<(), StoreError> {
-    let reached = tokio::time::timeout(CHECK_DEADLINE, stores.check(store)).await;
+async fn within_deadline<T>(
+    check: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    let reached = tokio::time::timeout(CHECK_DEADLINE, check).await;
     reached.unwrap_or_else(|_| {
         Err(StoreError::Unavailable(format!(
             "the target store did not respond within {CHECK_DEADLINE:?}"

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use metadata::switch::{Hint, Seen};
+use metadata::target::{check_origin, is_empty};
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
     Mode, Offset, Position, Record, Store,
@@ -293,6 +294,7 @@ impl Coordination {
                 target: target.clone().expect("it is led"),
                 epoch,
                 source: home.clone(),
+                lost_before: hint.lost_before,
                 active: self.0.leadership.subscribe(),
                 peers: peers.clone(),
                 publication: publication.clone(),
@@ -322,6 +324,7 @@ impl Coordination {
     ) -> Result<bool, StoreError> {
         let (home, target) = (self.home(), self.target());
         let next_generation = hint.generation + 1;
+        let (mut told, mut home_mode) = (self.0.told.subscribe(), home.quorum.mode());
         let wanted = |opened: &Arc<Opened>| {
             let next = hint.target.as_ref().is_some_and(|it| opened.is(it, next_generation));
             opened.is(&hint.home, hint.generation) || next
@@ -373,11 +376,29 @@ impl Coordination {
             self.0.home.send_replace(Opened::new(hint.home.clone(), hint.generation, quorum));
         }
         if let Some(next) = hint.target.as_ref().filter(|_| self.target().is_none()) {
+            // An unreachable target must not delay an abort or a recovery.
+            tokio::select! {
+                biased;
+                checked = self.check_target(stores, next) => checked?,
+                Ok(()) = told.changed() => return Ok(true),
+                Ok(()) = home_mode.changed() => return Ok(true),
+            }
             info!("Preparing {} for generation {next_generation}", describe(next));
             let quorum = stores.open(next, next_generation).await?;
             self.0.target.send_replace(Some(Opened::new(next.clone(), next_generation, quorum)));
         }
         Ok(true)
+    }
+
+    /// Checks that a target belongs to no other cluster. Opening it joins its election, and it may have
+    /// changed since the switch was planned.
+    async fn check_target(&self, stores: &dyn Stores, target: &Store) -> Result<(), StoreError> {
+        let found = stores.inspect(target).await?.image;
+        if !is_empty(&found) {
+            let (_, source) = self.read().await?;
+            check_origin(&source, &found)?;
+        }
+        Ok(())
     }
 
     /// Writes the hint to the disk. Where that fails, [`Self::settle`] does it again.

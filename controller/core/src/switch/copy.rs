@@ -2,14 +2,17 @@
 //! copy serve once its source has been left.
 //!
 //! It learns everything from the active controller's stream, as brokers do. What it wrote is compared with
-//! the source by the fingerprint, and confirmed there.
+//! the source by the fingerprint, and confirmed there. A confirmation may be outdated by the time the source is
+//! left, so the copy is compared once more before it serves, and rewritten from the source if it differs.
 
 use std::future::pending;
+use std::pin::pin;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
 use metadata::switch::{Hint, Place, follows, takes_over};
+use metadata::target::check_overwrite;
 use metadata::{
     ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, Mode, Offset, Position,
     Record, codec,
@@ -25,6 +28,7 @@ use grpc::{ConfirmCopyRequest, DescribeModeRequest, MetadataBatch, WatchRequest}
 
 use super::coordination::Opened;
 use super::progress::{Progress, Step};
+use super::source_image::SourceImage;
 use crate::epoch;
 use crate::peers::Peers;
 use crate::watch::{Publication, Snapshot};
@@ -38,17 +42,32 @@ const STORE_PAUSE: Duration = Duration::from_millis(200);
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 /// How long the last record of a copy may take to be noted.
 const ENDS_WITHIN: Duration = Duration::from_secs(1);
+/// How long to wait for the active controller's last message once the source is seen to be left. The
+/// fingerprint in that message saves reading the whole source.
+const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// One term of the leader of a copy.
 pub(super) struct Copy {
     pub(super) target: Arc<Opened>,
     pub(super) epoch: ControllerEpoch,
     pub(super) source: Arc<Opened>,
+    /// Stores of older generations were declared lost.
+    pub(super) lost_before: u32,
     /// The leadership of the source.
     pub(super) active: watch::Receiver<Leadership>,
     pub(super) peers: Peers,
     pub(super) publication: Arc<Publication>,
     pub(super) progress: Arc<Progress>,
+}
+
+/// How much of the target has been verified since it was loaded.
+#[derive(Clone, Copy, PartialEq)]
+enum Verified {
+    Nothing,
+    /// Its previous contents may be overwritten.
+    Ownership,
+    /// A complete copy was read back.
+    Copy,
 }
 
 /// What has arrived from the active controller.
@@ -63,7 +82,8 @@ enum Stopped {
     /// Look for the active controller again.
     Ended(String),
     /// The source names this store. The active controller said so, or the source itself did.
-    Left(Mode),
+    /// Only the former also tells the fingerprint of the final image.
+    Left(Mode, Option<u64>),
     /// What the copy holds must be read again.
     Store(CommitError),
 }
@@ -110,14 +130,26 @@ impl Copy {
         copy.mode.as_ref().is_some_and(|mode| now(mode) && mode.serves.is(&self.target.store))
     }
 
+    /// Whether `mode` is the record with which the source was left in this switch.
+    fn is_successor(&self, copy: &ClusterImage, mode: &Mode) -> bool {
+        mode.generation == self.target.generation
+            && takes_over(&self.target.store, copy.mode.as_deref(), mode)
+    }
+
     /// Follows one active controller after the other, until the source is left.
     async fn follow(&self, mut copy: ClusterImage) -> Result<(), CommitError> {
         Step::Copying.reached(self.target.generation);
         // What the active controller has sent so far; whole images are large.
-        let mut sent = Sent::default();
+        let mut sent = SourceImage::default();
+        let mut verified = Verified::Nothing;
         loop {
-            match self.follow_active(&mut copy, &mut sent).await {
-                Stopped::Left(mode) => return self.take_over(copy, mode).await,
+            match self.follow_active(&mut copy, &mut sent, &mut verified).await {
+                Stopped::Left(mode, fingerprint) => {
+                    if fingerprint != Some(copy.fingerprint.value()) {
+                        self.complete_from_source(&mut copy, &mode).await?;
+                    }
+                    return self.take_over(copy, mode).await;
+                }
                 Stopped::Store(error) => return Err(error),
                 Stopped::Ended(reason) => debug!("Lost the active controller: {reason}"),
             }
@@ -125,15 +157,19 @@ impl Copy {
         }
     }
 
-    async fn follow_active(&self, copy: &mut ClusterImage, sent: &mut Sent) -> Stopped {
+    async fn follow_active(
+        &self,
+        copy: &mut ClusterImage,
+        sent: &mut SourceImage,
+        verified: &mut Verified,
+    ) -> Stopped {
         let mut source = self.source.quorum.mode();
         let left = |source: &mut watch::Receiver<Option<Arc<Mode>>>, copy: &ClusterImage| {
             let mode = source.borrow_and_update().clone()?;
-            let stored = copy.mode.as_deref();
-            takes_over(&self.target.store, stored, &mode).then(|| Mode::clone(&mode))
+            self.is_successor(copy, &mode).then(|| Mode::clone(&mode))
         };
         if let Some(mode) = left(&mut source, copy) {
-            return Stopped::Left(mode);
+            return Stopped::Left(mode, None);
         }
         let opened = tokio::select! {
             opened = self.open(sent) => opened,
@@ -144,19 +180,27 @@ impl Copy {
             Ok(opened) => opened,
             Err(stopped) => return stopped,
         };
+        let initial = copy.clone();
+        let mut left_silently = pin!(async {
+            while source.changed().await.is_ok() {
+                if let Some(mode) = left(&mut source, &initial) {
+                    sleep(LAST_MESSAGE_TIMEOUT).await;
+                    return mode;
+                }
+            }
+            pending().await
+        });
         loop {
             let batch = tokio::select! {
+                biased;
                 batch = stream.message() => batch,
-                Ok(()) = source.changed() => match left(&mut source, copy) {
-                    Some(mode) => return Stopped::Left(mode),
-                    None => continue,
-                },
+                mode = &mut left_silently => return Stopped::Left(mode, None),
             };
             // What has arrived is written at once. One commit for each decision would never catch up
             // with a source that commits faster.
             let received = self.receive(batch, &mut stream, copy, sent);
             if received.completed
-                && let Err(stopped) = self.catch_up(copy, sent, &mut client).await
+                && let Err(stopped) = self.catch_up(copy, sent, verified, &mut client).await
             {
                 return stopped;
             }
@@ -169,7 +213,7 @@ impl Copy {
     /// The metadata stream of the active controller.
     async fn open(
         &self,
-        sent: &Sent,
+        sent: &SourceImage,
     ) -> Result<(ControllerClient, Streaming<MetadataBatch>), Stopped> {
         let leader = self.active.borrow().leader;
         let leader =
@@ -194,18 +238,20 @@ impl Copy {
         mut batch: Result<Option<MetadataBatch>, tonic::Status>,
         stream: &mut Streaming<MetadataBatch>,
         copy: &ClusterImage,
-        sent: &mut Sent,
+        sent: &mut SourceImage,
     ) -> Received {
         let mut completed = false;
         loop {
             let taken = match batch {
                 Ok(Some(batch)) if batch.not_active.is_some() => {
                     let left = serde_json::from_str::<Mode>(&batch.left).ok();
-                    let left = left
-                        .filter(|mode| takes_over(&self.target.store, copy.mode.as_deref(), mode));
-                    Err(left.map_or(Stopped::Ended("it is not active".into()), Stopped::Left))
+                    let left = left.filter(|mode| self.is_successor(copy, mode));
+                    let left = left.map(|mode| Stopped::Left(mode, batch.fingerprint));
+                    Err(left.unwrap_or_else(|| Stopped::Ended("it is not active".into())))
                 }
-                Ok(Some(batch)) => sent.take(&batch).map_err(Stopped::Ended),
+                Ok(Some(batch)) => {
+                    sent.take(&batch).map_err(|error| Stopped::Ended(error.to_string()))
+                }
                 Ok(None) => Err(Stopped::Ended("its stream ended".into())),
                 Err(status) => Err(status.into()),
             };
@@ -224,9 +270,19 @@ impl Copy {
     async fn catch_up(
         &self,
         copy: &mut ClusterImage,
-        sent: &mut Sent,
+        sent: &SourceImage,
+        verified: &mut Verified,
         client: &mut ControllerClient,
     ) -> Result<(), Stopped> {
+        if *verified == Verified::Nothing {
+            let generation = sent.image.mode.as_ref().map(|mode| mode.generation + 1);
+            if generation != Some(self.target.generation) {
+                return Ok(());
+            }
+            check_overwrite(&sent.image, &self.target.store, copy, self.lost_before)
+                .map_err(|error| CommitError::Refused(error.to_string()))?;
+            *verified = Verified::Ownership;
+        }
         self.write(copy, sent).await?;
         if copy.copied != Some(sent.position) {
             return Ok(());
@@ -236,6 +292,12 @@ impl Copy {
             self.progress.object(reason.into());
             // If it were confirmed, the active controller would stop deciding again and again, in vain.
             return Ok(());
+        }
+        if *verified != Verified::Copy {
+            // Before the first confirmation, while the source still accepts changes.
+            self.read_back(copy).await?;
+            *verified = Verified::Copy;
+            Step::Copied.reached(self.target.generation);
         }
         let request = ConfirmCopyRequest {
             cluster_id: self.peers.cluster_id.to_string(),
@@ -248,38 +310,124 @@ impl Copy {
         let mut request = tonic::Request::new(request);
         request.set_timeout(CALL_DEADLINE);
         client.confirm_copy(request).await?;
-        if !std::mem::replace(&mut sent.confirmed, true) {
-            Step::Copied.reached(self.target.generation);
-        }
         Ok(())
     }
 
     /// Brings the copy to what was sent, unless that is older or meant for another store.
-    async fn write(&self, copy: &mut ClusterImage, sent: &Sent) -> Result<(), CommitError> {
+    async fn write(&self, copy: &mut ClusterImage, sent: &SourceImage) -> Result<(), CommitError> {
         let Some(mode) = sent.image.mode.as_deref() else { return Ok(()) };
         let copied = copy.copied.unwrap_or_default();
         if !follows(&self.target.store, copy.mode.as_deref(), &copied, mode, &sent.position) {
             return Ok(());
         }
+        self.write_delta(copy, &sent.image, sent.position).await?;
+        // If this controller takes over, it sends only a delta to brokers that have this image.
+        let Position { epoch, offset } = sent.position;
+        self.publication.remember(Snapshot { epoch, offset, image: Arc::new(sent.image.clone()) });
+        Ok(())
+    }
+
+    /// Makes the copy equal to `image`, which is at `position` in the source.
+    async fn write_delta(
+        &self,
+        copy: &mut ClusterImage,
+        image: &ClusterImage,
+        position: Position,
+    ) -> Result<(), CommitError> {
         // The copy itself must say first that it does not serve. Its position comes last: half a
         // difference is no progress.
         let (first, rest): (Vec<_>, Vec<_>) = copy
-            .delta(&sent.image)
+            .delta(image)
             .into_iter()
             .filter(|record| !matches!(record, Record::Copied(_)))
             .partition(|record| matches!(record, Record::Mode(_)));
         let mut records: Vec<Record> = first.into_iter().chain(rest).collect();
-        records.push(Record::Copied(sent.position));
+        records.push(Record::Copied(position));
         let store = self.target.quorum.store();
         for batch in codec::batches(&records) {
             store.commit(self.epoch, batch).await?;
             batch.iter().for_each(|record| copy.apply(record));
             self.progress.report().records_copied += batch.len() as u64;
         }
-        // If this controller takes over, it sends brokers that have this image the difference only.
-        let Position { epoch, offset } = sent.position;
-        self.publication.remember(Snapshot { epoch, offset, image: Arc::new(sent.image.clone()) });
         Ok(())
+    }
+
+    /// Checks that the target store really contains `expected`.
+    async fn read_back(&self, expected: &ClusterImage) -> Result<(), CommitError> {
+        let (_, stored) = self.target.quorum.store().load().await?;
+        if stored.fingerprint != expected.fingerprint {
+            return Err(
+                self.blocked("the target store does not contain what was written to it".into())
+            );
+        }
+        Ok(())
+    }
+
+    /// Compares the copy with the source, which was left with the record `last`, and rewrites the copy
+    /// if they differ.
+    async fn complete_from_source(
+        &self,
+        copy: &mut ClusterImage,
+        last: &Mode,
+    ) -> Result<(), CommitError> {
+        let (position, mut source) = self.source.quorum.read().await.map_err(|error| {
+            self.blocked(format!(
+                "cannot read the source store to verify the copy: {error}; if that store is \
+                 lost, run `janus mode recover`"
+            ))
+        })?;
+        if source.mode.as_deref() != Some(last) {
+            return Err(CommitError::Unavailable("the source store has not caught up".into()));
+        }
+        let mut finished = copy.clone();
+        finished.apply(&Record::Mode(last.clone()));
+        if finished.fingerprint == source.fingerprint {
+            return Ok(());
+        }
+        // Until it is complete, the copy must not name itself as the serving store.
+        source.apply(&Record::Mode(Mode {
+            generation: self.source.generation,
+            serves: self.source.store.clone(),
+            next: Some(self.target.store.clone()),
+            left_at_ms: 0,
+        }));
+        check_overwrite(&source, &self.target.store, copy, self.lost_before).map_err(|error| {
+            self.blocked(format!("run `janus mode recover` before switching again: {error}"))
+        })?;
+        self.check_never_served(&source).await?;
+        warn!(
+            "The target store lost metadata that it had confirmed; copying again from the source store"
+        );
+        self.write_delta(copy, &source, position).await?;
+        self.read_back(&source).await
+    }
+
+    /// If the target served before it lost its data, the source lacks the changes of that time. Any
+    /// controller may be the only one that knows.
+    async fn check_never_served(&self, source: &ClusterImage) -> Result<(), CommitError> {
+        for controller in source.controllers.values() {
+            if controller.id == self.peers.me {
+                continue;
+            }
+            let endpoint = self.peers.address(controller.id, &controller.endpoint);
+            let response = ask_hint(&self.peers, &endpoint).await;
+            if !response.is_some_and(|(id, hint)| {
+                id == controller.id && hint.generation < self.target.generation
+            }) {
+                return Err(self.blocked(format!(
+                    "the target store lost its copy, and controller {} does not confirm that the \
+                     copy never served; start that controller, or run `janus mode recover`",
+                    controller.id
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports a problem in `janus mode status`. The returned error makes the copy start over.
+    fn blocked(&self, problem: String) -> CommitError {
+        self.progress.object(problem.clone());
+        CommitError::Unavailable(problem)
     }
 
     /// The last record of the source is the last of the copy, too: with it this store serves.
@@ -338,48 +486,6 @@ impl Copying {
     pub(super) async fn stop(&mut self) {
         self.task.shutdown().await;
         self.epoch = None;
-    }
-}
-
-/// The image of the active controller, as its stream builds it.
-#[derive(Default)]
-struct Sent {
-    image: ClusterImage,
-    position: Position,
-    /// Of an update that has not come as a whole.
-    records: Vec<Record>,
-    full: bool,
-    /// It has heard that the copy held all of this once.
-    confirmed: bool,
-}
-
-impl Sent {
-    /// A new stream: what the one before left unfinished is worth nothing.
-    fn begin(&mut self) {
-        self.records.clear();
-        self.full = false;
-    }
-
-    /// Whether the batch completes an update.
-    fn take(&mut self, batch: &MetadataBatch) -> Result<bool, String> {
-        self.full |= batch.full;
-        self.records
-            .extend(codec::decode_records(&batch.records).map_err(|error| error.to_string())?);
-        if !batch.last {
-            return Ok(false);
-        }
-        if std::mem::take(&mut self.full) {
-            self.image = ClusterImage::default();
-        }
-        std::mem::take(&mut self.records).iter().for_each(|record| self.image.apply(record));
-        let epoch = epoch::from_wire(batch.epoch).unwrap_or_default();
-        self.position = Position { epoch, offset: batch.offset };
-        let found = self.image.fingerprint.value();
-        if batch.fingerprint.is_some_and(|expected| expected != found) {
-            *self = Self::default();
-            return Err("what it sent does not lead to its image".into());
-        }
-        Ok(true)
     }
 }
 

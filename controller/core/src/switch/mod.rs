@@ -4,22 +4,25 @@
 //!
 //! - `coordination` shows whichever store serves as one [`Quorum`], opens the next one and closes the last.
 //! - `copy` is the leader of a store that is being prepared: it follows the active controller as brokers do.
+//! - `source_image` assembles the updates that the copy receives.
 //! - `freeze` is when the active controller stops deciding, and leaves its store.
 //! - `progress` is what these tell each other, and people.
 //!
 //! `service::mode` answers those who ask for a switch.
 //!
-//! `docs/operations/switching.md` tells the whole story.
+//! `docs/internals/mode-switch.md` explains the protocol.
 
 pub(crate) mod coordination;
 pub(crate) mod copy;
 pub(crate) mod freeze;
 pub(crate) mod progress;
+mod source_image;
 
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use metadata::switch::Hint;
+use metadata::target::Contents;
 use metadata::{ClusterImage, Store};
 use tonic::service::Routes;
 
@@ -41,6 +44,9 @@ pub trait Stores: Send + Sync + 'static {
 
     /// Whether a cluster could move to this store. Changes nothing there.
     async fn check(&self, store: &Store) -> Result<(), StoreError>;
+
+    /// What a store contains, without opening or changing it.
+    async fn inspect(&self, store: &Store) -> Result<Contents, StoreError>;
 
     /// Whether a store of this kind can hold all that a cluster knows about itself.
     async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError>;

@@ -19,7 +19,11 @@ use grpc::{
 };
 use metadata::memory::Interruption;
 use metadata::switch::{FIRST_GENERATION, Hint};
-use metadata::{BrokerId, ClusterImage, ControllerId, MetadataStore, Mode, Record, Store, Uuid};
+use metadata::target::Contents;
+use metadata::{
+    BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, Mode, Record, Store, Topic,
+    Uuid,
+};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -30,6 +34,7 @@ use tonic::service::Routes;
 struct World {
     stores: Mutex<BTreeMap<(String, u32), Arc<GatedStore>>>,
     endpoints: Mutex<BTreeMap<ControllerId, String>>,
+    coordinations: Mutex<BTreeMap<ControllerId, Coordination>>,
     opened: watch::Sender<usize>,
     /// How often somebody looked for other controllers.
     asked: watch::Sender<usize>,
@@ -99,6 +104,7 @@ impl World {
         let stores = Arc::new(MemoryStores { world: self.clone(), id });
         let first = stores.quorum(&hint.home, hint.generation);
         let coordination = Coordination::new(id, stores, hint, first);
+        self.coordinations.lock().unwrap().insert(id, coordination.clone());
         running.spawn(async move {
             node.run_in(listener, coordination, pending()).await.unwrap();
         });
@@ -140,6 +146,18 @@ impl Stores for MemoryStores {
     async fn check(&self, _: &Store) -> Result<(), StoreError> {
         let is_cut_off = *self.world.cut_off.lock().unwrap() == Some(self.id);
         if is_cut_off { Err(StoreError::rejected("no way there")) } else { Ok(()) }
+    }
+
+    async fn inspect(&self, store: &Store) -> Result<Contents, StoreError> {
+        let found = self
+            .world
+            .stores
+            .lock()
+            .unwrap()
+            .get(&(store.zookeeper_connect().to_owned(), 2))
+            .cloned();
+        let Some(found) = found else { return Ok(Contents::default()) };
+        Ok(Contents { image: found.load().await?.1, ..Contents::default() })
     }
 
     async fn fits(&self, _: &Store, _: Arc<ClusterImage>) -> Result<(), StoreError> {
@@ -436,10 +454,98 @@ async fn a_store_that_was_given_up_for_lost_serves_nobody_when_it_comes_back() {
     // One that never heard of it learns it from the others, before it serves.
     let mut late = world.start(102, &mut running).await;
     until(&mut late, |_, hint| hint.lost_before == 3).await;
-    lost.elect(102);
-    // Much longer than a controller needs to begin.
-    tokio::time::sleep(Duration::from_millis(500)).await;
-    assert!(!describe(&mut again).await.active && !describe(&mut late).await.active);
+    let epoch = lost.elect(102);
+    // A controller can only become active if it sees itself as the leader.
+    for (id, client) in [(101, &mut again), (102, &mut late)] {
+        let coordination = world.coordinations.lock().unwrap()[&id].clone();
+        let seen = *coordination.leadership().wait_for(|now| now.epoch == epoch).await.unwrap();
+        assert_eq!(seen.leader, None);
+        assert!(matches!(coordination.load().await, Err(CommitError::Fenced { .. })));
+        assert!(!describe(client).await.active);
+    }
+}
+
+fn ensemble() -> Store {
+    Store::ZooKeeper { connect: "zk1:2181".into() }
+}
+
+/// Stops all controllers right after the source was left, and gives the target these contents.
+async fn lose_the_copy(
+    controllers: &[ControllerId],
+    contents: impl Fn(Vec<Record>) -> Vec<Record>,
+) -> Arc<World> {
+    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+    let mut clients = Vec::new();
+    for id in controllers {
+        clients.push(world.start(*id, &mut running).await);
+    }
+    let (active, home) = (&mut clients[0], world.store(&founded(), FIRST_GENERATION));
+    let epoch = home.elect(101);
+    until(active, |reply, _| reply.active).await;
+    let mut broker = TestBroker::new(active.clone(), 1).await;
+    broker.serve().await;
+    broker.until(|image| image.controllers.len() == controllers.len()).await;
+    change(active, "zookeeper").await;
+    let target = world.newest(controllers.len()).await;
+    let older = home.load().await.unwrap().1.records();
+    broker.submit(create_topic("orders", vec![1])).await.unwrap();
+    running.shutdown().await;
+    let left = Mode { generation: 2, serves: ensemble(), next: None, left_at_ms: 1 };
+    home.commit(epoch, &[Record::Mode(left)]).await.unwrap();
+    target.commit(target.elect(101), &contents(older)).await.unwrap();
+    world
+}
+
+#[tokio::test]
+async fn a_target_that_lost_its_copy_is_copied_again_before_it_serves() {
+    for contents in [|_| Vec::new(), |older| older] {
+        let (world, mut running) = (lose_the_copy(&[101], contents).await, JoinSet::new());
+        let mut only = world.start(101, &mut running).await;
+        until(&mut only, |_, hint| hint.generation == 2).await;
+        let (_, image) = world.store(&ensemble(), 2).load().await.unwrap();
+        assert!(image.topics.contains_key("orders"));
+        until(&mut only, |reply, _| reply.active).await;
+    }
+}
+
+#[tokio::test]
+async fn a_lost_copy_is_not_rewritten_while_a_controller_may_know_that_it_served() {
+    let (world, mut running) = (lose_the_copy(&[101, 102], |_| Vec::new()).await, JoinSet::new());
+    let mut first = world.start(101, &mut running).await;
+    until(&mut first, |reply, hint| {
+        reply.problem.contains("controller 102") || hint.generation == 2
+    })
+    .await;
+    assert_eq!(world.store(&ensemble(), 2).load().await.unwrap().1, ClusterImage::default());
+}
+
+#[tokio::test]
+async fn a_target_that_another_cluster_took_after_the_plan_is_not_written() {
+    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+    let mut only = world.start(101, &mut running).await;
+    let home = world.store(&founded(), FIRST_GENERATION);
+    home.elect(101);
+    until(&mut only, |reply, _| reply.active).await;
+    change(&mut only, "zookeeper").await;
+    let target = world.newest(1).await;
+    let topic = Topic { name: "theirs".into(), id: Uuid::new_v4(), partitions: 0 };
+    target.commit(target.elect(9), &[Record::Topic(topic)]).await.unwrap();
+    let before = target.load().await.unwrap();
+    target.elect(101);
+    let decided = |reply: &DescribeModeReply, hint: &Hint| {
+        reply.active && (reply.problem.contains("another cluster") || hint.generation == 2)
+    };
+    until(&mut only, decided).await;
+    assert!(target.load().await.unwrap() == before, "the target was overwritten");
+
+    // After a restart the target is not even opened, and a new plan is rejected.
+    running.shutdown().await;
+    home.elect(101);
+    let mut only = world.start(101, &mut running).await;
+    until(&mut only, decided).await;
+    assert_eq!(*world.opened.borrow(), 1);
+    change(&mut only, "").await;
+    assert!(objections(&mut only, "zookeeper").await[0].contains("another cluster"));
 }
 
 #[test]

@@ -44,7 +44,7 @@ const BROKER_CONFIGS: &str = "/config/brokers";
 const GROUP_CONFIGS: &str = "/config/groups";
 const CLIENT_METRICS: &str = "/config/client-metrics";
 const BROKERS: &str = "/janus/brokers";
-const CONTROLLERS: &str = "/janus/controllers";
+pub(crate) const CONTROLLERS: &str = "/janus/controllers";
 
 /// The name of the default of all brokers, as Kafka writes it.
 const DEFAULT: &str = "<default>";

@@ -64,7 +64,7 @@ pub(crate) struct Step {
 /// One entity needs more than a transaction holds.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path} would take {bytes} bytes, more than the {room} that fit into a transaction")]
-pub(crate) struct TooLarge {
+pub struct TooLarge {
     path: String,
     bytes: usize,
     room: usize,

@@ -24,7 +24,7 @@ struct BrokerIdJson<'a> {
     features: BTreeMap<String, i16>,
 }
 
-/// Only a sign of life: nobody here reads it. `now` is in milliseconds since 1970.
+/// Only a sign of life. `now` is in milliseconds since 1970.
 pub(crate) fn broker_id(listeners: &[Listener], rack: Option<&str>, now: u128) -> Vec<u8> {
     let plaintext = listeners.iter().find(|it| it.security_protocol == "PLAINTEXT");
     let endpoint = |it: &Listener| {
@@ -43,6 +43,12 @@ pub(crate) fn broker_id(listeners: &[Listener], rack: Option<&str>, now: u128) -
         rack,
         features: BTreeMap::new(),
     })
+}
+
+/// Whether a Janus broker wrote this registration. The members are Kafka's, but every Janus release
+/// writes them in this order, and Kafka writes them in hash order, with `version` near the end.
+pub(crate) fn is_janus_broker(data: &[u8]) -> bool {
+    data.starts_with(br#"{"version":5,"host":"#)
 }
 
 // `/janus/candidates/<id>`

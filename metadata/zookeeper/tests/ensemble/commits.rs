@@ -181,6 +181,7 @@ async fn what_an_interrupted_removal_left_is_removed() {
 async fn a_tree_of_kafka_is_taken_over() {
     let mut config = config(&connect(Server::shared()), 1);
     config.cluster_id = "gcYtisckSF6L8_dUK1ZU0w".into();
+    config.ignored_metadata = vec!["quotas".into()];
     let (root, chroot) = config.connect.split_once('/').unwrap();
     let stranger = Client::connect(root).await.unwrap();
     stranger.mkdir(&format!("/{chroot}"), &PERSISTENT).await.unwrap();

@@ -44,6 +44,8 @@ pub(crate) fn config(connect: &str, id: i32) -> ZooKeeperConfig {
         controller_id: id,
         endpoint: String::new(),
         cluster_id: CLUSTER_ID.into(),
+        directory_id: metadata::Uuid::nil(),
+        ignored_metadata: Vec::new(),
         generation: 1,
         fast_failover: true,
         address_map: BTreeMap::new(),

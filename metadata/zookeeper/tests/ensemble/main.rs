@@ -5,5 +5,6 @@ mod commits;
 mod contract;
 mod controllers;
 mod election;
+mod inspection;
 mod mutants;
 mod server;

@@ -23,6 +23,7 @@ const JAR: &str = "/usr/share/java/zookeeper.jar";
 pub(crate) struct Server {
     pub(crate) port: u16,
     directory: TempDir,
+    java_options: &'static str,
     process: Option<(Child, ChildStdin)>,
 }
 
@@ -45,6 +46,10 @@ impl Server {
     }
 
     pub(crate) fn start() -> Self {
+        Self::start_with("")
+    }
+
+    pub(crate) fn start_with(java_options: &'static str) -> Self {
         mutants::enable_from_environment();
         assert!(
             Path::new(JAR).exists(),
@@ -59,7 +64,7 @@ impl Server {
             .unwrap();
         // A disk that is slow because everybody uses it is not what is tested.
         writeln!(config, "forceSync=no\nmaxClientCnxns=0").unwrap();
-        let mut server = Self { port, directory, process: None };
+        let mut server = Self { port, directory, java_options, process: None };
         server.restart();
         server
     }
@@ -70,10 +75,11 @@ impl Server {
         let log = std::fs::File::create(self.directory.path().join("log")).unwrap();
         // The shell notices when this process ends, however it does, and kills what is still ours.
         let directory = self.directory.path().display();
+        let options = self.java_options;
         let script = format!(
             "java -Xmx128m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 \
              -Dzookeeper.forceSync=no -cp /etc/zookeeper/conf:{JAR} \
-             org.apache.zookeeper.server.quorum.QuorumPeerMain {directory}/zoo.cfg & \
+             {options} org.apache.zookeeper.server.quorum.QuorumPeerMain {directory}/zoo.cfg & \
              read -r never; grep -q {directory}/zoo.cfg /proc/$!/cmdline && kill -9 $!"
         );
         let mut process = Command::new("sh")
@@ -120,6 +126,8 @@ pub(crate) struct Cable {
 
 #[derive(Clone, Default)]
 struct State {
+    /// The port that new connections lead to.
+    target: u16,
     requests_cut: bool,
     answers_cut: bool,
     /// How much the server can say in a millisecond; 0: as much as it likes.
@@ -136,13 +144,14 @@ impl Cable {
     pub(crate) async fn to(target: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
-        let state = watch::Sender::new(State::default());
+        let state = watch::Sender::new(State { target, ..State::default() });
         let mut listening = JoinSet::new();
         let states = state.clone();
         listening.spawn(async move {
             loop {
                 let (near, _) = listener.accept().await.unwrap();
                 states.send_modify(|state| state.connections += 1);
+                let target = states.borrow().target;
                 tokio::spawn(connect_through(near, target, states.clone()));
             }
         });
@@ -183,6 +192,12 @@ impl Cable {
             state.generation += 1;
             (state.requests_cut, state.answers_cut) = (false, false);
         });
+    }
+
+    /// Closes all connections and leads new ones to another port, as a changed DNS record would.
+    pub(crate) fn redirect(&self, target: u16) {
+        self.state.send_modify(|state| state.target = target);
+        self.replace();
     }
 
     /// Somebody gives a connection up and opens another one.

@@ -16,6 +16,7 @@ use grpc::ZnodeLease;
 use janus_controller::ControllerStores;
 use janus_controller::raft::RaftQuorum;
 use metadata::switch::Hint;
+use metadata::target::Contents;
 use metadata::{ClusterImage, Store};
 use metadata_raft::{Groups, RaftConfig, RaftStore};
 use tonic::service::Routes;
@@ -128,6 +129,10 @@ impl Stores for SimulatedStores {
 
     async fn check(&self, store: &Store) -> Result<(), StoreError> {
         self.real.check(store).await
+    }
+
+    async fn inspect(&self, store: &Store) -> Result<Contents, StoreError> {
+        self.real.inspect(store).await
     }
 
     async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError> {

@@ -67,6 +67,8 @@ async fn control(site: Site, stop: Stop) {
         controller_id: controller.me.id,
         endpoint: controller.me.endpoint.clone(),
         cluster_id: CLUSTER_ID.into(),
+        directory_id: controller.me.directory_id,
+        ignored_metadata: Vec::new(),
         generation: 1,
         fast_failover: true,
         address_map: BTreeMap::new(),

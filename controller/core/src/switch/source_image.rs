@@ -1,0 +1,56 @@
+//! The active controller's image, assembled from its metadata stream.
+
+use metadata::codec::{self, DecodeError};
+use metadata::{ClusterImage, Position, Record};
+
+use grpc::MetadataBatch;
+
+use crate::epoch;
+
+/// Why the stream must be opened again.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum StreamError {
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    #[error("the received image does not match its fingerprint")]
+    Fingerprint,
+}
+
+/// The image after the last complete update.
+#[derive(Default)]
+pub(super) struct SourceImage {
+    pub(super) image: ClusterImage,
+    pub(super) position: Position,
+    /// Of an incomplete update.
+    records: Vec<Record>,
+    full: bool,
+}
+
+impl SourceImage {
+    /// Discards the incomplete update of the previous stream.
+    pub(super) fn begin(&mut self) {
+        self.records.clear();
+        self.full = false;
+    }
+
+    /// Whether the batch completes an update.
+    pub(super) fn take(&mut self, batch: &MetadataBatch) -> Result<bool, StreamError> {
+        self.full |= batch.full;
+        self.records.extend(codec::decode_records(&batch.records)?);
+        if !batch.last {
+            return Ok(false);
+        }
+        if std::mem::take(&mut self.full) {
+            self.image = ClusterImage::default();
+        }
+        std::mem::take(&mut self.records).iter().for_each(|record| self.image.apply(record));
+        let epoch = epoch::from_wire(batch.epoch).unwrap_or_default();
+        self.position = Position { epoch, offset: batch.offset };
+        let found = self.image.fingerprint.value();
+        if batch.fingerprint.is_some_and(|expected| expected != found) {
+            *self = Self::default();
+            return Err(StreamError::Fingerprint);
+        }
+        Ok(true)
+    }
+}

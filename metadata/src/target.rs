@@ -1,0 +1,222 @@
+//! Decides whether a mode switch may overwrite the contents of its target store.
+//!
+//! The cluster id proves nothing, because operators copy it between clusters. Randomly drawn ids
+//! do: two images that share one have a common origin, at any feature level and whether or not the
+//! other cluster is running.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::switch::{FIRST_GENERATION, Place};
+use crate::{BrokerId, ClusterImage, ControllerId, Store, Uuid};
+
+/// What a store contains, and which servers have a session with it.
+#[derive(Clone, Debug, Default)]
+pub struct Contents {
+    pub image: ClusterImage,
+    /// Endpoints by id.
+    pub live_controllers: BTreeMap<ControllerId, String>,
+    pub live_brokers: BTreeSet<BrokerId>,
+}
+
+/// Why a store must not be overwritten.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum TargetError {
+    #[error(
+        "the target store contains the metadata of another cluster (topics: {topics}, brokers: {brokers}); {ADVICE}"
+    )]
+    OtherCluster { topics: usize, brokers: usize },
+    #[error(
+        "the target store is in use by {0}, which is not registered in this cluster; stop it or {ADVICE}"
+    )]
+    InUse(String),
+    #[error(
+        "the target store contains metadata of generation {0} that this cluster never left; {ADVICE}"
+    )]
+    Diverged(u32),
+    #[error(
+        "the target store contains topic {0}, which this cluster does not have, and no record that this cluster left it; {ADVICE}"
+    )]
+    UnknownTopic(Arc<str>),
+}
+
+const ADVICE: &str = "choose an empty chroot (--zookeeper HOST:PORT/CHROOT)";
+
+/// Accepts `found` if it is empty or has the same origin as `source`.
+pub fn check_origin(source: &ClusterImage, found: &ClusterImage) -> Result<(), TargetError> {
+    if is_empty(found) {
+        return Ok(());
+    }
+    let ours: BTreeSet<Uuid> = random_ids(source).collect();
+    // The same servers may have bootstrapped a second store, for example under a mistyped chroot.
+    let bootstrapped_apart =
+        bootstrap_id(source).zip(bootstrap_id(found)).is_some_and(|(a, b)| a != b);
+    if random_ids(found).any(|id| ours.contains(&id))
+        && (!bootstrapped_apart || found.topics.is_empty())
+    {
+        return Ok(());
+    }
+    Err(TargetError::OtherCluster { topics: found.topics.len(), brokers: found.brokers.len() })
+}
+
+/// Accepts the image `found` in `target` if it is empty, or if the cluster of `source` left it, was
+/// copying to it, or declared it lost. Stores of generations below `lost_before` were declared lost.
+pub fn check_overwrite(
+    source: &ClusterImage,
+    target: &Store,
+    found: &ClusterImage,
+    lost_before: u32,
+) -> Result<(), TargetError> {
+    check_origin(source, found)?;
+    let (ours, theirs) = (generation(source), generation(found));
+    let serves = !is_empty(found) && found.mode.as_ref().is_none_or(|mode| mode.serves.is(target));
+    if theirs > ours || (serves && theirs == ours) {
+        return Err(TargetError::Diverged(theirs));
+    }
+    // Either an old backup, or the original of which this cluster is a clone.
+    if serves
+        && theirs >= lost_before
+        && let Some(topic) = found.topics.values().find(|it| source.topic_by_id(&it.id).is_none())
+    {
+        return Err(TargetError::UnknownTopic(topic.name.clone()));
+    }
+    Ok(())
+}
+
+/// Accepts `found` if only servers of `source` have a session there. Their sessions outlive a switch
+/// or a crash by up to the session timeout.
+pub fn check_unused(source: &ClusterImage, found: &Contents) -> Result<(), TargetError> {
+    for (id, endpoint) in &found.live_controllers {
+        if source.controllers.get(id).is_none_or(|ours| ours.endpoint != *endpoint) {
+            return Err(TargetError::InUse(format!(
+                "controller {id} at {}",
+                endpoint.escape_debug()
+            )));
+        }
+    }
+    match found.live_brokers.iter().find(|id| !source.brokers.contains_key(*id)) {
+        Some(id) => Err(TargetError::InUse(format!("broker {id}"))),
+        None => Ok(()),
+    }
+}
+
+/// Whether the image describes no server, partition or configuration.
+pub fn is_empty(image: &ClusterImage) -> bool {
+    image.controllers.is_empty()
+        && image.brokers.is_empty()
+        && image.topics.is_empty()
+        && image.partitions.is_empty()
+        && image.configs.is_empty()
+}
+
+fn generation(image: &ClusterImage) -> u32 {
+    image.mode.as_ref().map_or(FIRST_GENERATION, |mode| mode.generation)
+}
+
+fn bootstrap_id(image: &ClusterImage) -> Option<Uuid> {
+    image.lineage.as_ref().map(|lineage| lineage.bootstrap_id)
+}
+
+fn random_ids(image: &ClusterImage) -> impl Iterator<Item = Uuid> {
+    let group = image.mode.as_ref().and_then(|mode| match mode.serves {
+        Store::Raft { group, .. } => Some(group),
+        Store::ZooKeeper { .. } => None,
+    });
+    let controllers = image.controllers.values().flat_map(|it| [it.directory_id, it.incarnation]);
+    let brokers = image.brokers.values().flat_map(|it| it.log_dirs.iter().copied());
+    let topics = image.topics.values().map(|it| it.id);
+    let ids = controllers.chain(brokers).chain(topics).chain(group).chain(bootstrap_id(image));
+    ids.filter(|id| !id.is_nil())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Controller, Lineage, Mode, Record, Topic};
+
+    fn ensemble() -> Store {
+        Store::ZooKeeper { connect: "zk1:2181".into() }
+    }
+
+    fn raft() -> Store {
+        Store::Raft { group: Uuid::nil(), voters: Vec::new() }
+    }
+
+    fn image(directory: u128, topic: u128, generation: u32, serves: Store) -> ClusterImage {
+        let directory_id = Uuid::from_u128(directory);
+        ClusterImage::from_records(&[
+            Record::Controller(Controller {
+                id: 101,
+                incarnation: Uuid::nil(),
+                endpoint: "a:1".into(),
+                directory_id,
+            }),
+            Record::Topic(Topic {
+                name: "orders".into(),
+                id: Uuid::from_u128(topic),
+                partitions: 0,
+            }),
+            Record::Mode(Mode { generation, serves, next: None, left_at_ms: 0 }),
+        ])
+    }
+
+    #[test]
+    fn only_what_this_cluster_left_behind_is_overwritten() {
+        let source = image(1, 10, 3, raft());
+        let other = Err(TargetError::OtherCluster { topics: 1, brokers: 0 });
+        for (case, found, lost_before, expected) in [
+            ("empty", ClusterImage::default(), 0, Ok(())),
+            ("left", image(1, 11, 3, raft()), 0, Ok(())),
+            ("left, disks replaced", image(2, 10, 3, raft()), 0, Ok(())),
+            ("declared lost", image(1, 11, 1, ensemble()), 3, Ok(())),
+            ("old backup", image(1, 10, 1, ensemble()), 0, Ok(())),
+            ("another cluster", image(2, 11, 1, ensemble()), 3, other.clone()),
+            ("left by another", image(2, 11, 2, raft()), 0, other),
+            ("clone", image(1, 10, 3, ensemble()), 0, Err(TargetError::Diverged(3))),
+            ("newer", image(1, 10, 5, raft()), 0, Err(TargetError::Diverged(5))),
+            (
+                "original",
+                image(1, 11, 1, ensemble()),
+                0,
+                Err(TargetError::UnknownTopic("orders".into())),
+            ),
+        ] {
+            assert_eq!(
+                check_overwrite(&source, &ensemble(), &found, lost_before),
+                expected,
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
+    fn bootstrap_ids_outweigh_other_ids() {
+        let bootstrapped = |directory, topic, id| {
+            let mut image = image(directory, topic, 1, raft());
+            image.apply(&Record::Lineage(Lineage {
+                bootstrap_id: Uuid::from_u128(id),
+                recovered_generation: 0,
+                dropped_terms: 0,
+                terms: Vec::new(),
+            }));
+            image
+        };
+        assert_eq!(check_origin(&bootstrapped(1, 10, 20), &bootstrapped(2, 11, 20)), Ok(()));
+        assert!(check_origin(&bootstrapped(1, 10, 20), &bootstrapped(1, 11, 21)).is_err());
+    }
+
+    #[test]
+    fn sessions_of_other_servers_block_a_switch() {
+        let check = |endpoint: &str, live_brokers| {
+            let live_controllers = [(101, endpoint.to_owned())].into();
+            let found = Contents { live_controllers, live_brokers, ..Contents::default() };
+            check_unused(&image(1, 10, 1, raft()), &found)
+        };
+        assert_eq!(check("a:1", [].into()), Ok(()));
+        assert_eq!(
+            check("b:1", [].into()),
+            Err(TargetError::InUse("controller 101 at b:1".into()))
+        );
+        assert_eq!(check("a:1", [7].into()), Err(TargetError::InUse("broker 7".into())));
+    }
+}

@@ -1,0 +1,97 @@
+//! Tests what an ensemble permits, with transactions that are designed to be rolled back.
+
+use futures::future::join_all;
+use metadata::Uuid;
+use zookeeper_client::{Client, Error, MultiWriteError};
+
+use crate::config::{Ensemble, ZooKeeperConfig};
+use crate::session::{PERSISTENT, SessionError, is_lost, retried};
+use crate::znodes::plan::CHANGES_BYTES_MAX;
+use crate::znodes::{BASE, JANUS};
+
+/// A server closes the connection on an oversized request; a single loss may be a coincidence.
+const SIZE_ATTEMPTS: usize = 3;
+
+/// Checks for multi-read support and for write permission on the base znodes.
+pub(crate) async fn check_operations(
+    root: &Client,
+    ensemble: &Ensemble,
+    config: &ZooKeeperConfig,
+) -> Result<(), SessionError> {
+    retried(|| async {
+        let mut reader = root.new_multi_reader();
+        reader.add_get_data(JANUS)?;
+        reader.commit().await
+    })
+    .await?;
+    let parents = retried(|| existing_parents(root, ensemble)).await?;
+    let denial = retried(|| dry_run(root, &parents, &[])).await?;
+    denial.map_or(Ok(()), |reason| Err(config.unsupported(reason).into()))
+}
+
+/// Checks that the server accepts the largest transaction that a controller sends.
+pub(crate) async fn check_transaction_size(
+    root: &Client,
+    ensemble: &Ensemble,
+    config: &ZooKeeperConfig,
+) -> Result<(), SessionError> {
+    let data = vec![0; CHANGES_BYTES_MAX.saturating_sub(2 * ensemble.chroot.len())];
+    for _ in 0..SIZE_ATTEMPTS {
+        // This also shows that small requests get through.
+        let parents = retried(|| existing_parents(root, ensemble)).await?;
+        match dry_run(root, &parents[..1], &data).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(reason)) => return Err(config.unsupported(reason).into()),
+            Err(error) if is_lost(&error) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+    let reason = "it closes the connection on a transaction of 1 MiB; set jute.maxbuffer to at \
+                  least 1048575, the default, on every ZooKeeper server";
+    Err(config.unsupported(reason).into())
+}
+
+/// The chroot or its nearest existing ancestor, followed by the base znodes that exist.
+async fn existing_parents(root: &Client, ensemble: &Ensemble) -> Result<Vec<String>, Error> {
+    let mut top = ensemble.chroot.as_str();
+    while !top.is_empty() && root.check_stat(top).await?.is_none() {
+        top = top.rsplit_once('/').map_or("", |(parent, _)| parent);
+    }
+    let paths = BASE.map(|path| format!("{}{path}", ensemble.chroot));
+    let requests: Vec<_> = paths.iter().map(|path| root.check_stat(path)).collect();
+    let mut parents = vec![top.to_owned()];
+    for (stat, path) in join_all(requests).await.into_iter().zip(&paths) {
+        parents.extend(stat?.map(|_| path.clone()));
+    }
+    Ok(parents)
+}
+
+/// Creates and deletes a child of each parent, then fails the transaction on purpose. Returns why the
+/// ensemble rejected an earlier operation, if it did.
+async fn dry_run(root: &Client, parents: &[String], data: &[u8]) -> Result<Option<String>, Error> {
+    let name = format!("/janus-probe-{}", Uuid::new_v4());
+    let mut writer = root.new_multi_writer();
+    for parent in parents {
+        let path = format!("{parent}{name}");
+        writer.add_create(&path, data, &PERSISTENT)?;
+        writer.add_delete(&path, None)?;
+    }
+    writer.add_check_version(&name, 0)?;
+    match writer.commit().await {
+        Ok(_) => Ok(None),
+        Err(MultiWriteError::RequestFailed { source }) => Err(source),
+        Err(MultiWriteError::OperationFailed { index, source }) => {
+            match (parents.get(index / 2), source) {
+                (None, _) => Ok(None),
+                (Some(parent), Error::NoAuth) => Ok(Some(format!(
+                    "its ZooKeeper ACLs deny writes under {parent}/, and Janus does not authenticate \
+                 to ZooKeeper; grant world:anyone:cdrwa there, or use another chroot"
+                ))),
+                (Some(parent), Error::QuotaExceeded) => Ok(Some(format!(
+                    "a write under {parent}/ exceeds its ZooKeeper quota; raise the quota"
+                ))),
+                (Some(_), other) => Err(other),
+            }
+        }
+    }
+}

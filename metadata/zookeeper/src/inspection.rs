@@ -1,0 +1,116 @@
+//! Examines an ensemble without changing it: at startup, and as the target of a mode switch.
+
+use metadata::target::Contents;
+use zookeeper_client::{Client, Error};
+
+use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
+use crate::session::{SessionError, children, chrooted, read, retried};
+use crate::znodes::json::{self, ReadError};
+use crate::znodes::{BROKER_IDS, CANDIDATES, CLUSTER_ID, JANUS, candidate_path, signs};
+use crate::{capabilities, load, unsupported};
+
+/// Checks that a cluster could keep its metadata in this ensemble. Whose metadata it holds now is for
+/// the caller to decide, from its [`contents`].
+pub async fn check(config: &ZooKeeperConfig) -> Result<(), OpenError> {
+    let checked = async {
+        let (root, ensemble) = connect(config).await?;
+        check_usable(&root, &ensemble, config).await?;
+        capabilities::check_transaction_size(&root, &ensemble, config).await
+    };
+    checked.await.map_err(|error| open_error(error, config))
+}
+
+/// The metadata in this ensemble, and the servers that have a session with it. The image is not
+/// consistent if a controller commits meanwhile.
+pub async fn contents(config: &ZooKeeperConfig) -> Result<Contents, OpenError> {
+    read_contents(config).await.map_err(|error| open_error(error, config))
+}
+
+async fn read_contents(config: &ZooKeeperConfig) -> Result<Contents, SessionError> {
+    let (root, ensemble) = connect(config).await?;
+    let client = chrooted(root, &ensemble)?;
+    let tree = load::read_tree(&client).await.map_err(|error| OpenError::Unreadable {
+        connect: config.connect.clone(),
+        reason: error.to_string(),
+    })?;
+    let brokers = children(&client, BROKER_IDS).await?;
+    let live_brokers = brokers.iter().filter_map(|name| name.parse().ok()).collect();
+    let mut contents = Contents { image: tree.image, live_brokers, ..Contents::default() };
+    for name in children(&client, CANDIDATES).await? {
+        let Ok(id) = name.parse() else { continue };
+        let path = candidate_path(id);
+        if let Some(data) = read(&client, &path).await? {
+            contents
+                .live_controllers
+                .insert(id, signs::parse_candidate(&path, &data).unwrap_or_default());
+        }
+    }
+    Ok(contents)
+}
+
+/// A session at the root that ends with its client, if the tree passes [`check_tree`].
+async fn connect(config: &ZooKeeperConfig) -> Result<(Client, Ensemble), SessionError> {
+    let ensemble =
+        Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
+    let connector = Client::connector().with_session_timeout(ensemble.session_timeout);
+    let root = connector.connect(&ensemble.servers).await?;
+    retried(|| root.sync("/")).await?;
+    check_tree(&chrooted(root.clone(), &ensemble)?, config).await?;
+    Ok((root, ensemble))
+}
+
+/// Checks the format version and the cluster id.
+pub(crate) async fn check_tree(
+    client: &Client,
+    config: &ZooKeeperConfig,
+) -> Result<(), SessionError> {
+    let connect = || config.connect.clone();
+    let unreadable =
+        |error: ReadError| OpenError::Unreadable { connect: connect(), reason: error.to_string() };
+    if let Some(data) = read(client, JANUS).await? {
+        signs::check_format(JANUS, &data).map_err(unreadable)?;
+    }
+    if let Some(data) = read(client, CLUSTER_ID).await? {
+        let found = json::parse_cluster_id(CLUSTER_ID, &data).map_err(unreadable)?;
+        if found != config.cluster_id {
+            let expected = config.cluster_id.clone();
+            return Err(OpenError::Foreign { connect: connect(), found, expected }.into());
+        }
+    }
+    Ok(())
+}
+
+/// Checks that Janus can work with the ensemble, and can honor everything in it.
+pub(crate) async fn check_usable(
+    root: &Client,
+    ensemble: &Ensemble,
+    config: &ZooKeeperConfig,
+) -> Result<(), SessionError> {
+    unsupported::check(&chrooted(root.clone(), ensemble)?, config).await?;
+    capabilities::check_operations(root, ensemble, config).await
+}
+
+/// Turns the error codes that no retry can fix into a rejection with advice.
+pub(crate) fn explain(error: SessionError, config: &ZooKeeperConfig) -> SessionError {
+    let reason = match error {
+        SessionError::Lost(Error::NoAuth | Error::AuthFailed) => {
+            "its ZooKeeper ACLs deny access, and Janus does not authenticate to ZooKeeper; \
+             grant world:anyone:cdrwa on the chroot and all znodes below it"
+        }
+        SessionError::Lost(Error::Unimplemented) => {
+            "it does not support multi-read requests; upgrade to ZooKeeper 3.6 or later"
+        }
+        other => return other,
+    };
+    config.unsupported(reason).into()
+}
+
+fn open_error(error: SessionError, config: &ZooKeeperConfig) -> OpenError {
+    match explain(error, config) {
+        SessionError::Refused(error) => error,
+        error => OpenError::Unreachable {
+            connect: config.connect.clone(),
+            reason: format!("{error}; check that the ensemble is running"),
+        },
+    }
+}

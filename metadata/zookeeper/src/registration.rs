@@ -1,0 +1,142 @@
+//! Starts a controller's session: verifies which ensemble it reached, creates the base znodes and
+//! registers the controller as a candidate. Nothing is written before the verification.
+
+use futures::future::join_all;
+use metadata::{ClusterImage, Uuid};
+use zookeeper_client::{Client, Error};
+
+use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
+use crate::inspection::{check_tree, check_usable, explain};
+use crate::session::{PERSISTENT, SessionError, children, chrooted, claim, connect, read, retried};
+use crate::znodes::{
+    BASE, CONTROLLER_EPOCH, CONTROLLERS, FEATURE, JANUS, OFFSET, Znode, candidate_path, json, signs,
+};
+
+/// A controller's session with the ensemble, and a second one.
+pub(crate) struct Session {
+    /// Holds what is ephemeral, watches, and proves by answers that it is alive.
+    pub(crate) client: Client,
+    /// Reads and writes the tree. Over one connection the question whether the session is alive would wait
+    /// behind megabytes, until the answer comes too late.
+    pub(crate) bulk: Client,
+    /// The transaction by which this controller registered. What was written under its id before is
+    /// from an earlier session.
+    pub(crate) registered: i64,
+}
+
+/// The zxid and time at which `/janus` was created. It differs between ensembles, and survives
+/// backups and the replacement of servers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TreeId(i64, i64);
+
+/// Starts a session, which outlives its client as it would outlive the process. `term` is the newest
+/// one seen so far. `known` is the tree of the previous session, and is set to that of this one.
+pub(crate) async fn begin(
+    ensemble: &Ensemble,
+    config: &ZooKeeperConfig,
+    term: u64,
+    known: &mut Option<TreeId>,
+) -> Result<Session, SessionError> {
+    register(ensemble, config, term, known).await.map_err(|error| {
+        if !matches!(error, SessionError::Lost(_)) {
+            ensemble.servers.split(',').for_each(resolver::forget);
+        }
+        explain(error, config)
+    })
+}
+
+async fn register(
+    ensemble: &Ensemble,
+    config: &ZooKeeperConfig,
+    term: u64,
+    known: &mut Option<TreeId>,
+) -> Result<Session, SessionError> {
+    let root = connect(ensemble).await?;
+    let client = chrooted(root.clone(), ensemble)?;
+    check_tree(&client, config).await?;
+    let found = tree_id(&client).await?;
+    if term > 0 && found.is_none() && read(&client, CONTROLLER_EPOCH).await?.is_none() {
+        return Err(OpenError::Lost { connect: config.connect.clone() }.into());
+    }
+    let replaced = known.is_some() && *known != found;
+    check_membership(&client, config, replaced).await?;
+    // Once per tree: a znode that a tool adds later must not turn a session expiry into an outage.
+    if known.is_none() || replaced {
+        check_usable(&root, ensemble, config).await?;
+    }
+    if !ensemble.chroot.is_empty() && read(&root, &ensemble.chroot).await?.is_none() {
+        retried(|| root.mkdir(&ensemble.chroot, &PERSISTENT)).await?;
+    }
+    retried(|| create_missing(&client, term)).await?;
+    *known = tree_id(&client).await?;
+    let path = candidate_path(config.controller_id);
+    let registered = claim(&client, &path, &signs::candidate(&config.endpoint)).await?;
+    let bulk = chrooted(connect(ensemble).await?, ensemble)?;
+    if tree_id(&bulk).await? != *known {
+        return Err(SessionError::WrongEnsemble(
+            "two connections reached different ensembles".into(),
+        ));
+    }
+    Ok(Session { client, bulk, registered })
+}
+
+async fn tree_id(client: &Client) -> Result<Option<TreeId>, Error> {
+    retried(|| client.sync("/")).await?;
+    let stat = retried(|| client.check_stat(JANUS)).await?;
+    Ok(stat.map(|stat| TreeId(stat.czxid, stat.ctime)))
+}
+
+/// Rejects the tree of another cluster with the same cluster id, whose active controller this one
+/// would otherwise depose. `replaced`: the previous session saw a different tree.
+async fn check_membership(
+    client: &Client,
+    config: &ZooKeeperConfig,
+    replaced: bool,
+) -> Result<(), SessionError> {
+    let id = config.controller_id;
+    let path = Znode::Controller(id).path();
+    let registered =
+        read(client, &path).await?.and_then(|data| json::parse_controller(&path, &data, id).ok());
+    if registered.as_ref().is_some_and(|it| it.directory_id == config.directory_id) {
+        return Ok(());
+    }
+    if replaced && !children(client, CONTROLLERS).await?.is_empty() {
+        let reason =
+            "its znodes are not those of the previous session, and list only other controllers";
+        return Err(SessionError::WrongEnsemble(reason.into()));
+    }
+    if let Some(other) = registered.filter(|it| it.endpoint != config.endpoint)
+        && read(client, &candidate_path(id)).await?.is_some()
+    {
+        return Err(SessionError::WrongEnsemble(format!(
+            "a different controller {id}, at {}, has a session there",
+            other.endpoint.escape_debug()
+        )));
+    }
+    Ok(())
+}
+
+/// Looks first: a refused creation would be a transaction too.
+async fn create_missing(client: &Client, term: u64) -> Result<(), Error> {
+    let base = BASE.into_iter().map(|path| match path {
+        JANUS => (path, signs::format(json::FORMAT_VERSION)),
+        OFFSET => (path, signs::offset(json::FORMAT_VERSION, 0, Uuid::nil())),
+        FEATURE => (path, json::features(&ClusterImage::default())),
+        _ => (path, Vec::new()),
+    });
+    let base: Vec<_> = base.chain([(CONTROLLER_EPOCH, term.to_string().into_bytes())]).collect();
+    let looks: Vec<_> = base.iter().map(|(path, _)| client.check_stat(path)).collect();
+    let mut missing = Vec::new();
+    for (found, (path, data)) in join_all(looks).await.into_iter().zip(&base) {
+        if found?.is_none() {
+            missing.push(client.create(path, data, &PERSISTENT));
+        }
+    }
+    for created in join_all(missing).await {
+        match created {
+            Ok(_) | Err(Error::NodeExists) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

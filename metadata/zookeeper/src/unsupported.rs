@@ -1,0 +1,133 @@
+//! Finds what Apache Kafka keeps in an ensemble and Janus would silently ignore, and Kafka itself.
+
+use std::collections::BTreeMap;
+
+use futures::{StreamExt, stream};
+use zookeeper_client::{Client, Error};
+
+use crate::commit::descendants;
+use crate::config::{OpenError, ZooKeeperConfig};
+use crate::session::{SessionError, children, read};
+use crate::znodes::{BROKER_IDS, CONTROLLER, JANUS, json, signs};
+
+const READS_IN_FLIGHT: usize = 256;
+
+/// A kind of unsupported metadata: its name in `janus.zookeeper.ignored.metadata`, and in messages.
+type Kind = (&'static str, &'static str);
+
+const ACLS: Kind = ("acls", "ACLs");
+const CREDENTIALS: Kind = ("scram-credentials", "SCRAM credentials");
+const QUOTAS: Kind = ("quotas", "client quotas");
+const TOKENS: Kind = ("delegation-tokens", "delegation tokens");
+const DELETIONS: Kind = ("topic-deletions", "pending topic deletions");
+const REASSIGNMENTS: Kind = ("reassignments", "a pending partition reassignment");
+const MIGRATION: Kind = ("kraft-migration", "a migration to KRaft");
+const TIERED: Kind = ("tiered-storage", "topics with tiered storage");
+
+/// Where entries are, and how many slashes their paths have. Kafka creates the levels above them
+/// even when it has no entry.
+const ENTRIES: [(Kind, &str, usize); 4] = [
+    (ACLS, "/kafka-acl", 3),
+    (ACLS, "/kafka-acl-extended", 4),
+    (TOKENS, "/delegation_token/tokens", 3),
+    (DELETIONS, "/admin/delete_topics", 3),
+];
+const MARKERS: [(Kind, &str); 2] =
+    [(REASSIGNMENTS, "/admin/reassign_partitions"), (MIGRATION, "/migration")];
+
+/// Rejects a tree that Kafka is running on, or that has unsupported metadata which is not ignored.
+pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(), SessionError> {
+    if let Some(path) = kafka_session(client).await? {
+        return Err(OpenError::KafkaRunning { connect: config.connect.clone(), path }.into());
+    }
+    let (mut names, mut findings) = (Vec::new(), Vec::new());
+    for ((name, description), path) in find(client).await? {
+        let finding = format!("{description} ({})", path.escape_debug());
+        if config.ignored_metadata.iter().any(|ignored| ignored == name) {
+            tracing::warn!(
+                "Ignoring {finding} in ZooKeeper, as janus.zookeeper.ignored.metadata permits"
+            );
+        } else {
+            findings.push(finding);
+        }
+        names.push(name);
+    }
+    if findings.is_empty() {
+        return Ok(());
+    }
+    let reason = format!(
+        "it contains Kafka metadata that Janus does not support: {}. Remove it with Kafka's tools, \
+         or set janus.zookeeper.ignored.metadata={} to run as if it did not exist",
+        findings.join(", "),
+        names.join(",")
+    );
+    Err(config.unsupported(reason).into())
+}
+
+/// A znode that a Kafka broker or controller owns.
+async fn kafka_session(client: &Client) -> Result<Option<String>, Error> {
+    let lock = read(client, CONTROLLER).await?;
+    if lock
+        .is_some_and(|data| signs::parse_lock(CONTROLLER, &data).is_ok_and(|it| it.term.is_none()))
+    {
+        return Ok(Some(CONTROLLER.into()));
+    }
+    for name in children(client, BROKER_IDS).await? {
+        let path = format!("{BROKER_IDS}/{name}");
+        if read(client, &path).await?.is_some_and(|data| !signs::is_janus_broker(&data)) {
+            return Ok(Some(path));
+        }
+    }
+    Ok(None)
+}
+
+/// One example path for each kind that is present.
+async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Error> {
+    let mut found = BTreeMap::new();
+    for (kind, root, depth) in ENTRIES {
+        let paths = descendants(client, root).await?.into_iter();
+        if let Some(path) = paths.filter(|path| path.matches('/').count() == depth).min() {
+            found.entry(kind).or_insert(path);
+        }
+    }
+    for (kind, path) in MARKERS {
+        if read(client, path).await?.is_some() {
+            found.insert(kind, path.to_owned());
+        }
+    }
+    let mut paths = Vec::new();
+    for root in ["/config/users", "/config/clients", "/config/ips"] {
+        paths.extend(descendants(client, root).await?);
+    }
+    // Reading every topic is worthwhile only when a tree comes from Kafka.
+    if read(client, JANUS).await?.is_none() {
+        paths.extend(descendants(client, "/config/topics").await?);
+    }
+    let mut configs =
+        stream::iter(paths).map(|path| read_config(client.clone(), path)).buffered(READS_IN_FLIGHT);
+    while let Some(config) = configs.next().await {
+        let (path, values) = config?;
+        for kind in values.iter().filter_map(|(key, value)| classify(&path, key, value)) {
+            found.entry(kind).or_insert_with(|| path.clone());
+        }
+    }
+    Ok(found)
+}
+
+/// Intermediate znodes have no data, and Kafka leaves an empty config when the last key is removed.
+async fn read_config(
+    client: Client,
+    path: String,
+) -> Result<(String, BTreeMap<String, String>), Error> {
+    let data = read(&client, &path).await?.unwrap_or_default();
+    let values = json::parse_config(&path, &data).unwrap_or_default();
+    Ok((path, values))
+}
+
+fn classify(path: &str, key: &str, value: &str) -> Option<Kind> {
+    if path.starts_with("/config/topics/") {
+        return (key == "remote.storage.enable" && value.eq_ignore_ascii_case("true"))
+            .then_some(TIERED);
+    }
+    Some(if key.starts_with("SCRAM-") { CREDENTIALS } else { QUOTAS })
+}

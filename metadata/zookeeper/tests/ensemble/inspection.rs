@@ -1,0 +1,188 @@
+//! An ensemble that Janus cannot use, or that is another cluster's, is rejected before any write.
+
+use std::collections::BTreeMap;
+
+use metadata::{ControllerEpoch, MetadataStore, Record, Uuid};
+use metadata_zookeeper::{OpenError, ZooKeeperConfig, check, contents};
+use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
+
+use crate::controllers::{Controller, config, connect, eventually, record};
+use crate::server::{Cable, Server};
+
+const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
+const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
+const EPHEMERAL: CreateOptions<'static> = CreateMode::Ephemeral.with_acls(Acls::anyone_all());
+
+/// A new chroot with one znode.
+async fn tree(path: &str, data: &str, options: &CreateOptions<'_>) -> (ZooKeeperConfig, Client) {
+    let config = config(&connect(Server::shared()), 1);
+    let (address, chroot) = config.connect.split_once('/').unwrap();
+    let root = Client::connect(address).await.unwrap();
+    let path = format!("/{chroot}{path}");
+    root.mkdir(path.rsplit_once('/').unwrap().0, &PERSISTENT).await.unwrap();
+    root.create(&path, data.as_bytes(), options).await.unwrap();
+    let client = root.chroot(format!("/{chroot}")).unwrap();
+    (config, client)
+}
+
+/// The error, which must be the same at startup and for a switch.
+async fn rejection(config: &ZooKeeperConfig, client: &Client) -> OpenError {
+    let error = check(config).await.unwrap_err();
+    assert_eq!(Controller::try_start(config.clone()).await.err().as_ref(), Some(&error));
+    assert_eq!(client.check_stat("/janus").await.unwrap(), None);
+    error
+}
+
+fn written_by_kafka(path: &str) -> String {
+    let fixture = include_str!("../fixtures/kafka-3.9.1.json");
+    let znodes: BTreeMap<String, Option<String>> = serde_json::from_str(fixture).unwrap();
+    znodes[path].clone().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unsupported_metadata_is_rejected_by_name_unless_it_is_ignored() {
+    let quota = &*written_by_kafka("/config/users/alice");
+    for (kind, path, data) in [
+        ("acls", "/kafka-acl/Topic/orders", "{}"),
+        ("acls", "/kafka-acl-extended/prefixed/Group/shop", "{}"),
+        ("quotas", "/config/users/alice/clients/shop", quota),
+        ("quotas", "/config/clients/<default>", quota),
+        ("quotas", "/config/ips/<default>", quota),
+        (
+            "scram-credentials",
+            "/config/users/bob",
+            r#"{"version":1,"config":{"SCRAM-SHA-256":"x"}}"#,
+        ),
+        (
+            "tiered-storage",
+            "/config/topics/a",
+            r#"{"version":1,"config":{"remote.storage.enable":"true"}}"#,
+        ),
+        ("delegation-tokens", "/delegation_token/tokens/a", "{}"),
+        ("topic-deletions", "/admin/delete_topics/orders", ""),
+        ("reassignments", "/admin/reassign_partitions", "{}"),
+        ("kraft-migration", "/migration", "{}"),
+    ] {
+        let (mut config, client) = tree(path, data, &PERSISTENT).await;
+        let error = rejection(&config, &client).await.to_string();
+        assert!(error.contains(path) && error.contains(&format!("metadata={kind} ")), "{error}");
+        config.ignored_metadata = vec![kind.into()];
+        Controller::start(config).await.leads(ANY).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn empty_containers_are_accepted_and_a_check_leaves_no_trace() {
+    for (path, data) in [
+        ("/kafka-acl/Topic", ""),
+        ("/kafka-acl-extended/prefixed/Topic", ""),
+        ("/config/users/alice", r#"{"version":1,"config":{}}"#),
+    ] {
+        let (mut config, client) = tree(path, data, &PERSISTENT).await;
+        let before = client.get_children("/").await.unwrap();
+        check(&config).await.unwrap();
+        config.connect += "/missing/chroot";
+        check(&config).await.unwrap();
+        assert!(metadata::target::is_empty(&contents(&config).await.unwrap().image));
+        assert_eq!(client.get_children("/").await.unwrap(), before);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_running_kafka_is_rejected_even_between_two_of_its_controllers() {
+    for path in ["/controller", "/brokers/ids/1"] {
+        let (config, kafka) = tree(path, &written_by_kafka(path), &EPHEMERAL).await;
+        assert!(matches!(rejection(&config, &kafka).await, OpenError::KafkaRunning { .. }));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_controller_withdraws_when_kafka_takes_over() {
+    let controller = Controller::start(config(&connect(Server::shared()), 101)).await;
+    controller.leads(ANY).await;
+    let kafka = controller.stranger().await;
+    let mut writer = kafka.new_multi_writer();
+    writer.add_delete("/controller", None).unwrap();
+    writer
+        .add_create("/controller", written_by_kafka("/controller").as_bytes(), &EPHEMERAL)
+        .unwrap();
+    writer.commit().await.unwrap();
+    assert_eq!(controller.sees(|now| now.leader != Some(101)).await.leader, None);
+    assert_eq!(controller.store.describe().session_timeout, None);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn read_only_znodes_are_rejected() {
+    let read_only = CreateMode::Persistent.with_acls(Acls::anyone_read());
+    for path in ["", "/brokers/topics"] {
+        let (config, client) = tree(path, "", &read_only).await;
+        let error = rejection(&config, &client).await.to_string();
+        assert!(error.contains("deny writes") && error.contains(path), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_small_request_limit_blocks_a_switch_and_splits_the_commits_of_a_running_cluster() {
+    let server = Server::start_with("-Djute.maxbuffer=65536");
+    let controller = Controller::start(config(&connect(&server), 1)).await;
+    let epoch = controller.leads(ANY).await;
+    let error = check(&controller.config).await.unwrap_err().to_string();
+    assert!(error.contains("jute.maxbuffer"), "{error}");
+    let records: Vec<_> = (0..100).map(|it| record(&it.to_string(), "x".repeat(1000))).collect();
+    eventually(async { while controller.store.commit(epoch, &records).await.is_err() {} }).await;
+    assert_eq!(controller.load().await.configs.len(), 100);
+}
+
+/// The only, registered controller of a new cluster.
+async fn cluster(connect: &str, id: i32) -> Controller {
+    let directory_id = Uuid::new_v4();
+    let controller =
+        Controller::start(ZooKeeperConfig { directory_id, ..config(connect, id) }).await;
+    let (endpoint, incarnation) = (controller.config.endpoint.clone(), Uuid::new_v4());
+    let registration = metadata::Controller { id, incarnation, endpoint, directory_id };
+    let epoch = controller.leads(ANY).await;
+    controller.store.commit(epoch, &[Record::Controller(registration)]).await.unwrap();
+    controller
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_starting_controller_does_not_depose_its_namesake_in_another_cluster() {
+    let theirs = cluster(&connect(Server::shared()), 1).await;
+    let client = theirs.stranger().await;
+    let before = client.get_data("/janus/candidates/1").await.unwrap();
+    let _ours = Controller::start(config(&theirs.config.connect, 1)).await;
+    assert_eq!(client.get_data("/janus/candidates/1").await.unwrap(), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
+    let (right, wrong) = (Server::start(), Server::shared());
+    let theirs = cluster(&connect(wrong), 2).await;
+    let client = theirs.stranger().await;
+    // A server turns away clients that have seen a newer zxid, which would only delay this test.
+    for _ in 0..100 {
+        client.set_data("/consumers", b"", None).await.unwrap();
+    }
+    let cable = Cable::to(right.port).await;
+    let ours = cluster(
+        &theirs.config.connect.replace(&wrong.port.to_string(), &cable.port.to_string()),
+        1,
+    )
+    .await;
+    let epoch = ours.leads(ANY).await;
+    let (_, _, joined) = client.get_and_watch_children("/janus/candidates").await.unwrap();
+    cable.redirect(wrong.port);
+    // Two connections resume the old sessions; the others are new attempts.
+    let attempts = async {
+        for _ in 0..4 {
+            cable.reconnected().await;
+        }
+    };
+    tokio::select! {
+        () = eventually(attempts) => {}
+        _ = joined.changed() => panic!("the controller joined the other cluster"),
+    }
+    cable.redirect(right.port);
+    ours.leads(epoch).await;
+    assert!(ours.load().await.controllers.contains_key(&1));
+}
