@@ -15,6 +15,7 @@ use tracing::{error, info, warn};
 use config::directory::{self, DirectoryError, FormattedDirectory};
 use config::{Role, Server, Settings, pinned_features};
 use controller_core::driver::{Balance, Options};
+use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
 use controller_core::switch::Coordination;
 use grpc::auth::Secret;
@@ -166,6 +167,7 @@ fn node(
         session_timeout: milliseconds(settings, "broker.session.timeout.ms"),
         secret,
         watched,
+        checkpoint: Some(CheckpointFile::new(&directory.path)),
     }
 }
 

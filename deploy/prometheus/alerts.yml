@@ -79,6 +79,13 @@ groups:
 
   - name: janus-control
     rules:
+      - alert: MetadataStoreRejected
+        expr: janus_metadata_store_rejected > 0
+        for: 15s
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} rejects the metadata store as empty, outdated, forked, foreign or edited"
+          action: "Run `janus status` for the cause. Correct zookeeper.connect or the data directories, or run `janus mode recover`. Do not wipe brokers."
       - alert: AbnormalControllerState
         expr: sum by (cluster) (kafka_controller_kafkacontroller_activecontrollercount) != 1
         for: 30s

@@ -18,6 +18,7 @@ pub mod control;
 mod difference;
 pub mod features;
 mod fingerprint;
+pub mod identity;
 mod image;
 mod levels;
 mod lineage;

@@ -30,9 +30,9 @@ pub struct TermStart {
     pub epoch: ControllerEpoch,
     /// Random for each load.
     pub nonce: Uuid,
-    /// The loaded metadata had not changed since this offset.
-    pub offset: Offset,
     /// Of the loaded metadata.
+    pub offset: Offset,
+    /// Its [`crate::identity::digest`].
     pub fingerprint: u64,
 }
 

@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use tokio::sync::watch;
 
+use crate::identity::Conflict;
 use crate::{ClusterImage, CommitError, ControllerEpoch, ControllerId, Offset, Record};
 
 /// What a store knows of the election. `leader` is `None` while there is none.
@@ -33,6 +34,11 @@ pub trait MetadataStore: Send + Sync {
     /// a new leader tells a broker only what it missed.
     fn recent(&self) -> Vec<(Offset, ClusterImage)> {
         Vec::new()
+    }
+
+    /// A reason not to serve that the store found itself, when it was last opened or loaded.
+    fn conflict(&self) -> Option<Conflict> {
+        None
     }
 
     /// Makes `records` durable, all or nothing, iff `epoch` is still the newest. A batch is at most

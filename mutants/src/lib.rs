@@ -62,6 +62,8 @@ mutants! {
     DeleteByName = "delete-by-name",
     /// A controller writes to ZooKeeper without proof that its epoch is still the newest.
     IgnoreOwnEpoch = "ignore-own-epoch",
+    /// Servers accept a metadata store that is empty, outdated or foreign.
+    TrustAnyStore = "trust-any-store",
     /// A store that has named its successor takes changes all the same.
     WriteToLeftStore = "write-to-left-store",
     /// A cluster changes its mode before the next store holds everything that was decided.

@@ -33,6 +33,9 @@ pub(super) async fn describe_quorum(
     if !is_metadata {
         return unknown(&request);
     }
+    if let Some(reply) = context.broker.membership.rejection.reply() {
+        return describe(&reply, context.version);
+    }
     match context.broker.membership.controller.describe_quorum(TIMEOUT).await {
         Ok(reply) => describe(&reply, context.version),
         Err(error) => {
@@ -48,8 +51,11 @@ fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumRe
         members.into_iter().map(|member| state(member, version)).collect()
     };
     let nodes = reply.members.iter().filter(|_| version >= NODES_FROM);
+    let problem = reply.store_problem().filter(|_| version >= NODES_FROM);
     let term = reply.epoch.map_or(0, |it| it.term);
     let partition = ResponsePartitionData {
+        // The error code stays 0, because tools need the rest of the response to find the controllers.
+        error_message: Some(Str::from(problem.as_deref().unwrap_or_default())),
         leader_id: reply.active_id,
         leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
         high_watermark: offset(reply.committed_offset),

@@ -84,6 +84,12 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
         }
         return Reply::Close(format!("{key} version {version} is not supported"));
     }
+    let is_diagnostic =
+        matches!(key, ApiKey::ApiVersions | ApiKey::DescribeCluster | ApiKey::DescribeQuorum);
+    if !is_diagnostic && broker.membership.images.is_empty() {
+        // Clients would believe a response without brokers and topics.
+        return Reply::Later(Box::pin(std::future::ready(None)));
+    }
     let context = Context {
         broker: broker.clone(),
         caller: caller.clone(),

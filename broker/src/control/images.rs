@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use metadata::{Broker, BrokerId, ClusterImage, ControllerEpoch, Offset};
+use metadata::identity::Mark;
+use metadata::{Broker, BrokerId, ClusterImage, ControllerEpoch, Offset, Position};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -18,6 +19,10 @@ pub struct Published {
 }
 
 impl Published {
+    pub(super) fn mark(&self) -> Mark {
+        Mark::of(Position { epoch: self.epoch, offset: self.offset }, &self.image)
+    }
+
     pub fn position(&self) -> (ControllerEpoch, Offset) {
         (self.epoch, self.offset)
     }
@@ -53,6 +58,11 @@ impl Images {
         self.deaths().learn(&self.load(), &published.image, Instant::now());
         self.newest.store(Arc::new(published));
         self.changed.send_replace(position);
+    }
+
+    /// Whether no image has been applied yet.
+    pub fn is_empty(&self) -> bool {
+        self.newest.load().epoch == ControllerEpoch::default()
     }
 
     /// Waits until there is one at all.

@@ -8,7 +8,7 @@
 //! decided since.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Whose answers renew a lease.
@@ -40,6 +40,7 @@ pub struct Lease {
     lapsed_at_ms: AtomicI64,
     /// For how long the controllers believe in a broker that has fallen silent; 0: not heard yet.
     session_ms: AtomicI64,
+    suspended: AtomicBool,
 }
 
 impl Lease {
@@ -100,6 +101,18 @@ impl Lease {
     pub fn caught_up(&self) {
         let _vouched = self.vouched();
         self.lapsed_at_ms.store(0, Ordering::Relaxed);
+        self.suspended.store(false, Ordering::Relaxed);
+    }
+
+    /// The metadata stream has ended. If the broker's port also refuses the controller, as behind a failed proxy, the
+    /// controller replaces it before the lease expires. Lasts until [`Lease::caught_up`].
+    pub fn suspend(&self) {
+        self.suspended.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether the broker may have been replaced although its lease is valid.
+    pub fn is_suspended(&self) -> bool {
+        self.suspended.load(Ordering::Relaxed)
     }
 
     /// Whether everybody who counts vouches for this broker. False before anybody does.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
 use super::{
-    Controller, Controllers, Images, Intent, Lease, Received, Session, SessionOptions, Update,
-    Znodes,
+    Controller, Controllers, Images, Intent, Lease, Received, Session, SessionOptions,
+    StoreRejection, Update, Znodes,
 };
 use crate::clock::monotonic_ms;
 
@@ -27,6 +27,7 @@ pub struct Membership {
     /// Becomes true once the controller lets the broker go.
     pub may_shutdown: watch::Receiver<bool>,
     pub znodes: Arc<Znodes>,
+    pub rejection: StoreRejection,
 }
 
 impl Membership {
@@ -41,6 +42,7 @@ impl Membership {
         options: SessionOptions,
         controllers: Controllers,
         lease_addresses: BTreeMap<String, String>,
+        received: Received,
     ) -> (Self, Session, mpsc::Receiver<Update>) {
         let images = Images::default();
         let lease = Arc::new(Lease::default());
@@ -63,12 +65,14 @@ impl Membership {
             intent,
             may_shutdown,
             znodes: znodes.clone(),
+            rejection: StoreRejection::default(),
         };
         let session = Session {
             options,
             controllers,
             images,
-            received: Received::default(),
+            received,
+            rejection: membership.rejection.clone(),
             lease,
             znodes,
             intent: wanted_intent,
@@ -93,6 +97,6 @@ impl Membership {
 
     /// Whether the controllers still count on this broker, as far as it knows itself.
     pub fn is_in_touch(&self) -> bool {
-        self.lease.is_valid(monotonic_ms())
+        self.lease.is_valid(monotonic_ms()) && !self.lease.is_suspended()
     }
 }

@@ -13,6 +13,7 @@
 //! The broker does not know the coordination mode: what it must hold to stay alive comes down the
 //! stream as leases, answers to heartbeats or a znode (`znodes`), which add up to one (`lease`).
 
+mod checkpoint;
 mod deaths;
 mod epoch;
 mod images;
@@ -20,6 +21,7 @@ mod lease;
 mod membership;
 mod offer;
 mod received;
+mod rejection;
 mod search;
 mod session;
 mod submit;
@@ -27,11 +29,12 @@ mod submit;
 mod tests;
 mod znodes;
 
+pub use checkpoint::MetadataCheckpoint;
 pub use images::{Images, Published};
 pub use lease::Lease;
 pub use membership::Membership;
-use received::Received;
-pub use received::Update;
+pub use received::{Received, Update};
+pub use rejection::StoreRejection;
 pub use search::Controllers;
 pub use session::{Intent, Registration, Session, SessionOptions};
 pub use submit::{COMMANDS_PER_CALL, Controller, Requester, SubmitError};

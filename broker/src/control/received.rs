@@ -8,7 +8,8 @@
 use std::sync::Arc;
 
 use metadata::codec::{self, DecodeError};
-use metadata::{ClusterImage, ControllerEpoch, Offset, Record};
+use metadata::identity::{self, Conflict, Mark, StoreState};
+use metadata::{ClusterImage, ControllerEpoch, Offset, Position, Record};
 
 use super::{Published, epoch};
 
@@ -30,12 +31,18 @@ pub enum StreamError {
          {found:016x}, expected {expected:016x})"
     )]
     Diverged { offset: Offset, found: u64, expected: u64 },
+    #[error(transparent)]
+    Rejected(#[from] Conflict),
 }
 
 /// What has been received from controllers, this one and those before it.
 #[derive(Debug, Default)]
 pub struct Received {
     newest: Published,
+    /// What the log directories held at startup. Dropped with the first update.
+    stored: Option<Published>,
+    /// The first update of the current stream must continue this.
+    unchecked: Option<Mark>,
     trust: Trust,
     chunks: Chunks,
 }
@@ -60,6 +67,27 @@ struct Chunks {
 }
 
 impl Received {
+    /// For a broker that starts with a metadata checkpoint, or else with the mark of its logs.
+    pub fn resume(stored: Option<Published>, logs: Option<Mark>) -> Self {
+        Self { unchecked: stored.as_ref().map(Published::mark).or(logs), stored, ..Self::default() }
+    }
+
+    /// The newest metadata that this broker has, in memory or on disk.
+    pub fn newest(&self) -> &Published {
+        self.stored.as_ref().unwrap_or(&self.newest)
+    }
+
+    /// The newest image received since this process started.
+    pub fn image(&self) -> &ClusterImage {
+        &self.newest.image
+    }
+
+    /// What a store must continue. `None` for a new broker.
+    pub fn mark(&self) -> Option<Mark> {
+        let has_image = self.newest.image.cluster_id.is_some();
+        has_image.then(|| self.newest.mark()).or_else(|| self.unchecked.clone())
+    }
+
     /// What a controller need not send again.
     pub fn known(&self) -> (ControllerEpoch, Offset) {
         match self.trust {
@@ -76,6 +104,7 @@ impl Received {
     /// A new stream: what the one before left unfinished is worth nothing.
     pub fn begin(&mut self) {
         self.chunks = Chunks::default();
+        self.unchecked = self.mark();
     }
 
     /// Takes one batch; returns the update that it completes.
@@ -87,7 +116,7 @@ impl Received {
         }
         let Chunks { full, records } = std::mem::take(&mut self.chunks);
         let (epoch, offset) = (epoch::from_wire(batch.epoch), batch.offset);
-        if (epoch, offset) < self.newest.position() {
+        if (epoch, offset) < self.newest.position() && self.unchecked.is_none() {
             // From a controller that has been replaced since: what is known is newer.
             return Ok(None);
         }
@@ -103,6 +132,11 @@ impl Received {
             None if !full => {}
             Some(_) | None => self.trust = Trust::Same,
         }
+        // Controllers check this before a broker registers, unless they run an older release.
+        if let Some(mark) = &self.unchecked {
+            identity::check(mark, StoreState::new(Position { epoch, offset }, &image))?;
+        }
+        (self.stored, self.unchecked) = (None, None);
         let records = if full { known.delta(&image) } else { records };
         self.newest = Published { image: Arc::new(image), epoch, offset };
         Ok(Some(Update { published: self.newest.clone(), records }))

@@ -8,11 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grpc::client::{ControllerClient, connect};
+use metadata::identity::frame;
 use metadata::{ClusterImage, ControllerEpoch, ControllerId};
 use tokio::task::JoinSet;
 
 use super::session::SessionOptions;
-use super::{Published, epoch, offer};
+use super::{Received, StoreRejection, epoch, offer};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
@@ -85,7 +86,12 @@ impl Answer {
 }
 
 /// Asks one controller, after a pause.
-async fn ask(options: SessionOptions, endpoint: String, after: Duration) -> Answer {
+async fn ask(
+    options: SessionOptions,
+    endpoint: String,
+    report: Option<grpc::StoreReport>,
+    after: Duration,
+) -> Answer {
     tokio::time::sleep(after).await;
     let asked = async {
         let mut client = connect(&endpoint, CONNECT_TIMEOUT, options.credentials)
@@ -94,6 +100,7 @@ async fn ask(options: SessionOptions, endpoint: String, after: Duration) -> Answ
         let mut request = tonic::Request::new(grpc::DescribeQuorumRequest {
             cluster_id: options.cluster_id.to_string(),
             seeks_active: true,
+            report,
         });
         request.set_timeout(CALL_TIMEOUT);
         match client.describe_quorum(request).await {
@@ -113,7 +120,7 @@ async fn ask(options: SessionOptions, endpoint: String, after: Duration) -> Answ
     Answer { endpoint, said }
 }
 
-/// Asks all controllers until one says that it is active, in no older epoch than `newest`, the newest that
+/// Asks all controllers until one says that it is active, in no older epoch than the newest that
 /// this broker has heard of. One that does not answer holds up nobody. One that collects what is left of a lost
 /// store gets what this broker knows.
 ///
@@ -122,20 +129,23 @@ async fn ask(options: SessionOptions, endpoint: String, after: Duration) -> Answ
 pub(super) async fn find_active(
     options: &SessionOptions,
     controllers: &mut Controllers,
-    known: &Arc<Published>,
-    newest: ControllerEpoch,
+    received: &Received,
+    rejection: &StoreRejection,
     is_new: bool,
 ) -> Result<(String, ControllerClient), String> {
+    let (known, newest) = (&Arc::new(received.newest().clone()), received.epoch());
+    let mark = received.mark().map(|it| frame::encode(&it)).unwrap_or_default();
+    let report = Some(grpc::StoreReport { node_id: options.registration.id, mark: mark.into() });
     let mut asked = JoinSet::new();
     let mut tries: BTreeMap<String, u32> = BTreeMap::new();
     let mut refusals = BTreeSet::new();
     let mut offers = JoinSet::new();
     let mut answers = 0;
     loop {
-        for endpoint in controllers.endpoints(&known.image) {
+        for endpoint in controllers.endpoints(received.image()) {
             if !tries.contains_key(&endpoint) {
                 tries.insert(endpoint.clone(), 0);
-                asked.spawn(ask(options.clone(), endpoint, Duration::ZERO));
+                asked.spawn(ask(options.clone(), endpoint, report.clone(), Duration::ZERO));
             }
         }
         let Some(answer) = asked.join_next().await else {
@@ -148,6 +158,7 @@ pub(super) async fn find_active(
             Ok((client, _)) if is_active => return Ok((answer.endpoint, client)),
             Ok((client, reply)) => {
                 controllers.hear(&reply.members);
+                rejection.note(&reply);
                 while offers.try_join_next().is_some() {}
                 if offer::is_wanted(&reply, known) && offers.is_empty() {
                     offers.spawn(offer::send(options.clone(), client, known.clone()));
@@ -166,12 +177,13 @@ pub(super) async fn find_active(
         }
         answers += 1;
         if answers % 100 == 30 {
+            let problem = rejection.message().unwrap_or(problem);
             tracing::warn!("still looking for an active controller: {problem}");
         }
         let tried = tries.entry(answer.endpoint.clone()).or_default();
         let after = pause(*tried);
         *tried += 1;
-        asked.spawn(ask(options.clone(), answer.endpoint, after));
+        asked.spawn(ask(options.clone(), answer.endpoint, report.clone(), after));
     }
 }
 
@@ -181,7 +193,7 @@ pub(super) async fn is_replaced(
     others: BTreeSet<String>,
     current: ControllerEpoch,
 ) -> bool {
-    let ask_once = |endpoint| ask(options.clone(), endpoint, Duration::ZERO);
+    let ask_once = |endpoint| ask(options.clone(), endpoint, None, Duration::ZERO);
     let mut asked: JoinSet<Answer> = others.into_iter().map(ask_once).collect();
     while let Some(answer) = asked.join_next().await {
         if answer.is_ok_and(|answer| answer.active().is_some_and(|epoch| epoch > current)) {

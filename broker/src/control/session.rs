@@ -20,7 +20,7 @@ use tokio_stream::StreamExt;
 use super::lease::Witness;
 use super::received::{Received, StreamError, Update};
 use super::search::{self, Controllers};
-use super::{Images, Lease, Znodes, epoch};
+use super::{Images, Lease, StoreRejection, Znodes, epoch};
 use crate::clock::monotonic_ms;
 
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
@@ -29,6 +29,8 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
 const UNANSWERED_BEATS_MAX: usize = 2;
 /// When a change is under way, the next heartbeat comes so soon.
 const SOON: Duration = Duration::from_millis(20);
+/// Before a controller whose metadata this broker rejected is tried again.
+const REJECTED_BACKOFF: Duration = Duration::from_secs(1);
 
 /// Who this broker is, for as long as the process lives.
 #[derive(Clone, Debug)]
@@ -65,6 +67,7 @@ pub struct Session {
     /// What has been applied, as heartbeats report it.
     pub images: Images,
     pub received: Received,
+    pub rejection: StoreRejection,
     pub lease: Arc<Lease>,
     pub znodes: Arc<Znodes>,
     pub intent: watch::Receiver<Intent>,
@@ -134,21 +137,29 @@ impl Session {
         // An update that has been received and not handed over yet. It outlives the connection.
         let mut waiting = None;
         loop {
-            let known = self.images.published();
             let is_new = *self.broker_epoch.borrow() < 0;
-            let newest = self.received.epoch();
-            let searching =
-                search::find_active(&self.options, &mut self.controllers, &known, newest, is_new);
+            let searching = search::find_active(
+                &self.options,
+                &mut self.controllers,
+                &self.received,
+                &self.rejection,
+                is_new,
+            );
             let (endpoint, client) = tokio::select! {
                 found = searching => found?,
                 () = self.updates.closed() => return Ok(()),
             };
             let ended = self.stay(&endpoint, client, &mut waiting).await;
+            self.lease.suspend();
             let served = self.active.send_replace(None).is_some();
             if self.updates.is_closed() || matches!(ended, Ended::Stopping) {
                 return Ok(());
             }
-            match ended {
+            match &ended {
+                Ended::Stream(StreamError::Rejected(conflict)) => {
+                    self.rejection.note_own(conflict);
+                    tokio::time::sleep(REJECTED_BACKOFF).await;
+                }
                 Ended::Stream(_) => {
                     tracing::error!("disconnected from controller {endpoint}: {ended}")
                 }
@@ -226,11 +237,15 @@ impl Session {
                     if batch.not_active.is_some() {
                         return Err(Ended::NotActive);
                     }
-                    if let Some(newest) = batch.leases.as_ref().filter(|it| **it != leases) {
-                        leases = newest.clone();
+                    let changed = batch.leases.clone().filter(|it| *it != leases);
+                    *waiting = self.received.take(batch)?;
+                    if waiting.is_some() {
+                        self.rejection.clear();
+                    }
+                    if let Some(changed) = changed {
+                        leases = changed;
                         self.hold(&leases);
                     }
-                    *waiting = self.received.take(batch)?;
                 }
                 Event::Room => {
                     let update = waiting.take().expect("there is room for what waits");

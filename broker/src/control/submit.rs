@@ -156,7 +156,7 @@ impl Controller {
                 };
                 let mut request = tonic::Request::new(grpc::DescribeQuorumRequest {
                     cluster_id: self.cluster_id.to_string(),
-                    seeks_active: false,
+                    ..Default::default()
                 });
                 request.set_timeout(deadline.saturating_duration_since(Instant::now()));
                 let answered = tokio::select! {

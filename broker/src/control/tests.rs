@@ -12,7 +12,9 @@ use tokio::time::timeout;
 
 use self::support::{CLUSTER, Ensemble, PATIENCE, TestController, create_topic};
 use super::membership::UPDATES_MAX;
-use super::{Controllers, Intent, Membership, Registration, Requester, SessionOptions, Update};
+use super::{
+    Controllers, Intent, Membership, Received, Registration, Requester, SessionOptions, Update,
+};
 
 /// A broker, as far as the controllers know one.
 struct Joined {
@@ -42,7 +44,8 @@ fn join(named: &TestController) -> Joined {
         },
     };
     let controllers = Controllers::new(vec![named.endpoint.clone()], BTreeMap::new());
-    let (membership, session, updates) = Membership::new(options, controllers, BTreeMap::new());
+    let (membership, session, updates) =
+        Membership::new(options, controllers, BTreeMap::new(), Received::default());
     tokio::spawn(session.run());
     Joined { membership, updates: Some(updates) }
 }
@@ -120,4 +123,26 @@ async fn metadata_that_waits_to_be_applied_does_not_hold_up_heartbeats() {
     slow.membership.intent.send_replace(Intent::ShutDown);
     let left = timeout(PATIENCE / 3, slow.membership.may_shutdown.wait_for(|it| *it)).await;
     assert!(left.is_ok(), "no heartbeat says that the broker wants to stop");
+}
+
+/// The controller may fence a broker whose stream has ended long before its lease expires.
+#[tokio::test]
+async fn a_broker_without_a_metadata_stream_does_not_rely_on_its_lease() {
+    let ensemble = ensemble();
+    let controller = ensemble.start(101).await;
+    let mut broker = join(&controller);
+    broker.apply();
+    for connected in [true, false, true] {
+        if connected {
+            ensemble.elect(&controller);
+        } else {
+            ensemble.store.depose();
+        }
+        let noticed = async {
+            while broker.membership.is_in_touch() != connected {
+                tokio::task::yield_now().await;
+            }
+        };
+        timeout(PATIENCE, noticed).await.expect("the lease follows the stream");
+    }
 }

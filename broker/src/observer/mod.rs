@@ -46,6 +46,9 @@ impl Observed for Observer {
     /// Logs recovered, registered, not fenced, and a lease that holds.
     fn ready(&self) -> Result<(), String> {
         let broker = &self.broker;
+        if let Some(conflict) = broker.membership.rejection.message() {
+            return Err(conflict);
+        }
         match *self.broker.membership.intent.borrow() {
             Intent::StayFenced => return Err("logs are still loading, or a disk is full".into()),
             Intent::ShutDown => return Err("stopping".into()),
@@ -98,6 +101,11 @@ impl Observed for Observer {
         );
         self.write_groups(page);
         self.write_standing(page);
+        page.gauge(
+            "janus_metadata_store_rejected",
+            "Whether this server rejects the metadata store as empty, outdated, forked, foreign or edited",
+            u8::from(self.broker.membership.rejection.message().is_some()),
+        );
         self.process.write(page);
     }
 }

@@ -36,6 +36,11 @@ impl Applier {
                 }
             };
             let Some(update) = update else { return };
+            // Not earlier: a start that the controller rejects must not make the next one unclean.
+            let directories = self.broker.replicas.directories();
+            if first && let Err(error) = directories.iter().try_for_each(|it| it.begin()) {
+                return tracing::error!("cannot remove the clean shutdown marker: {error}");
+            }
             self.apply(update).await;
             if std::mem::take(&mut first) {
                 self.recovered();

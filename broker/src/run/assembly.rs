@@ -10,10 +10,12 @@ use metadata::features::Build;
 use partition_log::Shared;
 use tokio::sync::mpsc;
 
-use super::storage::Storage;
-use super::{RunError, configuration, failed};
+use super::storage::{Storage, stored_metadata};
+use super::{RunError, configuration};
 use crate::broker::{Broker, Options};
-use crate::control::{Controllers, Membership, Registration, Session, SessionOptions, Update};
+use crate::control::{
+    Controllers, Membership, MetadataCheckpoint, Registration, Session, SessionOptions, Update,
+};
 use crate::groups::{self, Groups};
 use crate::limits::{ISR_QUEUE, OPEN_FILES, TAIL_CACHE_BYTES};
 use crate::memory::Memory;
@@ -29,6 +31,7 @@ use crate::replica::{
 pub(super) struct Assembly {
     pub(super) broker: Arc<Broker>,
     pub(super) session: Session,
+    pub(super) checkpoint: MetadataCheckpoint,
     pub(super) updates: mpsc::Receiver<Update>,
     pub(super) leaderships: mpsc::UnboundedReceiver<LeadershipChange>,
     pub(super) isr_changes: IsrChanges,
@@ -52,7 +55,7 @@ pub(super) fn assemble(
     let credentials = Credentials::new(secret.as_ref(), &cluster_id, Role::Broker, me);
     let token = credentials.token_text(Role::Broker, me);
     let directories = std::mem::take(&mut storage.directories);
-    directories.iter().try_for_each(LogDirectory::begin).map_err(failed)?;
+    let (checkpoint, received) = stored_metadata(&directories);
     let registration = Registration {
         id: me,
         incarnation: Uuid::new_v4(),
@@ -67,6 +70,7 @@ pub(super) fn assemble(
         SessionOptions { cluster_id: cluster_id.clone(), credentials, registration },
         Controllers::new(controllers(&settings), settings.peer_addresses()),
         lease_addresses,
+        received,
     );
     let metrics = Arc::new(Metrics::default());
     let (isr_wanted, isr_queue) = mpsc::channel(ISR_QUEUE);
@@ -101,6 +105,7 @@ pub(super) fn assemble(
     let settings = &broker.settings;
     Ok(Assembly {
         session,
+        checkpoint,
         updates,
         leaderships,
         isr_changes: IsrChanges {

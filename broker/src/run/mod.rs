@@ -69,6 +69,7 @@ pub async fn run(
     tokio::spawn(assembly.isr_changes.run());
     let maintenance = tokio::spawn(assembly.maintenance.run());
     let cleaner = tokio::spawn(assembly.cleaner.run());
+    tokio::spawn(assembly.checkpoint.clone().run(broker.membership.images.clone()));
     let observer = Arc::new(Observer::new(broker.clone()));
     for listener in ports.metrics {
         tokio::spawn(telemetry::serve(listener, observer.clone()));
@@ -91,6 +92,7 @@ pub async fn run(
     leave(&broker).await;
     maintenance.abort();
     cleaner.abort();
+    assembly.checkpoint.flush(&broker.membership.images).await;
     close(&broker).await?;
     drop((membership, storage));
     tracing::info!("stopped");
@@ -100,7 +102,8 @@ pub async fn run(
 /// Serves every listener once the first metadata is there.
 ///
 /// Until then clients wait in the kernel's queue, as at Kafka's brokers. An answer without brokers and
-/// topics would be believed: librdkafka forgets all, for good.
+/// topics would be believed: librdkafka forgets all, for good. If the metadata store is rejected, listeners open
+/// without metadata so that `janus status` can report it.
 fn serve(listeners: Vec<Bound>, broker: &Arc<Broker>) {
     let connections_max = broker.settings.i32("max.connections").max(1) as usize;
     let connections_max = connections_max.min(Semaphore::MAX_PERMITS);
@@ -111,9 +114,13 @@ fn serve(listeners: Vec<Bound>, broker: &Arc<Broker>) {
         let for_brokers = *listener.name == *broker.options.inter_broker_listener;
         let connections = if for_brokers { &of_brokers } else { &of_clients };
         let serving = server::serve(listener, broker.clone(), connections.clone());
-        let images = broker.membership.images.clone();
+        let membership = broker.membership.clone();
         tokio::spawn(async move {
-            images.first().await;
+            tokio::select! {
+                biased;
+                () = membership.images.first() => {}
+                () = membership.rejection.halted() => {}
+            }
             serving.await;
         });
     }
@@ -121,7 +128,8 @@ fn serve(listeners: Vec<Bound>, broker: &Arc<Broker>) {
 
 /// Controlled shutdown: the controller moves leaderships away first, within a bound.
 async fn leave(broker: &Broker) {
-    if !broker.settings.bool("controlled.shutdown.enable") {
+    let has_no_controller = broker.membership.rejection.reply().is_some();
+    if has_no_controller || !broker.settings.bool("controlled.shutdown.enable") {
         return;
     }
     tracing::info!("controlled shutdown");

@@ -1,11 +1,16 @@
 //! The log directories: opened, locked, and asked what an earlier run left.
 
+use std::collections::BTreeSet;
+use std::fs;
 use std::path::PathBuf;
 
 use config::Settings;
 use config::directory::{self, ClusterId, FormattedDirectory};
+use metadata::identity::Mark;
+use partition_log::{PartitionDirectory, topic_id_of};
 
 use super::{RunError, configuration, failed};
+use crate::control::{MetadataCheckpoint, Received};
 use crate::replica::LogDirectory;
 
 /// What the log directories say.
@@ -35,6 +40,27 @@ impl Storage {
         let previous_epoch = directories.iter().map(|it| it.clean_epoch).min().flatten();
         Ok(Self { locks, directories, cluster_id, previous_epoch })
     }
+}
+
+/// Reads what the directories show of the metadata store that they belong to.
+pub(super) fn stored_metadata(directories: &[LogDirectory]) -> (MetadataCheckpoint, Received) {
+    let paths: Vec<PathBuf> = directories.iter().map(|it| it.path.clone()).collect();
+    let (checkpoint, stored) = MetadataCheckpoint::open(&paths);
+    let logs = stored.is_none().then(|| mark_of_logs(directories)).flatten();
+    (checkpoint, Received::resume(stored, logs))
+}
+
+/// For directories without a checkpoint, such as those of an older release or of Apache Kafka. `None` if they have no
+/// logs. Unreadable logs are reported when they are opened.
+fn mark_of_logs(directories: &[LogDirectory]) -> Option<Mark> {
+    let entries = directories.iter().flat_map(|it| fs::read_dir(&it.path)).flatten().flatten();
+    let logs = entries.filter(|entry| {
+        let kind = PartitionDirectory::parse(&entry.file_name().to_string_lossy());
+        matches!(kind, Some(PartitionDirectory::Partition { .. }))
+    });
+    let topics: BTreeSet<_> = logs.filter_map(|it| topic_id_of(&it.path()).ok()?).collect();
+    let ids = directories.iter().map(|it| it.id).collect();
+    (!topics.is_empty()).then(|| Mark::of_logs(ids, topics))
 }
 
 /// The controllers do not take this broker for one of theirs.

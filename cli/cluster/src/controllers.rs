@@ -69,11 +69,13 @@ pub async fn describe_quorum(
     }
 }
 
-/// The newest epoch wins; within an epoch, an answer that names the active controller; then its own answer.
-fn rank(reply: &DescribeQuorumReply) -> (u32, u64, bool, bool) {
+/// The newest epoch wins; within an epoch, the response of the active controller, then one that reports a store
+/// conflict, then one that names the active controller.
+fn rank(reply: &DescribeQuorumReply) -> (u32, u64, bool, bool, bool) {
     let epoch = reply.epoch.unwrap_or_default();
     let knows = reply.active_id >= 0;
-    (epoch.generation, epoch.term, knows, knows && reply.active_id == reply.answered_by)
+    let is_active = knows && reply.active_id == reply.answered_by;
+    (epoch.generation, epoch.term, is_active, reply.store_conflict.is_some(), knows)
 }
 
 async fn ask(

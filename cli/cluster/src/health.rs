@@ -36,6 +36,10 @@ impl Problems {
 /// Judges everything else that the status says.
 pub(super) fn judge(status: &Status) -> (Health, Vec<String>) {
     let mut problems = Problems::default();
+    if let Some(problem) = &status.store_problem {
+        let health = if status.controller.is_some() { Health::Degraded } else { Health::Failing };
+        problems.add(health, problem.replace(char::is_control, " "));
+    }
     coordination(status, &mut problems);
     brokers(status, &mut problems);
     partitions(status, &mut problems);
@@ -77,7 +81,7 @@ fn coordination(status: &Status, problems: &mut Problems) {
     let all = controllers.len();
     // Of those that vote in a quorum of controllers most must run; with ZooKeeper one is enough.
     let needed = if status.mode.as_deref() == Some("zookeeper") { 1 } else { all / 2 + 1 };
-    if status.controller.is_none() && all > 0 {
+    if status.controller.is_none() && all > 0 && status.store_problem.is_none() {
         let up = all - down.len() - voteless.len();
         let why = match up < needed {
             true => format!(

@@ -13,6 +13,8 @@ pub struct Status {
     pub health: Health,
     /// What is wrong, the worst first.
     pub problems: Vec<String>,
+    /// Why servers reject the metadata store, and what to do. Also listed in `problems`.
+    pub store_problem: Option<String>,
     /// 22 characters, as Kafka writes a UUID.
     pub cluster_id: String,
     /// `None` where the cluster does not tell: it is not Janus, or we may not ask its controllers.

@@ -10,6 +10,7 @@ use grpc::auth::Secret;
 use super::controllers::{Quorum, fetch_image, tool_credentials};
 use super::health::{self, Health};
 use super::process::Process;
+use super::rejected_store::RejectedStore;
 use super::state::{ClusterState, Role, Server, ServerId, endpoints};
 use super::status::{
     ActiveController, BrokerState, BrokerStatus, ControllerRole, ControllerStatus, Status,
@@ -64,7 +65,12 @@ impl Status {
     /// Of a cluster that is not local: what its brokers tell, and its controllers to those who know
     /// its secret.
     pub async fn fetch(bootstrap: &str, secret: Option<&Secret>) -> Result<Self> {
-        let mut client = Client::connect(bootstrap).await?;
+        let mut client = match Client::connect(bootstrap).await {
+            Ok(client) => client,
+            Err(error) => {
+                return RejectedStore::fetch(bootstrap).await.map(of_rejected).ok_or(error);
+            }
+        };
         let view = View::fetch(&mut client).await?;
         let quorum = QuorumView::fetch(&mut client).await?;
         let mut status = of_remote(&view, quorum.as_ref());
@@ -234,6 +240,7 @@ fn of_local(
     }
     Status {
         is_local: true,
+        store_problem: reply.and_then(grpc::DescribeQuorumReply::store_problem),
         cluster_id: state.cluster_id.clone(),
         mode: Some(reply.map_or_else(|| state.mode.to_string(), |reply| reply.mode.clone())),
         generation: reply.map(|reply| reply.generation),
@@ -269,6 +276,7 @@ fn of_remote(view: &View, quorum: Option<&QuorumView>) -> Status {
         })
     });
     Status {
+        store_problem: quorum.and_then(|it| it.store_problem.clone()),
         bootstrap: addresses.join(","),
         controller: quorum.and_then(|quorum| {
             quorum.active.map(|id| ActiveController { id, epoch: quorum.epoch })
@@ -277,6 +285,13 @@ fn of_remote(view: &View, quorum: Option<&QuorumView>) -> Status {
         controllers: controllers.collect(),
         ..totals(Some(view))
     }
+}
+
+/// The status of a cluster whose brokers have no metadata.
+fn of_rejected(RejectedStore { cluster_id, quorum }: RejectedStore) -> Status {
+    let Status { controllers, store_problem, .. } = of_remote(&View::default(), Some(&quorum));
+    let (health, problems) = (Health::Failing, store_problem.iter().cloned().collect());
+    Status { health, problems, store_problem, cluster_id, controllers, ..totals(None) }
 }
 
 /// The counts, and nothing else.
@@ -292,6 +307,7 @@ fn totals(view: Option<&View>) -> Status {
     Status {
         health: Health::Healthy,
         problems: Vec::new(),
+        store_problem: None,
         is_local: false,
         cluster_id: view.and_then(|view| view.cluster_id.clone()).unwrap_or_default(),
         mode: None,

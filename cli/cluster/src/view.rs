@@ -10,7 +10,8 @@ use std::sync::Arc;
 use anyhow::Result;
 use grpc::auth::Credentials;
 use kafka::messages::{
-    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, MetadataResponse,
+    DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
+    MetadataResponse,
     describe_quorum::{PartitionData, TopicData},
 };
 use metadata::ClusterImage;
@@ -62,6 +63,8 @@ pub struct QuorumView {
     pub epoch: u64,
     pub committed_offset: Option<u64>,
     pub controllers: BTreeMap<i32, ControllerView>,
+    /// Why servers reject the metadata store.
+    pub store_problem: Option<String>,
 }
 
 /// A voter.
@@ -195,12 +198,25 @@ impl QuorumView {
 
     /// Asks the brokers; `None` when they do not tell.
     pub async fn fetch(client: &mut Client) -> Result<Option<Self>> {
+        let response = match client.call_controller(&Self::request()).await {
+            Ok(response) => Ok(response),
+            // Without an active controller, the metadata may still name a broker that is down.
+            Err(_) => client.call(&Self::request()).await,
+        };
+        Ok(response.ok().as_ref().and_then(Self::of))
+    }
+
+    pub(super) fn request() -> DescribeQuorumRequest {
         let partition = PartitionData { partition_index: 0 };
         let topic = TopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] };
-        let request = DescribeQuorumRequest { topics: vec![topic] };
-        let Ok(response) = client.call_controller(&request).await else { return Ok(None) };
+        DescribeQuorumRequest { topics: vec![topic] }
+    }
+
+    pub(super) fn of(response: &DescribeQuorumResponse) -> Option<Self> {
         let partition = response.topics.first().and_then(|topic| topic.partitions.first());
-        let Some(partition) = partition.filter(|it| it.error_code == 0) else { return Ok(None) };
+        let partition = partition.filter(|it| it.error_code == 0)?;
+        let message = partition.error_message.as_deref();
+        let problem = message.filter(|it| it.starts_with("metadata store"));
         let endpoint = |id: i32| {
             let node = response.nodes.iter().find(|node| node.node_id == id);
             let listener = node.and_then(|node| node.listeners.first());
@@ -208,7 +224,8 @@ impl QuorumView {
         };
         let heard_ms = partition.current_voters.iter().map(|voter| voter.last_fetch_timestamp);
         let silent = silent(&heard_ms.collect::<Vec<_>>());
-        Ok(Some(Self {
+        Some(Self {
+            store_problem: problem.map(str::to_owned),
             active: Some(partition.leader_id).filter(|id| *id >= 0),
             epoch: partition.leader_epoch.max(0) as u64,
             committed_offset: u64::try_from(partition.high_watermark).ok(),
@@ -226,7 +243,7 @@ impl QuorumView {
                     (voter.replica_id, view)
                 })
                 .collect(),
-        }))
+        })
     }
 }
 

@@ -4,25 +4,27 @@
 //! it to a `Term`, which serves until the epoch is over. Nothing survives a term but the store.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::slice;
 use std::sync::Arc;
 use std::time::Duration;
 
 use telemetry::events::{self, Milestone};
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use metadata::control::RegisterBroker;
 use metadata::features::{Build, Levels};
+use metadata::identity::{Conflict, ConflictKind, digest};
 use metadata::{
     Broker, BrokerId, ClusterImage, Command, CommitError, Controller, ControllerEpoch, Defaults,
-    Leadership, Listener, MetadataStore, Outcome, Record, decide,
+    Leadership, Listener, MetadataStore, Outcome, Record, TermStart, Uuid, decide,
 };
 
 use crate::batch::Request;
+use crate::broker_ports::BrokerPorts;
 use crate::features::Bootstrap;
 use crate::heartbeat::Heartbeats;
+use crate::identity::StoreGuard;
 use crate::metrics::Metrics;
 use crate::switch::Progress;
 use crate::term::{StepDown, Term};
@@ -30,6 +32,9 @@ use crate::watch::{Connections, Publication, Snapshot};
 
 /// Rest before a store that was unavailable is loaded again.
 const RELOAD_DELAY: Duration = Duration::from_millis(200);
+/// A rejected store is loaded again after this time, and then less often: it may have been repaired.
+const RECHECK_BACKOFF: Duration = Duration::from_millis(500);
+const RECHECK_BACKOFF_MAX: Duration = Duration::from_secs(4);
 
 /// What the driver is told once, at its start.
 #[derive(Debug)]
@@ -90,6 +95,8 @@ pub struct Driver {
     pub heartbeats: Arc<Heartbeats>,
     pub connections: Connections,
     pub publication: Arc<Publication>,
+    pub store_guard: Arc<StoreGuard>,
+    pub ports: Arc<BrokerPorts>,
     pub metrics: Arc<Metrics>,
     /// How far the switch to another store is.
     pub switch: Arc<Progress>,
@@ -105,14 +112,15 @@ impl Driver {
             info!("Elected as the active controller in epoch {epoch}");
             events::note(Milestone::Elected, format_args!("epoch {epoch}"));
             self.metrics.elections.increment();
-            let ended = self.lead(epoch, &mut leadership).await;
-            self.publication.withdraw();
+            let ended = self.lead_when_admitted(epoch, &mut leadership).await;
             match ended {
                 StepDown::Left(mode) => {
                     info!("Resigned: the cluster switched to {} mode", mode.serves.mode());
                     fenced = Some(epoch);
                 }
-                StepDown::Lost => info!("Resigned: lost leadership of epoch {epoch}"),
+                StepDown::Lost | StepDown::Rejected(_) => {
+                    info!("Resigned: lost leadership of epoch {epoch}")
+                }
                 StepDown::Store(error @ CommitError::Fenced { .. }) => {
                     info!("Resigned: {error}");
                     fenced = Some(epoch);
@@ -158,6 +166,36 @@ impl Driver {
         }
     }
 
+    /// Leads in `epoch`. While the store is rejected this controller keeps the leadership without serving, so that no
+    /// controller that knows less takes over.
+    async fn lead_when_admitted(
+        &mut self,
+        epoch: ControllerEpoch,
+        leadership: &mut watch::Receiver<Leadership>,
+    ) -> StepDown {
+        let mut backoff = RECHECK_BACKOFF;
+        loop {
+            let ended = self.lead(epoch, leadership).await;
+            if self.publication.current().is_some() {
+                backoff = RECHECK_BACKOFF;
+            }
+            if !matches!(ended, StepDown::Rejected(_)) {
+                self.store_guard.advance();
+            }
+            self.publication.withdraw();
+            let StepDown::Rejected(conflict) = &ended else { return ended };
+            // A deposed controller also finds itself behind, so only a repeated finding is reported.
+            if backoff > RECHECK_BACKOFF {
+                self.store_guard.halt(conflict);
+            }
+            match timeout(backoff, leadership.changed()).await {
+                Ok(Ok(())) => return ended,
+                Ok(Err(_)) => return StepDown::Shutdown,
+                Err(_) => backoff = (backoff * 2).min(RECHECK_BACKOFF_MAX),
+            }
+        }
+    }
+
     async fn lead(
         &mut self,
         epoch: ControllerEpoch,
@@ -171,10 +209,26 @@ impl Driver {
                 return changed.map_or(StepDown::Shutdown, |()| StepDown::Lost);
             }
         };
+        if let Some(conflict) = self.store.conflict() {
+            return StepDown::Rejected(conflict);
+        }
         let (offset, image) = match loaded {
-            Ok(loaded) => loaded,
+            Ok((offset, image)) => (offset, Arc::new(image)),
+            Err(CommitError::Fenced { current, .. }) if current < epoch => {
+                return StepDown::Rejected(lacks_generation(epoch));
+            }
             Err(error) => return error.into(),
         };
+        if let Some(found) = image.cluster_id.as_ref().filter(|it| ***it != self.options.cluster_id)
+        {
+            let expected = self.options.cluster_id.clone();
+            return StepDown::Foreign(ForeignStore { found: found.to_string(), expected });
+        }
+        let start = TermStart { epoch, nonce: Uuid::new_v4(), offset, fingerprint: digest(&image) };
+        let loaded = Snapshot { epoch, offset, image: image.clone() };
+        if let Err(conflict) = self.store_guard.admit(&loaded, start) {
+            return StepDown::Rejected(conflict);
+        }
         for (offset, image) in self.store.recent() {
             self.publication.remember(Snapshot { epoch, offset, image: Arc::new(image) });
         }
@@ -186,19 +240,12 @@ impl Driver {
             started.elapsed().as_millis()
         );
         events::note(Milestone::Loaded, format_args!("offset {offset}"));
-        if let Some(found) = image.cluster_id.as_ref().filter(|it| ***it != self.options.cluster_id)
-        {
-            let expected = self.options.cluster_id.clone();
-            return StepDown::Foreign(ForeignStore { found: found.to_string(), expected });
-        }
         let Options { build, pinned_features, .. } = &self.options;
         let features = match image.cluster_id {
             None => Some(self.bootstrap.command(build, pinned_features).await),
             Some(_) => None,
         };
-        Term::begin(self, Snapshot { epoch, offset, image: Arc::new(image) }, features)
-            .run(leadership)
-            .await
+        Term::begin(self, loaded, start, features).run(leadership).await
     }
 }
 
@@ -227,7 +274,7 @@ impl Driver {
     /// stream any more, and its port belongs to the new one.
     fn is_replaced(&self, old: &Broker, new: &RegisterBroker) -> bool {
         let addresses = |listeners: &[Listener]| -> Vec<(String, u16)> {
-            self.probed(listeners).iter().map(|it| (it.host.clone(), it.port)).collect()
+            self.ports.listeners(listeners).iter().map(|it| (it.host.clone(), it.port)).collect()
         };
         self.options.fence_on_process_death
             && !old.fenced
@@ -235,24 +282,9 @@ impl Driver {
             && self.connections.streams(old.id, old.epoch).is_none_or(|streams| streams == 0)
             && addresses(&old.listeners) == addresses(&new.listeners)
     }
+}
 
-    /// host:port at which a broker is probed. Its process has ended if all of them refuse.
-    pub(crate) fn probe_addresses(&self, broker: &Broker) -> Vec<String> {
-        if let Some(address) = self.options.addresses.get(&broker.id) {
-            return vec![address.clone()];
-        }
-        let address = |Listener { host, port, .. }: &Listener| match host.contains(':') {
-            true => format!("[{host}]:{port}"),
-            false => format!("{host}:{port}"),
-        };
-        self.probed(&broker.listeners).iter().map(address).collect()
-    }
-
-    /// The listener between brokers. Where its name is not known here, none may be left out: another one may be
-    /// advertised with an address that means something to clients only, and refuses while the broker lives.
-    fn probed<'a>(&self, listeners: &'a [Listener]) -> &'a [Listener] {
-        let name = &self.options.inter_broker_listener;
-        let named = listeners.iter().find(|listener| listener.name == *name);
-        named.map_or(listeners, slice::from_ref)
-    }
+/// The store that should serve after a mode switch or a recovery has no record of it.
+fn lacks_generation(epoch: ControllerEpoch) -> Conflict {
+    ConflictKind::Empty.because(format!("it has no metadata of generation {}", epoch.generation))
 }

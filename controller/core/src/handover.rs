@@ -68,7 +68,7 @@ impl Handover {
                 let mut client = peers.connect(id).await.ok()?;
                 let mut request = tonic::Request::new(DescribeQuorumRequest {
                     cluster_id: peers.cluster_id.to_string(),
-                    seeks_active: false,
+                    ..Default::default()
                 });
                 request.set_timeout(ASK_DEADLINE);
                 let reply = client.describe_quorum(request).await.ok()?.into_inner();

@@ -17,12 +17,14 @@
 //! its trait `MetadataStore`.
 
 pub mod batch;
+pub mod broker_ports;
 mod changes;
 pub mod driver;
 mod epoch;
 pub mod features;
 mod handover;
 pub mod heartbeat;
+pub mod identity;
 pub mod liveness;
 pub mod metrics;
 pub mod node;

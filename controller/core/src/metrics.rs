@@ -12,6 +12,7 @@ use metadata::features::{Build, TABLE};
 use metadata::{ClusterImage, ControllerId, Coordination, Leadership, Partition};
 use telemetry::{Counter, Histogram, Kind, Observed, Page, Process};
 
+use crate::identity::StoreGuard;
 use crate::quorum::Quorum;
 use crate::switch::Progress;
 use crate::watch::{Connections, Publication};
@@ -64,6 +65,7 @@ pub(crate) struct Observer {
     pub(crate) publication: Arc<Publication>,
     pub(crate) connections: Connections,
     pub(crate) metrics: Arc<Metrics>,
+    pub(crate) store_guard: Arc<StoreGuard>,
     pub(crate) process: Process,
     pub(crate) switch: Arc<Progress>,
 }
@@ -71,6 +73,9 @@ pub(crate) struct Observer {
 impl Observed for Observer {
     /// Some controller is active, and if it is this one, it serves.
     fn ready(&self) -> Result<(), String> {
+        if let Some(conflict) = self.store_guard.conflict() {
+            return Err(conflict);
+        }
         match self.leadership.borrow().leader {
             None => Err("no active controller is known".into()),
             Some(leader) if leader == self.id && self.publication.current().is_none() => {
@@ -194,6 +199,11 @@ impl Observer {
             "janus_controller_term",
             "Controller term; increases with each controller election",
             epoch.term,
+        );
+        page.gauge(
+            "janus_metadata_store_rejected",
+            "Whether this server rejects the metadata store as empty, outdated, forked, foreign or edited",
+            u8::from(self.store_guard.conflict().is_some()),
         );
         let (frozen, copied) = {
             let report = self.switch.report();

@@ -14,10 +14,12 @@ use grpc::Leases;
 use grpc::auth::{Credentials, Guard, Role, Secret};
 use telemetry::Process;
 
+use crate::broker_ports::BrokerPorts;
 use crate::driver::{Driver, Options};
 use crate::features::{Bootstrap, Builds};
 use crate::handover::Handover;
 use crate::heartbeat::Heartbeats;
+use crate::identity::{CheckpointFile, Monitor, StoreGuard};
 use crate::metrics::{Metrics, Observer};
 use crate::peers::Peers;
 use crate::quorum::Quorum;
@@ -42,6 +44,8 @@ pub struct Node {
     pub secret: Option<Secret>,
     /// Where it is watched (`janus.metrics.listener`).
     pub watched: Vec<TcpListener>,
+    /// `None`: the identity of the store is kept in memory only.
+    pub checkpoint: Option<CheckpointFile>,
 }
 
 impl Node {
@@ -86,13 +90,20 @@ impl Node {
         stop: BoxFuture<'static, ()>,
     ) -> anyhow::Result<()> {
         let quorum: Arc<dyn Quorum> = Arc::new(coordination.clone());
-        let Node { options, heartbeat_interval, session_timeout, secret, watched } = self;
+        let Node { options, heartbeat_interval, session_timeout, secret, watched, checkpoint } =
+            self;
         let me = options.me.clone();
         let cluster_id: Arc<str> = options.cluster_id.as_str().into();
         let heartbeats =
             Heartbeats::new(session_timeout, heartbeat_interval, coordination.witnesses());
         let heartbeats = Arc::new(heartbeats);
         let (connections, publication) = (Connections::default(), Arc::new(Publication::default()));
+        let store_guard = Arc::new(StoreGuard::new(publication.clone(), connections.clone()));
+        let monitor = Monitor::open(store_guard.clone(), coordination.clone(), checkpoint);
+        let ports =
+            BrokerPorts::new(options.inter_broker_listener.clone(), options.addresses.clone());
+        let ports = Arc::new(ports);
+        let probes = options.fence_on_process_death || options.probe_on_takeover;
         let (sender, requests) = mpsc::channel(QUEUE_REQUESTS);
         let (urgent_sender, urgent) = mpsc::channel(QUEUE_HEARTBEATS);
         let milliseconds = |duration: Duration| duration.as_millis().try_into().unwrap_or(u32::MAX);
@@ -125,6 +136,7 @@ impl Node {
             live: heartbeats.live(),
             connections: connections.clone(),
             builds: Builds::new(options.build.clone(), &options.pinned_features, peers.clone()),
+            store_guard: store_guard.clone(),
             sought: Sought::new(session_timeout),
             collection: Collection::default(),
         };
@@ -146,6 +158,7 @@ impl Node {
             publication: publication.clone(),
             connections: connections.clone(),
             metrics: metrics.clone(),
+            store_guard: store_guard.clone(),
             process: Process::default(),
             switch: coordination.progress().clone(),
         });
@@ -163,6 +176,8 @@ impl Node {
             heartbeats: heartbeats.clone(),
             connections,
             publication: publication.clone(),
+            store_guard,
+            ports: ports.clone(),
             metrics,
             switch: coordination.progress().clone(),
         };
@@ -170,6 +185,7 @@ impl Node {
             stop.await;
             info!("Stopping");
             handover.leave().await;
+            monitor.persist().await;
             publication.withdraw();
         };
         let ended = tokio::select! {
@@ -181,6 +197,9 @@ impl Node {
             () = coordination.show() => Err(anyhow!("the metadata store has stopped")),
             never = coordination.show_prepared() => never,
             never = coordination.follow(&peers, &publication) => never,
+            never = monitor.maintain() => never,
+            never = monitor.follow_leader(&peers, &ports) => never,
+            never = ports.run(), if probes => never,
             never = standby.run() => never,
             never = heartbeats.follow() => never,
             never = handover.follow(&heartbeats) => never,

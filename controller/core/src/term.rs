@@ -18,8 +18,11 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info};
 
+use metadata::features::DATA_SAFETY;
+use metadata::identity::Conflict;
 use metadata::{
-    Broker, BrokerId, ClusterImage, Command, CommitError, Leadership, Mode, Offset, Record,
+    Broker, BrokerId, ClusterImage, Command, CommitError, Leadership, Lineage, Mode, Offset,
+    Record, TermStart,
 };
 
 use crate::batch::{self, BATCH_COMMANDS_MAX, Batch, Commit, Request, Rest};
@@ -49,6 +52,8 @@ enum Event {
     ConnectionsChanged,
     /// Every port refuses at which a broker was probed.
     Probed(Probe),
+    /// A server has seen metadata that this term does not continue.
+    Disputed,
     /// The next deadline has passed.
     Timer,
     /// The store knows of another leadership.
@@ -78,6 +83,8 @@ pub(crate) enum StepDown {
     Left(Mode),
     Store(CommitError),
     Foreign(ForeignStore),
+    /// The store does not continue the history of the cluster.
+    Rejected(Conflict),
     Shutdown,
 }
 
@@ -114,6 +121,9 @@ struct InFlight {
 pub(crate) struct Term<'a> {
     driver: &'a mut Driver,
     committed: Snapshot,
+    start: TermStart,
+    /// The store must be reviewed before the next batch.
+    disputed: bool,
     received: Vec<Request>,
     queue: VecDeque<Request>,
     in_flight: Option<InFlight>,
@@ -135,6 +145,7 @@ impl<'a> Term<'a> {
     pub(crate) fn begin(
         driver: &'a mut Driver,
         committed: Snapshot,
+        start: TermStart,
         features: Option<Command>,
     ) -> Self {
         let mut queue = VecDeque::from_iter(features.map(Request::internal));
@@ -155,10 +166,14 @@ impl<'a> Term<'a> {
         // Before anybody can send a heartbeat to this term.
         driver.heartbeats.begin(&committed.image, committed.offset);
         driver.connections.begin();
+        driver.ports.track(&committed.image);
         driver.publication.publish(committed.clone(), None);
         let mut term = Self {
             driver,
             committed,
+            start,
+            // Reports may have arrived since the store was admitted.
+            disputed: true,
             received: Vec::with_capacity(BATCH_COMMANDS_MAX),
             queue,
             in_flight: None,
@@ -180,6 +195,12 @@ impl<'a> Term<'a> {
         let mut connections = self.driver.connections.subscribe();
         let mut switch = self.driver.switch.subscribe();
         loop {
+            if self.in_flight.is_none()
+                && std::mem::take(&mut self.disputed)
+                && let Err(conflict) = self.driver.store_guard.review(&self.committed)
+            {
+                return StepDown::Rejected(conflict);
+            }
             if let Some(mode) = self.successor(&mut switch) {
                 return self.leave(mode).await;
             }
@@ -195,6 +216,7 @@ impl<'a> Term<'a> {
                     Ok(()) => Event::LeadershipChanged,
                     Err(_) => Event::Shutdown,
                 },
+                () = self.driver.store_guard.disputed() => Event::Disputed,
                 Some(committed) = commit => Event::Committed(committed),
                 changed = self.driver.live.changed() => match changed {
                     Ok(()) => Event::LiveChanged,
@@ -229,6 +251,7 @@ impl<'a> Term<'a> {
             Event::LiveChanged => self.fence_absent(),
             Event::ConnectionsChanged => self.probe_disconnected(),
             Event::Probed(probe) => self.probed(probe),
+            Event::Disputed => self.disputed = true,
             Event::Timer => self.timer(),
             // Looked at before the next batch.
             Event::SwitchChanged => {}
@@ -288,7 +311,9 @@ impl<'a> Term<'a> {
             let (image, queue) = (&self.committed.image, &mut self.queue);
             let Batch { commit, rest, finished } =
                 Batch::assemble(image, queue, commands_max, |image, command| {
-                    driver.decide(image, command)
+                    let (mut before, outcome) = driver.decide(image, command);
+                    before.splice(..0, lineage_record(image, self.start));
+                    (before, outcome)
                 });
             let Some(commit) = commit else {
                 self.settle();
@@ -368,6 +393,10 @@ impl<'a> Term<'a> {
         let InFlight { before, finished, records, deciding, decided_at, .. } = batch;
         let (committing, offset) = (decided_at.elapsed(), self.committed.offset);
         self.answer(finished);
+        if before.level() < self.committed.image.level() {
+            // The lineage starts with the next command.
+            self.queue.push_back(Request::internal(Command::Reconcile));
+        }
         let metrics = &self.driver.metrics;
         metrics.deciding.record(deciding);
         metrics.committing.record(committing);
@@ -385,6 +414,7 @@ impl<'a> Term<'a> {
             debug!("{timing}");
         } else {
             log_brokers(&before, &self.committed.image);
+            self.driver.ports.track(&self.committed.image);
             info!("{timing}");
             let of = format_args!("offset {offset}");
             events::note_earlier(Milestone::Decided, of, committing);
@@ -450,7 +480,7 @@ impl<'a> Term<'a> {
             {
                 continue;
             }
-            let addresses = self.driver.probe_addresses(&broker);
+            let addresses = self.driver.ports.to_probe(&broker);
             if !addresses.is_empty() {
                 let task = self.probes.spawn(probe_ports(id, broker_epoch, addresses));
                 self.probing.insert(id, Probing { broker_epoch, task });
@@ -478,6 +508,7 @@ impl<'a> Term<'a> {
             self.probing.remove(&id);
         }
         if !self.driver.connections.is_connected(id, broker_epoch) {
+            self.driver.ports.forget(id);
             self.to_fence.insert(id, (broker_epoch, "its process has exited"));
         }
     }
@@ -514,6 +545,13 @@ impl<'a> Term<'a> {
             }
         }
     }
+}
+
+/// The record that must precede every other change of a term, unless the image has it already.
+fn lineage_record(image: &ClusterImage, start: TermStart) -> Option<Record> {
+    let lineage = image.lineage.as_deref();
+    let is_due = image.level() >= DATA_SAFETY && lineage.is_none_or(|it| !it.ends_with(&start));
+    is_due.then(|| Record::Lineage(Lineage::extended(lineage, start)))
 }
 
 /// Returns when the process of a broker has ended. Its ports go on refusing then, so one is asked after the other.

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use grpc::{Leases, MetadataBatch};
-use metadata::{BrokerId, ClusterImage, ControllerEpoch, Offset, Record, codec};
+use metadata::{BrokerId, ClusterImage, ControllerEpoch, Offset, Position, Record, codec};
 use mutants::Mutant;
 
 use crate::epoch;
@@ -35,6 +35,10 @@ pub struct Snapshot {
 type StateId = (u32, Offset);
 
 impl Snapshot {
+    pub fn position(&self) -> Position {
+        Position { epoch: self.epoch, offset: self.offset }
+    }
+
     fn state(&self) -> StateId {
         (self.epoch.generation, self.offset)
     }
@@ -140,7 +144,7 @@ impl Publication {
     }
 
     /// The image that a broker says it has.
-    fn find(&self, generation: u32, offset: Offset) -> Option<Snapshot> {
+    pub(crate) fn find(&self, generation: u32, offset: Offset) -> Option<Snapshot> {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.iter().rev().find(|it| it.state() == (generation, offset)).cloned()
     }

@@ -1,10 +1,9 @@
 //! Has the process behind a port ended?
 //!
 //! A process that dies closes its sockets: its connections break, and from then on its port refuses new
-//! ones. A network that drops packets does neither, nor does a process that is paused. So only a refused
-//! connection is a proof. Where there is none, a session or an election timeout has to decide.
-//!
-//! Three questions are asked, each with a patience of its own:
+//! ones. A network that drops packets does neither, nor does a paused process. A firewall or a stopped proxy
+//! also refuses connections, so a refusal is only a hint: callers act on it for a peer that they have reached
+//! before ([`accepts`]), and epochs and leases keep a wrong guess safe.
 //!
 //! - [`refuses_at_once`]: is my leader dead? Controllers of a raft quorum ask before they vote.
 //! - [`until_refused`]: the active controller asks about a broker whose stream broke.
@@ -35,6 +34,11 @@ const PAUSE: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Between two attempts at a process that lives.
 const AGAIN_AFTER: Duration = Duration::from_millis(250);
+
+/// Whether a connection can be established.
+pub async fn accepts(address: &str) -> bool {
+    matches!(timeout(LONG.deadline, TcpStream::connect(address)).await, Ok(Ok(_)))
+}
 
 /// True iff the port refuses connections, now. The answer comes within 100 ms.
 pub async fn refuses_at_once(address: &str) -> bool {
@@ -84,6 +88,7 @@ async fn refuses(address: &str, patience: &Patience) -> bool {
 }
 
 async fn refused(address: &str, open_for: Duration) -> bool {
+    let started = Instant::now();
     loop {
         match TcpStream::connect(address).await {
             Err(error) => return is_refusal(&error),
@@ -91,7 +96,8 @@ async fn refused(address: &str, open_for: Duration) -> bool {
             // resets the connection a moment later.
             Ok(mut stream) => match timeout(open_for, stream.read(&mut [0])).await {
                 Err(_) | Ok(Ok(1..)) => return false,
-                Ok(Ok(0) | Err(_)) => sleep(PAUSE).await,
+                // A proxy may accept and close indefinitely, so back off.
+                Ok(Ok(0) | Err(_)) => sleep(PAUSE.max(started.elapsed() / 2)).await,
             },
         }
     }

@@ -34,6 +34,8 @@ pub(crate) struct Cursor {
     pub(crate) version: i32,
     /// The format version of the tree.
     pub(crate) format: u32,
+    /// See [`OffsetJson::digest`].
+    pub(crate) digest: Option<u64>,
 }
 
 /// Why a transaction is not known to be applied.
@@ -51,11 +53,17 @@ pub(crate) enum WriteError {
     /// It is not known whether this was applied, or somebody must do something.
     #[error("{0}")]
     Unknown(String),
+    /// A znode is missing or malformed.
+    #[error("{0}")]
+    Edited(String),
 }
 
 impl From<ReadError> for WriteError {
     fn from(error: ReadError) -> Self {
-        Self::Unknown(error.to_string())
+        match error {
+            ReadError::Malformed { .. } => Self::Edited(error.to_string()),
+            _ => Self::Unknown(error.to_string()),
+        }
     }
 }
 
@@ -96,9 +104,9 @@ pub(crate) async fn write(
 /// Makes sure that nothing which was sent earlier in this term is still under way. Returns the token of the
 /// transaction that was applied last.
 pub(crate) async fn settle(term: &Term) -> Result<(Cursor, Uuid), WriteError> {
-    let (_, OffsetJson { offset, commit: last, version: format }, version) =
+    let (_, OffsetJson { offset, commit: last, version: format, digest }, version) =
         read_fences(&term.client).await?;
-    let (cursor, token) = (Cursor { offset, version, format }, Uuid::new_v4());
+    let (cursor, token) = (Cursor { offset, version, format, digest }, Uuid::new_v4());
     Ok((write_at(term, cursor, offset, token, Vec::new()).await?, last))
 }
 
@@ -162,7 +170,7 @@ async fn try_write(
     let mut writer = client.new_check_writer(CONTROLLER_EPOCH, epoch_version)?;
     writer.add_set_data(
         OFFSET,
-        &signs::offset(cursor.format, offset, token),
+        &signs::offset(cursor.format, offset, token, cursor.digest),
         Some(cursor.version),
     )?;
     for change in changes {
@@ -208,7 +216,7 @@ async fn create_offset(
     Cursor { offset, format, .. }: Cursor,
 ) -> Result<(), Error> {
     for (path, data) in
-        [(JANUS, signs::format(format)), (OFFSET, signs::offset(format, offset, Uuid::nil()))]
+        [(JANUS, signs::format(format)), (OFFSET, signs::offset(format, offset, Uuid::nil(), None))]
     {
         match retried(|| client.create(path, &data, &PERSISTENT)).await {
             Ok(_) | Err(Error::NodeExists) => {}
@@ -264,6 +272,7 @@ pub(crate) async fn read_fences(client: &Client) -> Result<(u64, OffsetJson, i32
     });
     let mut next = |path: &str| match values.next() {
         Some(Ok(value)) => Ok(value),
+        Some(Err(Error::NoNode)) => Err(WriteError::Edited(format!("{path} was deleted"))),
         Some(Err(error)) => Err(WriteError::Unknown(format!("{path}: {error}"))),
         None => Err(WriteError::Unknown(format!("{path}: no response"))),
     };

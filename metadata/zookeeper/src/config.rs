@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use metadata::{ControllerId, Uuid};
+use metadata::identity::{Conflict, ConflictKind};
 
 /// Everything that [`crate::ZooKeeperStore::open`] needs to know.
 #[derive(Clone, Debug)]
@@ -72,6 +73,19 @@ pub enum OpenError {
     /// What is stored there cannot be read, because a newer program wrote it or it is damaged.
     #[error("ZooKeeper {connect}: {reason}")]
     Unreadable { connect: String, reason: String },
+}
+
+impl OpenError {
+    /// How a running controller reports that its ensemble was wiped or exchanged.
+    pub(crate) fn conflict(&self) -> Option<Conflict> {
+        match self {
+            Self::Lost { .. } => Some(ConflictKind::Empty.because("its znodes are gone")),
+            Self::Foreign { found, .. } => {
+                Some(ConflictKind::Foreign.because(format!("it belongs to cluster {found:?}")))
+            }
+            _ => None,
+        }
+    }
 }
 
 /// Shortest session that is worth asking for: two ticks of the shortest useful tick.

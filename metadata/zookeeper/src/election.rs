@@ -107,6 +107,7 @@ impl Election {
                 }
                 Err(SessionError::Refused(error)) => {
                     tracing::error!("{error}");
+                    standing.set_conflict(error.conflict());
                     tell(Err(error));
                     sleep(REPAIR_PAUSE).await;
                     continue;
@@ -120,6 +121,7 @@ impl Election {
             };
             tell(Ok(()));
             let began = Instant::now();
+            standing.set_conflict(None);
             standing.begin_session(&session.bulk);
             let leased = lease::keep(&session.client, |renewal| {
                 standing.set_lease(renewal.is_some());

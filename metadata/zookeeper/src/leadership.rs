@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use metadata::identity::Conflict;
 use metadata::{BrokerId, ControllerEpoch, ControllerId, Leadership, Mode};
 use tokio::sync::watch;
 use zookeeper_client::Client;
@@ -34,6 +35,7 @@ struct State {
     lease_runs: bool,
     /// How often the lease has run out.
     lapses: u64,
+    conflict: Option<Conflict>,
     session: Option<(Client, Duration)>,
     term: Option<Term>,
     candidates: BTreeMap<ControllerId, String>,
@@ -47,6 +49,7 @@ impl Standing {
                 seen,
                 lease_runs: false,
                 lapses: 0,
+                conflict: None,
                 session: None,
                 term: None,
                 candidates: BTreeMap::new(),
@@ -68,6 +71,15 @@ impl Standing {
     /// The record that says which store serves, as it was read last.
     pub(crate) fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
         self.mode.subscribe()
+    }
+
+    /// Why the znodes must not be served.
+    pub(crate) fn conflict(&self) -> Option<Conflict> {
+        self.lock().conflict.clone()
+    }
+
+    pub(crate) fn set_conflict(&self, conflict: Option<Conflict>) {
+        self.lock().conflict = conflict;
     }
 
     pub(crate) fn set_mode(&self, mode: Option<Mode>) {

@@ -33,7 +33,7 @@ pub(crate) async fn load(client: &Client) -> Result<Loaded, WriteError> {
         if (before.0, before.2) == (term, version) {
             tracing::debug!("loaded the tree at offset {}", offset.offset);
             let format = offset.version.max(format_at(tree.image.level()));
-            let cursor = Cursor { offset: offset.offset, version, format };
+            let cursor = Cursor { offset: offset.offset, version, format, digest: offset.digest };
             return Ok(Loaded { cursor, tree });
         }
     }

@@ -120,7 +120,7 @@ async fn check_membership(
 async fn create_missing(client: &Client, term: u64) -> Result<(), Error> {
     let base = BASE.into_iter().map(|path| match path {
         JANUS => (path, signs::format(json::FORMAT_VERSION)),
-        OFFSET => (path, signs::offset(json::FORMAT_VERSION, 0, Uuid::nil())),
+        OFFSET => (path, signs::offset(json::FORMAT_VERSION, 0, Uuid::nil(), None)),
         FEATURE => (path, json::features(&ClusterImage::default())),
         _ => (path, Vec::new()),
     });

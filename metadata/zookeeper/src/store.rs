@@ -10,6 +10,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::{BoxFuture, FutureExt};
 use metadata::codec::encode_records;
+use metadata::features::DATA_SAFETY;
+use metadata::identity::{Conflict, ConflictKind, digest};
 use metadata::{
     BATCH_BYTES_MAX, BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId,
     Leadership, MetadataStore, Mode, Offset, Position, Record, Uuid, switch,
@@ -82,6 +84,13 @@ struct Tree {
     epoch: ControllerEpoch,
     cursor: Cursor,
     image: ClusterImage,
+}
+
+impl Tree {
+    /// Whether the znodes hold what the last commit left.
+    fn is_intact(&self) -> bool {
+        self.cursor.digest.is_none_or(|committed| committed == digest(&self.image))
+    }
 }
 
 /// The ensemble as one store sees it.
@@ -264,11 +273,14 @@ impl ZooKeeperStore {
         known: &mut Known,
     ) -> Result<(Offset, ClusterImage), CommitError> {
         let lapses = self.standing.lapses();
-        if known.lapses == lapses || !self.recall(term, known).await? {
+        let is_intact = known.tree.as_ref().is_some_and(Tree::is_intact);
+        if known.lapses == lapses || !is_intact || !self.recall(term, known).await? {
             self.read_in_term(term, known).await?;
         }
         known.lapses = lapses;
         let tree = known.tree.as_ref().expect("it has just been read or recalled");
+        let edited = || ConflictKind::Edited.because("another client changed or deleted znodes");
+        self.standing.set_conflict((!tree.is_intact()).then(edited));
         self.committed.store(tree.cursor.offset, Ordering::Relaxed);
         Ok((tree.cursor.offset, tree.image.clone()))
     }
@@ -353,6 +365,7 @@ impl ZooKeeperStore {
         for (done, Step { changes, image }) in steps.into_iter().enumerate() {
             let (epoch, token) = (term.epoch, Uuid::new_v4());
             known.unsettled = Some(Unsettled { epoch, commit: Some((token, image.clone())) });
+            cursor.digest = (image.level() >= DATA_SAFETY).then(|| digest(&image));
             let write = timed(commit::write(term, cursor, token, changes));
             cursor = match self.while_leading(term, write).await {
                 Ok(cursor) => cursor,
@@ -371,6 +384,8 @@ impl ZooKeeperStore {
             known.tree = Some(Tree { epoch, cursor, image });
             known.unsettled = None;
         }
+        // A mode switch may overwrite an edited tree.
+        self.standing.set_conflict(None);
         self.committed.store(cursor.offset, Ordering::Relaxed);
         Ok(cursor.offset)
     }
@@ -406,6 +421,10 @@ impl ZooKeeperStore {
                         CommitError::Unavailable(error.to_string())
                     }
                     WriteError::Unknown(reason) => CommitError::Unavailable(reason),
+                    WriteError::Edited(reason) => {
+                        self.standing.set_conflict(Some(ConflictKind::Edited.because(&reason)));
+                        CommitError::Unavailable(reason)
+                    }
                 })
             }
         }
@@ -442,6 +461,10 @@ impl ZooKeeperStore {
 impl MetadataStore for ZooKeeperStore {
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.standing.leadership()
+    }
+
+    fn conflict(&self) -> Option<Conflict> {
+        self.standing.conflict()
     }
 
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {

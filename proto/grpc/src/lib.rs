@@ -17,3 +17,19 @@ pub use generated::*;
 
 /// Largest message that either side receives. A batch is cut at 1 MiB, so nothing comes near it.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+impl DescribeQuorumReply {
+    /// Describes a conflict between the metadata store and any server, with the remedy.
+    pub fn store_problem(&self) -> Option<String> {
+        if let Some(conflict) = &self.store_conflict {
+            return Some(conflict.message.clone());
+        }
+        (!self.store_rejected_by.is_empty()).then(|| {
+            format!(
+                "metadata store rejected by {}, whose data belongs to another store with the same cluster \
+                 id; check the data directories and controller addresses there",
+                self.store_rejected_by.join(", ")
+            )
+        })
+    }
+}

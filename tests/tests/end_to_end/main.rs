@@ -29,6 +29,7 @@ mod restarts;
 mod shipped;
 mod shop;
 mod storage;
+mod store_identity;
 mod switches;
 mod upgrades;
 mod voters;

@@ -117,6 +117,7 @@ fn a_cluster_goes_on_without_its_store_which_takes_nothing_over_when_it_returns(
 #[test]
 fn an_ensemble_that_comes_back_empty_is_not_taken_for_a_new_cluster() {
     with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {
+        cluster.expect_error("metadata store rejected");
         cluster.expect_error("has lost the metadata");
         cluster.create_topic("orders", 1, &[]);
         cluster.kcat("-P -t orders -X acks=all").input("a record\n").success();

@@ -34,6 +34,7 @@ use crate::batch::{Answer, Request as Queued};
 use crate::epoch;
 use crate::features::{self, Builds};
 use crate::heartbeat::Heartbeats;
+use crate::identity::StoreGuard;
 use crate::liveness::{Beat, Wish};
 use crate::peers::Peers;
 use crate::quorum::{Quorum, QuorumChange, QuorumState};
@@ -57,6 +58,7 @@ pub struct ControllerService {
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub connections: Connections,
     pub(crate) builds: Builds,
+    pub store_guard: Arc<StoreGuard>,
     pub sought: Sought,
     pub(crate) collection: Collection,
 }
@@ -238,10 +240,11 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<DescribeQuorumRequest>,
     ) -> Result<Response<DescribeQuorumReply>, Status> {
-        let DescribeQuorumRequest { cluster_id, seeks_active } = request.into_inner();
+        let request = request.into_inner();
+        let DescribeQuorumRequest { ref cluster_id, seeks_active, .. } = request;
         // A tool that asks which cluster this is cannot name it.
         if !cluster_id.is_empty() {
-            self.check_cluster(&cluster_id)?;
+            self.check_cluster(cluster_id)?;
         }
         if seeks_active {
             self.sought.note();
@@ -252,7 +255,7 @@ impl grpc::controller_server::Controller for ControllerService {
         let QuorumState { mode, committed_offset, members, zookeeper_connect } =
             self.coordination.state();
         let described = self.publication.current().filter(|_| !seeks_active);
-        Ok(Response::new(DescribeQuorumReply {
+        let mut reply = DescribeQuorumReply {
             build: Some(features::to_wire(&self.builds.own)),
             bootstrap_level: self.builds.bootstrap_level.into(),
             features: described.map(|it| self.builds.describe(&it.image)),
@@ -267,7 +270,10 @@ impl grpc::controller_server::Controller for ControllerService {
             answered_by: self.id,
             sought_by_brokers: self.sought.is_recent(),
             collects_beyond: self.collection.beyond(),
-        }))
+            ..Default::default()
+        };
+        self.store_guard.respond(&request, &mut reply);
+        Ok(Response::new(reply))
     }
 
     async fn transfer_leadership(

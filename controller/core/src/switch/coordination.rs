@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use metadata::identity::Conflict;
 use metadata::switch::{Hint, Seen};
 use metadata::target::{check_origin, is_empty};
 use metadata::{
@@ -501,6 +502,10 @@ impl MetadataStore for Coordination {
             return Err(CommitError::Fenced { ours: led, current });
         }
         Ok((offset, image))
+    }
+
+    fn conflict(&self) -> Option<Conflict> {
+        self.home().quorum.store().conflict()
     }
 
     fn recent(&self) -> Vec<(Offset, ClusterImage)> {

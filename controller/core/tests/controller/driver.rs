@@ -8,6 +8,7 @@ use crate::support::{CLUSTER, create_topic, listener, registration};
 use controller_core::batch::Request;
 use controller_core::driver::{Balance, Driver, ForeignStore, Options};
 use controller_core::heartbeat::Heartbeats;
+use controller_core::identity::StoreGuard;
 use controller_core::liveness::Beat;
 use controller_core::watch::{Connections, Publication, Snapshot};
 use metadata::control::Election;
@@ -54,6 +55,8 @@ fn start(
         heartbeats: heartbeats.clone(),
         connections: Connections::default(),
         publication: publication.clone(),
+        store_guard: Arc::new(StoreGuard::new(publication.clone(), Connections::default())),
+        ports: Arc::default(),
         metrics: Arc::default(),
         switch: Arc::default(),
     };

@@ -2,6 +2,7 @@
 
 mod batch;
 mod driver;
+mod identity;
 mod liveness;
 mod service;
 mod support;

@@ -356,6 +356,7 @@ async fn a_broker_whose_process_died_is_fenced_at_once() {
 #[tokio::test]
 async fn a_broker_that_only_lost_its_connection_is_not_fenced() {
     let (_ensemble, _controller, mut broker) = serving().await;
+    broker.reached_by(1).await;
     broker.disconnect();
     // The probe connects, and has come to its conclusion once it hangs up.
     let (mut probe, _) = broker.listener.as_ref().unwrap().accept().await.unwrap();
@@ -372,6 +373,7 @@ async fn a_new_controller_probes_brokers_that_do_not_come() {
     let (mut dying, mut witness) = (old.broker(1).await, old.broker(2).await);
     dying.serve().await;
     witness.serve().await;
+    dying.reached_by(2).await;
     ensemble.elect(&new);
     drop(old);
     drop(dying);

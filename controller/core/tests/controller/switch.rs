@@ -93,6 +93,7 @@ impl World {
             session_timeout,
             secret: None,
             watched: Vec::new(),
+            checkpoint: None,
         };
         let known = self.hints.lock().unwrap().get(&id).cloned();
         let hint = known.unwrap_or_else(|| Hint {

@@ -11,7 +11,11 @@ use tokio::time::timeout;
 
 /// Asks like a broker that hears nothing from an active controller.
 async fn active(client: &mut ControllerClient) -> ControllerId {
-    let request = DescribeQuorumRequest { cluster_id: CLUSTER.into(), seeks_active: true };
+    let request = DescribeQuorumRequest {
+        cluster_id: CLUSTER.into(),
+        seeks_active: true,
+        ..Default::default()
+    };
     client.describe_quorum(request).await.unwrap().into_inner().active_id
 }
 

@@ -77,10 +77,13 @@ pub(crate) struct OffsetJson {
     pub(crate) offset: Offset,
     /// Tells a commit whose answer was lost from everybody else's.
     pub(crate) commit: Uuid,
+    /// Of the metadata after that commit, from `janus.version` 2 on. Reveals changes by other clients.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) digest: Option<u64>,
 }
 
-pub(crate) fn offset(format: u32, offset: Offset, commit: Uuid) -> Vec<u8> {
-    render(&OffsetJson { version: format, offset, commit })
+pub(crate) fn offset(format: u32, offset: Offset, commit: Uuid, digest: Option<u64>) -> Vec<u8> {
+    render(&OffsetJson { version: format, offset, commit, digest })
 }
 
 pub(crate) fn parse_offset(path: &str, data: &[u8]) -> Result<OffsetJson, ReadError> {

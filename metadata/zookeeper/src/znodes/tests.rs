@@ -278,7 +278,7 @@ fn golden() {
     };
     tree.0.insert(CONTROLLER.into(), signs::lock(&lock));
     tree.0.insert("/janus".into(), signs::format(1));
-    tree.0.insert("/janus/offset".into(), signs::offset(1, 17, Uuid::nil()));
+    tree.0.insert("/janus/offset".into(), signs::offset(1, 17, Uuid::nil(), None));
     tree.0.insert("/janus/candidates/101".into(), signs::candidate("controller1:9093"));
     let sign_of_life = signs::broker_id(&listeners, Some("dc1"), 1_795_505_725_024);
     tree.0.insert("/brokers/ids/1".into(), sign_of_life);

@@ -54,6 +54,7 @@ impl ControllerProcess {
             session_timeout: time("broker.session.timeout.ms"),
             secret: None,
             watched: Vec::new(),
+            checkpoint: None,
         };
         Self { me, listener, node, metadata: site.metadata.clone() }
     }

@@ -136,6 +136,7 @@ impl Ensemble {
             session_timeout: self.session_timeout,
             secret: self.secret.clone(),
             watched: Vec::new(),
+            checkpoint: None,
         };
         let (store, endpoints) = (self.store.clone(), self.endpoints.clone());
         let quorum = Arc::new(TestQuorum { store, endpoints });
@@ -333,6 +334,14 @@ impl TestBroker {
             image_offset: self.at.1,
         };
         self.stream = Some(self.client.watch(request).await.unwrap().into_inner());
+    }
+
+    /// Waits until so many controllers have connected to its port and closed the connection.
+    pub async fn reached_by(&self, controllers: usize) {
+        for _ in 0..controllers {
+            let accepted = tokio::time::timeout(PATIENCE, self.listener.as_ref().unwrap().accept());
+            accepted.await.unwrap().unwrap().0.readable().await.unwrap();
+        }
     }
 
     pub fn disconnect(&mut self) {

@@ -1,0 +1,243 @@
+//! `janus-metadata-checkpoint`: the broker's newest metadata image, in every log directory.
+//!
+//! The broker never serves from it. It is evidence against a store that lost data, and a copy to recover from.
+//!
+//! The file is a snapshot followed by deltas, one frame each. Deltas are appended after an update has been applied and
+//! are synced later, so no failover waits for them. The file is rewritten once the deltas outgrow the snapshot.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Seek, SeekFrom, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use metadata::identity::frame::{self, FrameError};
+use metadata::{ClusterImage, ControllerEpoch, Offset, Record};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use super::{Images, Published};
+use crate::blocking;
+
+const FILE: &str = "janus-metadata-checkpoint";
+/// The last image from before the latest recovery, which may have topics that the recovery missed.
+const PREVIOUS_FILE: &str = "janus-metadata-checkpoint.previous";
+/// Lets a failover finish first, and merges bursts of updates.
+const WRITE_DELAY: Duration = Duration::from_millis(20);
+const SYNC_DELAY: Duration = Duration::from_secs(1);
+/// Deltas may always take this much space.
+const DELTA_BYTES_MIN: usize = 64 << 10;
+
+/// The position and fingerprint of an image, and the records that lead there from the previous entry.
+type Entry = (ControllerEpoch, Offset, u64, Vec<Record>);
+
+/// The checkpoint files of a broker. Clones share them.
+#[derive(Clone)]
+pub struct MetadataCheckpoint(Arc<Mutex<Vec<Journal>>>);
+
+impl MetadataCheckpoint {
+    /// Also returns the newest image that any of the directories holds.
+    pub fn open(directories: &[PathBuf]) -> (Self, Option<Published>) {
+        let (mut journals, mut found) = (Vec::new(), Vec::new());
+        for directory in directories {
+            let stored = read(&directory.join(FILE));
+            let generation = stored.as_ref().map(|it| it.epoch.generation);
+            journals.push(Journal {
+                directory: directory.clone(),
+                generation,
+                ..Journal::default()
+            });
+            found.extend(stored);
+        }
+        (Self(Arc::new(Mutex::new(journals))), found.into_iter().max_by_key(Published::position))
+    }
+
+    /// Writes the images that the broker applies.
+    pub async fn run(self, images: Images) {
+        let mut changes = images.changes();
+        images.first().await;
+        loop {
+            let sync_at = Instant::now() + SYNC_DELAY;
+            while Instant::now() < sync_at {
+                sleep(WRITE_DELAY).await;
+                changes.mark_unchanged();
+                if !self.update(&images, Journal::write).await {
+                    sleep(SYNC_DELAY).await;
+                }
+                timeout_at(sync_at, changes.changed()).await.ok();
+            }
+            if self.flush(&images).await && changes.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Makes the newest image durable. Returns whether that succeeded in every directory.
+    pub async fn flush(&self, images: &Images) -> bool {
+        self.update(images, Journal::flush).await
+    }
+
+    async fn update(
+        &self,
+        images: &Images,
+        operation: fn(&mut Journal, &Published) -> io::Result<()>,
+    ) -> bool {
+        let (journals, images) = (self.0.clone(), images.clone());
+        let work = move || {
+            let mut journals = journals.lock().unwrap_or_else(PoisonError::into_inner);
+            let (is_empty, newest) = (images.is_empty(), images.published());
+            for journal in journals.iter_mut().filter(|_| !is_empty) {
+                let result = operation(journal, &newest);
+                journal.note(result);
+            }
+            journals.iter().all(|journal| !journal.failing)
+        };
+        blocking::run(work).await.unwrap_or(false)
+    }
+}
+
+/// The file in one directory.
+#[derive(Default)]
+struct Journal {
+    directory: PathBuf,
+    /// Of the image in the file.
+    generation: Option<u32>,
+    /// What the file ends with. `None`: its end may be torn, so the next write replaces it.
+    written: Option<Published>,
+    delta_bytes_left: usize,
+    failing: bool,
+}
+
+impl Journal {
+    fn write(&mut self, newest: &Published) -> io::Result<()> {
+        if self.written.as_ref().is_some_and(|it| it.position() == newest.position()) {
+            return Ok(());
+        }
+        let generation = newest.epoch.generation;
+        if self.generation.is_some_and(|before| generation.saturating_sub(before) > 1) {
+            (self.generation, self.written) = (None, None);
+            fs::rename(self.path(), self.directory.join(PREVIOUS_FILE))?;
+        }
+        let base = self.written.take().filter(|it| it.epoch.generation == generation);
+        let delta = base.map(|base| entry(newest, base.image.delta(&newest.image)));
+        match delta.filter(|_| self.delta_bytes_left > 0) {
+            Some(delta) => {
+                let mut file = OpenOptions::new().write(true).open(self.path())?;
+                file.seek(SeekFrom::End(0))?;
+                file.write_all(&delta)?;
+                self.delta_bytes_left = self.delta_bytes_left.saturating_sub(delta.len());
+            }
+            None => self.replace(newest)?,
+        }
+        (self.generation, self.written) = (Some(generation), Some(newest.clone()));
+        Ok(())
+    }
+
+    fn flush(&mut self, newest: &Published) -> io::Result<()> {
+        self.write(newest)?;
+        File::open(self.path())?.sync_data()
+    }
+
+    fn replace(&mut self, newest: &Published) -> io::Result<()> {
+        let temporary = self.path().with_extension("tmp");
+        let mut file = File::create(&temporary)?;
+        let snapshot = entry(newest, newest.image.records());
+        if let Err(error) = file.write_all(&snapshot).and_then(|()| file.sync_all()) {
+            // The disk may be full.
+            fs::remove_file(&temporary).ok();
+            return Err(error);
+        }
+        fs::rename(temporary, self.path())?;
+        self.delta_bytes_left = snapshot.len().max(DELTA_BYTES_MIN);
+        File::open(&self.directory)?.sync_all()
+    }
+
+    fn note(&mut self, result: io::Result<()>) {
+        let was_failing = std::mem::replace(&mut self.failing, result.is_err());
+        if let Err(error) = result {
+            self.written = None;
+            if !was_failing {
+                tracing::warn!("cannot write {}: {error}; retrying", self.path().display());
+            }
+        }
+    }
+
+    fn path(&self) -> PathBuf {
+        self.directory.join(FILE)
+    }
+}
+
+fn entry(published: &Published, records: Vec<Record>) -> Vec<u8> {
+    let Published { image, epoch, offset } = published;
+    let entry: Entry = (*epoch, *offset, image.fingerprint.value(), records);
+    frame::encode(&entry)
+}
+
+/// The image after the last intact entry.
+fn read(path: &Path) -> Option<Published> {
+    let mut newest = None;
+    let replayed = fs::read(path).and_then(|it| replay(&it, &mut newest).map_err(io::Error::other));
+    if let Some(error) = replayed.err().filter(|it| it.kind() != io::ErrorKind::NotFound) {
+        let ignored = if newest.is_some() { "the end of " } else { "" };
+        tracing::warn!("ignoring {ignored}{}: {error}", path.display());
+    }
+    newest
+}
+
+fn replay(mut bytes: &[u8], newest: &mut Option<Published>) -> Result<(), FrameError> {
+    let mut image = ClusterImage::default();
+    while !bytes.is_empty() {
+        let ((epoch, offset, fingerprint, records), rest) = frame::decode::<Entry>(bytes)?;
+        records.iter().for_each(|record| image.apply(record));
+        if image.fingerprint.value() != fingerprint {
+            return Err(FrameError::Corrupt);
+        }
+        *newest = Some(Published { image: Arc::new(image.clone()), epoch, offset });
+        bytes = rest;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::contract::partition;
+
+    use super::*;
+
+    /// An image with as many partitions as its offset says.
+    fn published(generation: u32, offset: Offset) -> Published {
+        let partitions = (0..offset as i32).map(|it| Record::from(partition("orders", it, &[1])));
+        let image = Arc::new(ClusterImage::from_records(&partitions.collect::<Vec<_>>()));
+        Published { image, epoch: ControllerEpoch { generation, term: 1 }, offset }
+    }
+
+    #[test]
+    fn an_update_appends_its_delta_and_a_torn_end_loses_only_that() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut journal = Journal { directory: directory.path().into(), ..Journal::default() };
+        journal.write(&published(1, 50)).unwrap();
+        let snapshot = fs::read(journal.path()).unwrap();
+        journal.write(&published(1, 51)).unwrap();
+        let bytes = fs::read(journal.path()).unwrap();
+        assert!(bytes.starts_with(&snapshot) && bytes.len() < snapshot.len() + 100);
+        assert_eq!(read(&journal.path()).unwrap().image, published(1, 51).image);
+        for length in snapshot.len()..bytes.len() {
+            fs::write(journal.path(), &bytes[..length]).unwrap();
+            assert_eq!(read(&journal.path()).unwrap().offset, 50);
+        }
+    }
+
+    #[test]
+    fn the_file_is_bounded_and_a_recovery_keeps_the_previous_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut journal = Journal { directory: directory.path().into(), ..Journal::default() };
+        let images = [published(1, 100), published(1, 0)];
+        for (offset, image) in (1..=200).zip(images.iter().cycle()) {
+            journal.write(&Published { offset, ..image.clone() }).unwrap();
+            assert!(fs::read(journal.path()).unwrap().len() < DELTA_BYTES_MIN + 10_000);
+        }
+        journal.write(&published(3, 2)).unwrap();
+        assert_eq!(read(&directory.path().join(PREVIOUS_FILE)).unwrap().offset, 200);
+        let directories = [directory.path().join("missing"), directory.path().into()];
+        assert_eq!(MetadataCheckpoint::open(&directories).1.unwrap().image, published(3, 2).image);
+    }
+}

@@ -1,0 +1,52 @@
+//! Whether this broker rejects the metadata store, for health checks and `janus status`.
+
+use grpc::{DescribeQuorumReply, StoreConflict};
+use metadata::identity::Conflict;
+use tokio::sync::watch;
+
+/// The latest controller response that reported a conflict with the store. Clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct StoreRejection(watch::Sender<Option<DescribeQuorumReply>>);
+
+impl StoreRejection {
+    /// Keeps a response if it reports a conflict.
+    pub(super) fn note(&self, reply: &DescribeQuorumReply) {
+        if let Some(conflict) = &reply.store_conflict
+            && self.0.send_replace(Some(reply.clone())).is_none()
+        {
+            tracing::error!("{}; this broker keeps its logs and metadata", conflict.message);
+        }
+    }
+
+    /// The broker found the conflict itself.
+    pub(super) fn note_own(&self, conflict: &Conflict) {
+        let store_conflict = Some(StoreConflict { message: conflict.to_string(), halted: false });
+        self.note(&DescribeQuorumReply { active_id: -1, store_conflict, ..Default::default() });
+    }
+
+    /// The broker has accepted metadata.
+    pub(super) fn clear(&self) {
+        if self.0.send_if_modified(|reply| reply.take().is_some()) {
+            tracing::info!("the metadata store conflict is resolved");
+        }
+    }
+
+    /// The quorum, as described by the controller that reported the conflict.
+    pub fn reply(&self) -> Option<DescribeQuorumReply> {
+        self.0.borrow().clone()
+    }
+
+    /// What is wrong and what to do.
+    pub fn message(&self) -> Option<String> {
+        Some(self.reply()?.store_conflict?.message)
+    }
+
+    /// Returns when the store serves no broker at all.
+    pub async fn halted(&self) {
+        let is_halted = |reply: &Option<DescribeQuorumReply>| {
+            reply.iter().flat_map(|it| &it.store_conflict).any(|it| it.halted)
+        };
+        // `self` holds the sender, so the channel stays open.
+        self.0.subscribe().wait_for(is_halted).await.ok();
+    }
+}

@@ -1,0 +1,39 @@
+//! Queries brokers that started while the metadata store is rejected. They have no metadata to serve, so an ordinary
+//! client cannot connect to them.
+
+use std::time::Duration;
+
+use client::Connection;
+use futures::future::join_all;
+use kafka::messages::DescribeClusterRequest;
+
+use super::view::QuorumView;
+
+const TIMEOUT: Duration = Duration::from_secs(2);
+
+/// What such a broker reports.
+#[derive(Clone, Debug)]
+pub struct RejectedStore {
+    pub cluster_id: String,
+    /// Its `store_problem` is set.
+    pub quorum: QuorumView,
+}
+
+impl RejectedStore {
+    /// `None` if no broker of `HOST:PORT,...` is in that state.
+    pub async fn fetch(bootstrap: &str) -> Option<Self> {
+        let responses = join_all(bootstrap.split(',').map(str::trim).map(Self::fetch_from)).await;
+        responses.into_iter().flatten().next()
+    }
+
+    async fn fetch_from(address: &str) -> Option<Self> {
+        let mut connection = Connection::open(address, TIMEOUT).await.ok()?;
+        let cluster = connection.call(&DescribeClusterRequest::default()).await.ok()?;
+        if !cluster.brokers.is_empty() {
+            return None;
+        }
+        let quorum = QuorumView::of(&connection.call(&QuorumView::request()).await.ok()?)?;
+        let is_rejected = quorum.active.is_none() && quorum.store_problem.is_some();
+        is_rejected.then(|| Self { cluster_id: cluster.cluster_id.to_string(), quorum })
+    }
+}

@@ -1,0 +1,110 @@
+//! The broker ports at which a refused connection indicates that the process has exited.
+//!
+//! A firewall also refuses connections. So a refusal counts only at a port that this controller has connected to
+//! before. Standbys connect in advance, to be ready when they take over.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::slice;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use imbl::OrdMap;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use metadata::{Broker, BrokerId, ClusterImage, Listener};
+
+const RETRY_BACKOFF: Duration = Duration::from_secs(2);
+
+/// A broker and one `host:port`.
+type Port = (BrokerId, String);
+
+/// Where brokers are probed.
+#[derive(Debug, Default)]
+pub struct BrokerPorts {
+    inter_broker_listener: String,
+    /// `janus.peer.address.map`
+    mapped: BTreeMap<BrokerId, String>,
+    brokers: watch::Sender<OrdMap<BrokerId, Arc<Broker>>>,
+    reached: Mutex<BTreeSet<Port>>,
+}
+
+impl BrokerPorts {
+    pub fn new(inter_broker_listener: String, mapped: BTreeMap<BrokerId, String>) -> Self {
+        Self { inter_broker_listener, mapped, ..Self::default() }
+    }
+
+    /// Sets the brokers to connect to.
+    pub(crate) fn track(&self, image: &ClusterImage) {
+        if *self.brokers.borrow() != image.brokers {
+            self.brokers.send_replace(image.brokers.clone());
+        }
+    }
+
+    /// The addresses that must all refuse connections before the broker counts as dead. Empty if none was ever
+    /// reachable: then only its session decides.
+    pub(crate) fn to_probe(&self, broker: &Broker) -> Vec<String> {
+        let (addresses, reached) = (self.addresses(broker), self.reached());
+        let is_known = addresses.iter().any(|it| reached.contains(&(broker.id, it.clone())));
+        if is_known { addresses } else { Vec::new() }
+    }
+
+    /// Called after a refusal, so that a new firewall rule misleads this controller only once.
+    pub(crate) fn forget(&self, broker: BrokerId) {
+        self.reached().retain(|(id, _)| *id != broker);
+    }
+
+    /// Connects once to every port, and retries for unfenced brokers that were not reached.
+    pub(crate) async fn run(&self) -> ! {
+        let mut changes = self.brokers.subscribe();
+        let (mut attempts, mut pending) = (JoinSet::new(), BTreeSet::new());
+        let mut include_fenced = true;
+        loop {
+            let brokers = changes.borrow_and_update().clone();
+            self.reached().retain(|(id, address)| {
+                brokers.get(id).is_some_and(|it| self.addresses(it).contains(address))
+            });
+            let wanted = brokers.values().filter(|it| include_fenced || !it.fenced);
+            for broker in wanted.filter(|it| self.to_probe(it).is_empty()) {
+                let ports = self.addresses(broker).into_iter().map(|it| (broker.id, it));
+                for port in ports.filter(|port| pending.insert(port.clone())) {
+                    attempts.spawn(async move { (probe::accepts(&port.1).await, port) });
+                }
+            }
+            include_fenced = loop {
+                tokio::select! {
+                    biased;
+                    Some(Ok((accepted, port))) = attempts.join_next() => {
+                        pending.remove(&port);
+                        self.reached().extend(accepted.then_some(port));
+                    }
+                    Ok(()) = changes.changed() => break true,
+                    () = sleep(RETRY_BACKOFF) => break false,
+                }
+            };
+        }
+    }
+
+    /// The inter-broker listener, or all listeners if its name is unknown: an address that is advertised for clients
+    /// may refuse the controller while the broker runs.
+    pub(crate) fn listeners<'a>(&self, listeners: &'a [Listener]) -> &'a [Listener] {
+        let named = listeners.iter().find(|it| it.name == self.inter_broker_listener);
+        named.map_or(listeners, slice::from_ref)
+    }
+
+    fn addresses(&self, broker: &Broker) -> Vec<String> {
+        if let Some(address) = self.mapped.get(&broker.id) {
+            return vec![address.clone()];
+        }
+        let address = |Listener { host, port, .. }: &Listener| match host.contains(':') {
+            true => format!("[{host}]:{port}"),
+            false => format!("{host}:{port}"),
+        };
+        self.listeners(&broker.listeners).iter().map(address).collect()
+    }
+
+    fn reached(&self) -> MutexGuard<'_, BTreeSet<Port>> {
+        self.reached.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

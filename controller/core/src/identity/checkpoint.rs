@@ -1,0 +1,103 @@
+//! `janus-store-checkpoint`: what a controller remembers about its metadata store across restarts.
+
+use std::fs::{self, File};
+use std::io::{self, Write};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use tracing::warn;
+
+use metadata::Offset;
+use metadata::identity::{Conflict, Mark, StoreState, digest, frame};
+
+const FILE: &str = "janus-store-checkpoint";
+
+/// The contents of the file.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Checkpoint {
+    /// `None` until this controller has seen a store serve a broker.
+    pub(super) mark: Option<Mark>,
+    pub(super) rejected: Option<RejectedState>,
+}
+
+/// A state of the store that another server proved wrong. Without a lineage, the commits made before that proof
+/// arrived would hide the conflict from the next term.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) struct RejectedState {
+    pub(super) generation: u32,
+    pub(super) offset: Offset,
+    pub(super) digest: u64,
+    pub(super) conflict: Conflict,
+}
+
+impl RejectedState {
+    pub(super) fn new(store: StoreState<'_>, conflict: Conflict) -> Self {
+        let (generation, offset) = (store.position.epoch.generation, store.position.offset);
+        Self { generation, offset, digest: digest(store.image), conflict }
+    }
+
+    pub(super) fn matches(&self, store: StoreState<'_>) -> bool {
+        *self == Self::new(store, self.conflict.clone())
+    }
+}
+
+/// The checkpoint file in a controller's directory.
+#[derive(Clone, Debug)]
+pub struct CheckpointFile {
+    directory: PathBuf,
+    inline: bool,
+    /// A write outlives its cancelled future, and must not overlap the next one.
+    writing: Arc<Mutex<()>>,
+}
+
+impl CheckpointFile {
+    /// Writes on a blocking thread.
+    pub fn new(directory: impl Into<PathBuf>) -> Self {
+        Self { directory: directory.into(), inline: false, writing: Arc::default() }
+    }
+
+    /// Writes on the calling thread, for the simulation.
+    pub fn inline(directory: impl Into<PathBuf>) -> Self {
+        Self { inline: true, ..Self::new(directory) }
+    }
+
+    pub(super) fn path(&self) -> PathBuf {
+        self.directory.join(FILE)
+    }
+
+    /// An unreadable file still proves that this controller has served.
+    pub(super) fn read(&self) -> Checkpoint {
+        let decode =
+            |bytes: Vec<u8>| frame::decode(&bytes).map(|it| it.0).map_err(io::Error::other);
+        match fs::read(self.path()).and_then(decode) {
+            Ok(checkpoint) => checkpoint,
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Checkpoint::default(),
+            Err(error) => {
+                warn!(
+                    "Cannot read {}: {error}; relying on other servers to verify the metadata store",
+                    self.path().display()
+                );
+                Checkpoint { mark: Some(Mark::default()), rejected: None }
+            }
+        }
+    }
+
+    pub(super) async fn write(&self, checkpoint: &Checkpoint) -> io::Result<()> {
+        let (file, bytes) = (self.clone(), frame::encode(checkpoint));
+        if self.inline {
+            return file.replace(&bytes);
+        }
+        tokio::task::spawn_blocking(move || file.replace(&bytes)).await?
+    }
+
+    fn replace(&self, bytes: &[u8]) -> io::Result<()> {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let temporary = self.path().with_extension("tmp");
+        let mut file = File::create(&temporary)?;
+        file.write_all(bytes)?;
+        file.sync_all()?;
+        fs::rename(temporary, self.path())?;
+        File::open(&self.directory)?.sync_all()
+    }
+}

@@ -1,0 +1,105 @@
+//! Decides from the marks of all servers whether a store may serve. No IO.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use metadata::identity::{Conflict, Mark, StoreState, check, digest};
+
+use super::checkpoint::{Checkpoint, RejectedState};
+
+/// A server that rejects the store repeats its report much more often.
+const REPORT_LIFETIME: Duration = Duration::from_secs(5);
+const REPORTS_MAX: usize = 1024;
+
+/// The mark that another server sent.
+#[derive(Debug)]
+pub(super) struct Report {
+    pub(super) mark: Mark,
+    pub(super) is_broker: bool,
+    pub(super) received: Instant,
+}
+
+impl Report {
+    pub(super) fn sender(&self, id: i32) -> String {
+        format!("{} {id}", if self.is_broker { "broker" } else { "controller" })
+    }
+}
+
+/// Everything that this controller knows about the history of the cluster.
+#[derive(Debug, Default)]
+pub(super) struct Evidence {
+    pub(super) checkpoint: Checkpoint,
+    /// By node id.
+    pub(super) reports: BTreeMap<i32, Report>,
+}
+
+impl Evidence {
+    /// Replaces the report of a server. `None`: it has seen no store.
+    pub(super) fn record(&mut self, id: i32, report: Option<Report>) {
+        self.reports.remove(&id);
+        if self.reports.len() < REPORTS_MAX {
+            self.reports.extend(report.map(|report| (id, report)));
+        }
+    }
+
+    pub(super) fn expire(&mut self, now: Instant) {
+        self.reports.retain(|_, it| now.duration_since(it.received) < REPORT_LIFETIME);
+    }
+
+    /// Checks a store that was just loaded.
+    pub(super) fn admit(&mut self, store: StoreState<'_>) -> Result<(), Conflict> {
+        if let Some(mark) = &self.checkpoint.mark {
+            if let Some(rejected) = self.checkpoint.rejected.as_ref().filter(|it| it.matches(store))
+            {
+                return Err(rejected.conflict.clone());
+            }
+            check(mark, store)?;
+        }
+        self.review(store, 0, |mark| check(mark, store))?;
+        self.checkpoint.rejected = None;
+        Ok(())
+    }
+
+    /// Checks a store against the reports. `connected`: the brokers that follow it.
+    ///
+    /// One server that shares its history and has seen more is proof, and remains so after that server stops. A server
+    /// with an unrelated history may have the wrong disk, so it stops the store only if the store has no topics or
+    /// such servers outnumber its brokers.
+    pub(super) fn review(
+        &mut self,
+        store: StoreState<'_>,
+        connected: usize,
+        check: impl Fn(&Mark) -> Result<(), Conflict>,
+    ) -> Result<(), Conflict> {
+        let (mut accepting, mut unrelated) = (0, Vec::new());
+        for (id, report) in &self.reports {
+            let Err(Conflict { kind, detail }) = check(&report.mark) else {
+                accepting += usize::from(report.is_broker);
+                continue;
+            };
+            let conflict = kind.because(format!("{detail} (reported by {})", report.sender(*id)));
+            if kind.is_unrelated() {
+                unrelated.push(conflict);
+                continue;
+            }
+            let rejected = (!may_be_contained(&report.mark, store))
+                .then(|| RejectedState::new(store, conflict.clone()));
+            self.checkpoint = Checkpoint { mark: Some(report.mark.clone()), rejected };
+            return Err(conflict);
+        }
+        let unfenced = store.image.brokers.values().filter(|it| !it.fenced).count();
+        let tolerated = match store.image.topics.is_empty() {
+            true => 0,
+            false => accepting.max(unfenced).max(connected),
+        };
+        if unrelated.len() > tolerated { Err(unrelated.swap_remove(0)) } else { Ok(()) }
+    }
+}
+
+/// Whether a mark may have failed only because this controller was deposed and its epoch is stale.
+fn may_be_contained(mark: &Mark, store: StoreState<'_>) -> bool {
+    let was_loaded = store.start.is_some_and(|start| mark.position.offset < start.offset);
+    mark.position.epoch > store.position.epoch && (was_loaded || mark.digest == digest(store.image))
+}

@@ -1,0 +1,167 @@
+//! The verdict on the metadata store, shared by the driver, the gRPC service and the health checks.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tracing::{error, info};
+
+use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreConflict};
+use metadata::identity::{Conflict, Mark, StoreState, check, digest, frame};
+use metadata::{Broker, Record, TermStart, codec};
+
+use super::checkpoint::Checkpoint;
+use super::evidence::{Evidence, Report};
+use crate::watch::{Connections, Publication, Snapshot};
+
+/// Decides whether this controller may serve its store.
+#[derive(Debug)]
+pub struct StoreGuard {
+    publication: Arc<Publication>,
+    connections: Connections,
+    state: Mutex<State>,
+    disputed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    evidence: Evidence,
+    /// Of this controller's latest term.
+    start: Option<TermStart>,
+    conflict: Option<StoreConflict>,
+}
+
+impl StoreGuard {
+    pub fn new(publication: Arc<Publication>, connections: Connections) -> Self {
+        Self { publication, connections, state: Mutex::default(), disputed: Notify::new() }
+    }
+
+    /// Checks a store that was just loaded, before anything is published or written.
+    pub(crate) fn admit(&self, loaded: &Snapshot, start: TermStart) -> Result<(), Conflict> {
+        let mut state = self.lock();
+        state.start = Some(start);
+        state.evidence.admit(store_state(loaded, Some(start)))?;
+        drop(state);
+        self.set_conflict(None);
+        Ok(())
+    }
+
+    /// Returns when a server has reported a mark that the published metadata does not continue.
+    pub(crate) async fn disputed(&self) {
+        self.disputed.notified().await;
+    }
+
+    /// Decides whether a disputed term must end. No commit may be in flight.
+    pub(crate) fn review(&self, committed: &Snapshot) -> Result<(), Conflict> {
+        let mut state = self.lock();
+        let start = state.start;
+        let check = |mark: &Mark| self.check(mark, committed, start);
+        state.evidence.review(store_state(committed, start), self.connections.count(), check)
+    }
+
+    /// Advances this controller's mark to the published metadata.
+    ///
+    /// A controller binds itself only to a store that a broker has accepted. Otherwise a first start with a wrong
+    /// chroot would make it reject the right one.
+    pub(crate) fn advance(&self) {
+        let Some(current) = self.publication.current() else { return };
+        let mut state = self.lock();
+        let Checkpoint { mark, rejected } = &mut state.evidence.checkpoint;
+        if rejected.is_none() && (mark.is_some() || self.connections.count() > 0) {
+            *mark = Some(Mark::of(current.position(), &current.image));
+        }
+    }
+
+    /// Reports to operators and other servers that the store does not serve.
+    pub(crate) fn halt(&self, conflict: &Conflict) {
+        self.set_conflict(Some(StoreConflict { message: conflict.to_string(), halted: true }));
+    }
+
+    /// Why this controller rejects the store.
+    pub(crate) fn conflict(&self) -> Option<String> {
+        self.lock().conflict.as_ref().map(|it| it.message.clone())
+    }
+
+    /// Records the mark in a request and adds the verdict to the response. A server whose mark fails is told that no
+    /// controller is active, so it does not register.
+    pub(crate) fn respond(&self, request: &DescribeQuorumRequest, reply: &mut DescribeQuorumReply) {
+        let is_standby = request.report.is_some() && !request.seeks_active;
+        if is_standby {
+            self.advance();
+        }
+        let mut state = self.lock();
+        if let Some(sent) = &request.report {
+            let (is_broker, received) = (request.seeks_active, Instant::now());
+            let mark = frame::decode(&sent.mark).ok();
+            let report = mark.map(|(mark, _)| Report { mark, is_broker, received });
+            state.evidence.record(sent.node_id, report);
+        }
+        if is_standby {
+            reply.store_checkpoint = frame::encode(&state.evidence.checkpoint).into();
+        }
+        let Some(current) = self.publication.current() else {
+            reply.store_conflict = state.conflict.clone().filter(|it| it.halted);
+            if reply.store_conflict.is_some() {
+                reply.active_id = -1;
+            }
+            return;
+        };
+        let conflict = |report: &Report| self.check(&report.mark, &current, state.start).err();
+        let reports = &state.evidence.reports;
+        let Some(sent) = &request.report else {
+            let rejecting = reports.iter().filter(|(_, report)| conflict(report).is_some());
+            reply.store_rejected_by = rejecting.map(|(id, report)| report.sender(*id)).collect();
+            return;
+        };
+        if let Some(conflict) = reports.get(&sent.node_id).and_then(conflict) {
+            self.disputed.notify_one();
+            reply.active_id = -1;
+            // Any other conflict may only mean that this controller was deposed. The driver finds out.
+            if conflict.kind.is_unrelated() {
+                let message = conflict.to_string();
+                reply.store_conflict = Some(StoreConflict { message, halted: false });
+            }
+        } else if is_standby {
+            let brokers =
+                current.image.brokers.values().map(|it| Record::Broker(Broker::clone(it)));
+            reply.brokers = codec::encode_records(&brokers.collect::<Vec<_>>()).into();
+        }
+    }
+
+    pub(super) fn set_conflict(&self, conflict: Option<StoreConflict>) {
+        let mut state = self.lock();
+        match &conflict {
+            _ if conflict == state.conflict => {}
+            Some(conflict) => error!("Not serving: {}", conflict.message),
+            None => info!("The metadata store conflict is resolved"),
+        }
+        state.conflict = conflict;
+    }
+
+    pub(super) fn checkpoint(&self) -> Checkpoint {
+        self.lock().evidence.checkpoint.clone()
+    }
+
+    pub(super) fn set_checkpoint(&self, checkpoint: Checkpoint) {
+        self.lock().evidence.checkpoint = checkpoint;
+    }
+
+    fn check(&self, mark: &Mark, now: &Snapshot, start: Option<TermStart>) -> Result<(), Conflict> {
+        let then = self.publication.find(mark.position.epoch.generation, mark.position.offset);
+        let in_term = |it: &Snapshot| {
+            start.is_some_and(|start| it.epoch == start.epoch && it.offset >= start.offset)
+        };
+        let digest_at_mark = then.filter(in_term).map(|it| digest(&it.image));
+        check(mark, StoreState { digest_at_mark, ..store_state(now, start) })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.evidence.expire(Instant::now());
+        state
+    }
+}
+
+fn store_state(snapshot: &Snapshot, start: Option<TermStart>) -> StoreState<'_> {
+    StoreState { start, ..StoreState::new(snapshot.position(), &snapshot.image) }
+}

@@ -1,0 +1,13 @@
+//! Keeps this controller from serving a metadata store that is empty, outdated, forked, foreign or edited.
+//!
+//! `metadata::identity` compares one server's mark with a store. Here, `evidence` weighs the marks of all servers,
+//! `guard` shares the result between tasks, `monitor` keeps it current, and `checkpoint` persists it.
+
+mod checkpoint;
+mod evidence;
+mod guard;
+mod monitor;
+
+pub use checkpoint::CheckpointFile;
+pub use guard::StoreGuard;
+pub(crate) use monitor::Monitor;

@@ -1,0 +1,152 @@
+//! Background work of the guard: persists its checkpoint and, on a standby, exchanges marks with the leader.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::Mutex;
+use tokio::time::{sleep, timeout};
+use tracing::{debug, warn};
+
+use grpc::client::ControllerClient;
+use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreReport};
+use metadata::identity::{ConflictKind, frame};
+use metadata::{ClusterImage, ControllerId, MetadataStore, codec};
+
+use super::checkpoint::{Checkpoint, CheckpointFile};
+use super::guard::StoreGuard;
+use crate::broker_ports::BrokerPorts;
+use crate::peers::Peers;
+use crate::switch::Coordination;
+
+const INTERVAL: Duration = Duration::from_millis(500);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub(crate) struct Monitor {
+    guard: Arc<StoreGuard>,
+    coordination: Coordination,
+    file: Option<CheckpointFile>,
+    /// What the file holds; `None` after a failed write.
+    written: Mutex<Option<Checkpoint>>,
+}
+
+impl Monitor {
+    /// Loads the checkpoint into the guard.
+    pub(crate) fn open(
+        guard: Arc<StoreGuard>,
+        coordination: Coordination,
+        file: Option<CheckpointFile>,
+    ) -> Self {
+        let checkpoint = file.as_ref().map(CheckpointFile::read).unwrap_or_default();
+        guard.set_checkpoint(checkpoint.clone());
+        Self { guard, coordination, file, written: Mutex::new(Some(checkpoint)) }
+    }
+
+    /// Runs on a timer, so that no commit waits for the checkpoint.
+    pub(crate) async fn maintain(&self) -> ! {
+        let leadership = self.coordination.leadership();
+        let mut generation = self.coordination.hint().generation;
+        loop {
+            sleep(INTERVAL).await;
+            let hint = self.coordination.hint();
+            if std::mem::replace(&mut generation, hint.generation) != hint.generation {
+                self.guard.set_conflict(None);
+            }
+            // The operator has abandoned that history, and may have recovered from any copy.
+            let mark = self.guard.checkpoint().mark;
+            if mark.is_some_and(|it| it.position.epoch.generation < hint.lost_before) {
+                self.guard.set_checkpoint(Checkpoint::default());
+            }
+            // A store that cannot be opened elects no leader to report it. Edits are the leader's to report.
+            let unopened =
+                self.coordination.conflict().filter(|it| it.kind != ConflictKind::Edited);
+            if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
+                self.guard.halt(&conflict);
+            }
+            self.persist().await;
+        }
+    }
+
+    /// Writes the checkpoint if it has changed.
+    pub(crate) async fn persist(&self) {
+        let mut written = self.written.lock().await;
+        self.guard.advance();
+        let checkpoint = self.guard.checkpoint();
+        let Some(file) = self.file.as_ref().filter(|_| written.as_ref() != Some(&checkpoint))
+        else {
+            return;
+        };
+        match file.write(&checkpoint).await {
+            Ok(()) => *written = Some(checkpoint),
+            Err(error) => {
+                if written.take().is_some() {
+                    warn!("Cannot write {}: {error}; retrying", file.path().display());
+                }
+            }
+        }
+    }
+
+    /// Polls whichever other controller leads.
+    pub(crate) async fn follow_leader(&self, peers: &Peers, ports: &BrokerPorts) -> ! {
+        let mut leadership = self.coordination.leadership();
+        loop {
+            let leader = leadership.borrow_and_update().leader.filter(|it| *it != peers.me);
+            let polling = async {
+                match leader {
+                    Some(leader) => self.poll(leader, peers, ports).await,
+                    None => std::future::pending::<()>().await,
+                }
+            };
+            tokio::select! {
+                biased;
+                Ok(()) = leadership.changed() => {}
+                () = polling => {}
+            }
+        }
+    }
+
+    /// Returns, after a backoff, when the connection fails.
+    async fn poll(&self, leader: ControllerId, peers: &Peers, ports: &BrokerPorts) {
+        match peers.connect(leader).await {
+            Ok(mut client) => {
+                while let Some(reply) = self.report(&mut client, peers).await {
+                    self.learn(reply, ports);
+                    sleep(INTERVAL).await;
+                }
+            }
+            Err(error) => debug!("Cannot connect to controller {leader}: {error}"),
+        }
+        sleep(INTERVAL).await;
+    }
+
+    async fn report(
+        &self,
+        client: &mut ControllerClient,
+        peers: &Peers,
+    ) -> Option<DescribeQuorumReply> {
+        let mark = self.guard.checkpoint().mark.map(|it| frame::encode(&it)).unwrap_or_default();
+        let request = DescribeQuorumRequest {
+            cluster_id: peers.cluster_id.to_string(),
+            report: Some(StoreReport { node_id: peers.me, mark: mark.into() }),
+            ..Default::default()
+        };
+        let reply = timeout(REQUEST_TIMEOUT, client.describe_quorum(request)).await;
+        Some(reply.ok()?.ok()?.into_inner())
+    }
+
+    fn learn(&self, reply: DescribeQuorumReply, ports: &BrokerPorts) {
+        let accepted = reply.active_id == reply.answered_by;
+        if !accepted && reply.store_conflict.is_none() {
+            return;
+        }
+        self.guard.set_conflict(reply.store_conflict);
+        if let Ok((theirs, _)) = frame::decode::<Checkpoint>(&reply.store_checkpoint)
+            && theirs.mark.is_some()
+            && (accepted || theirs.rejected.is_some())
+        {
+            self.guard.set_checkpoint(theirs);
+        }
+        if let Ok(brokers) = codec::decode_records(&reply.brokers) {
+            ports.track(&ClusterImage::from_records(&brokers));
+        }
+    }
+}

@@ -1,0 +1,111 @@
+//! How controllers react to servers that have seen other metadata, and to ports that always refuse.
+
+use std::time::Duration;
+
+use grpc::auth::Credentials;
+use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreReport};
+use metadata::identity::{Mark, frame};
+use metadata::{Command, MetadataStore, Position, Uuid};
+use tokio::time::{sleep, timeout};
+
+use crate::support::{CLUSTER, Ensemble, PATIENCE, TestBroker, TestController, create_topic};
+
+async fn with_topic() -> (Ensemble, TestController, TestBroker) {
+    let ensemble = Ensemble::new();
+    let controller = ensemble.start(101).await;
+    ensemble.elect(&controller);
+    let mut broker = controller.broker(1).await;
+    broker.serve().await;
+    broker.submit(create_topic("orders", vec![1])).await.unwrap();
+    (ensemble, controller, broker)
+}
+
+/// As a broker with this id and mark, or as a tool.
+async fn describe(controller: &TestController, from: Option<(i32, &Mark)>) -> DescribeQuorumReply {
+    let request = DescribeQuorumRequest {
+        cluster_id: CLUSTER.into(),
+        seeks_active: from.is_some(),
+        report: from.map(|(node_id, it)| StoreReport { node_id, mark: frame::encode(it).into() }),
+    };
+    let mut client = controller.client(Credentials::none()).await;
+    client.describe_quorum(request).await.unwrap().into_inner()
+}
+
+async fn halted(controller: &TestController) -> String {
+    let reported = async {
+        loop {
+            let reply = describe(controller, None).await;
+            if let Some(conflict) = reply.store_conflict {
+                assert_eq!(reply.active_id, -1);
+                return conflict.message;
+            }
+            sleep(Duration::from_millis(20)).await;
+        }
+    };
+    timeout(PATIENCE, reported).await.expect("the controller reports a conflict")
+}
+
+async fn current_mark(ensemble: &Ensemble) -> Mark {
+    let (offset, image) = ensemble.store.load().await.unwrap();
+    Mark::of(Position { epoch: ensemble.store.leadership().borrow().epoch, offset }, &image)
+}
+
+#[tokio::test]
+async fn brokers_with_foreign_disks_stop_a_cluster_only_if_they_outnumber_its_brokers() {
+    let (_ensemble, controller, mut broker) = with_topic().await;
+    let foreign = Mark::of_logs(Vec::new(), [Uuid::from_u128(77)]);
+    let reply = describe(&controller, Some((2, &foreign))).await;
+    assert_eq!((reply.active_id, reply.store_conflict.unwrap().halted), (-1, false));
+    broker.submit(create_topic("later", vec![1])).await.unwrap();
+    broker.until(|image| image.topics.contains_key("later")).await;
+    assert_eq!(describe(&controller, None).await.store_rejected_by, ["broker 2"]);
+
+    describe(&controller, Some((3, &foreign))).await;
+    assert!(halted(&controller).await.contains("rejected as foreign"));
+}
+
+#[tokio::test]
+async fn one_broker_that_has_seen_more_stops_this_controller_and_its_successor() {
+    let (ensemble, controller, _broker) = with_topic().await;
+    let mut mark = current_mark(&ensemble).await;
+    let offset = mark.position.offset;
+    mark.position.offset += 1;
+    assert_eq!(describe(&controller, Some((2, &mark))).await.active_id, -1);
+    assert!(halted(&controller).await.contains("reported by broker 2"));
+
+    let standby = ensemble.start(102).await;
+    halted(&standby).await;
+    drop(controller);
+    ensemble.elect(&standby);
+    assert!(halted(&standby).await.contains("rejected as outdated"));
+    assert_eq!(current_mark(&ensemble).await.position.offset, offset, "nothing was written");
+}
+
+#[tokio::test]
+async fn a_controller_that_only_missed_an_election_serves_when_it_is_elected_again() {
+    let (ensemble, controller, mut broker) = with_topic().await;
+    let mut mark = current_mark(&ensemble).await;
+    mark.position.epoch.term += 1;
+    let reply = describe(&controller, Some((1, &mark))).await;
+    assert_eq!((reply.active_id, reply.store_conflict), (-1, None));
+    while broker.update().await.is_some() {}
+    ensemble.store.elect(102);
+    ensemble.elect(&controller);
+    broker.submit(Command::Reconcile).await.unwrap();
+    assert_eq!(describe(&controller, Some((1, &mark))).await.active_id, 101);
+}
+
+#[tokio::test]
+async fn a_port_that_has_always_refused_is_no_proof_of_death() {
+    let (_ensemble, controller, mut witness) = with_topic().await;
+    let (mut firewalled, mut dying) = (controller.broker(2).await, controller.broker(3).await);
+    firewalled.listener = None;
+    firewalled.serve().await;
+    firewalled.disconnect();
+    dying.serve().await;
+    dying.reached_by(1).await;
+    witness.until(|image| image.is_active(3)).await;
+    drop(dying);
+    witness.until(|image| !image.is_active(3)).await;
+    assert!(witness.image.is_active(2));
+}

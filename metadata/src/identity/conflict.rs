@@ -1,0 +1,56 @@
+//! Why a metadata store is rejected, and what the operator can do.
+
+use serde::{Deserialize, Serialize};
+
+/// How a store differs from what servers have seen. Persisted: only append variants.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ConflictKind {
+    Empty,
+    Foreign,
+    Older,
+    Forked,
+    Edited,
+}
+
+/// A store must not serve.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("metadata store rejected as {}: {detail}; {}", kind.name(), kind.remedy())]
+pub struct Conflict {
+    pub kind: ConflictKind,
+    /// The evidence.
+    pub detail: String,
+}
+
+impl ConflictKind {
+    pub fn because(self, detail: impl Into<String>) -> Conflict {
+        Conflict { kind: self, detail: detail.into() }
+    }
+
+    /// Whether store and server have no common history. Either of them may then be the misplaced one.
+    pub fn is_unrelated(self) -> bool {
+        matches!(self, Self::Empty | Self::Foreign)
+    }
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "empty",
+            Self::Foreign => "foreign",
+            Self::Older => "outdated",
+            Self::Forked => "forked",
+            Self::Edited => "edited",
+        }
+    }
+
+    fn remedy(self) -> &'static str {
+        match self {
+            Self::Empty | Self::Foreign => {
+                "check zookeeper.connect (including the chroot) and the servers' data directories, or run \
+                 `janus mode recover` if the store is lost"
+            }
+            Self::Older | Self::Forked => {
+                "put the newest data of the store back, or run `janus mode recover`"
+            }
+            Self::Edited => "undo the change, or run `janus mode recover`",
+        }
+    }
+}

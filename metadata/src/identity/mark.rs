@@ -1,0 +1,96 @@
+//! A bounded summary of the newest metadata that a server has seen.
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{BrokerId, ClusterImage, Position};
+
+/// Brokers, directories and topics sampled from an image.
+const SAMPLE_MAX: usize = 64;
+/// Topic ids sampled from disk, where some may belong to deleted topics.
+const LOGS_MAX: usize = 1024;
+
+/// What a server has seen. The default means: some store, of which nothing is known.
+///
+/// Persisted and sent between servers in a [`super::frame`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Mark {
+    pub position: Position,
+    /// See [`digest`].
+    pub digest: u64,
+    pub(super) term: Option<SeenTerm>,
+    pub(super) broker_epoch: i64,
+    pub(super) next_producer_id: i64,
+    pub(super) brokers: Vec<SeenBroker>,
+    directories: Vec<Uuid>,
+    pub(super) topics: Vec<Uuid>,
+}
+
+/// The latest term of a lineage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SeenTerm {
+    pub(super) bootstrap_id: Uuid,
+    /// How many terms preceded it.
+    pub(super) number: u64,
+    pub(super) nonce: Uuid,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct SeenBroker {
+    pub(super) id: BrokerId,
+    pub(super) epoch: i64,
+    pub(super) incarnation: Uuid,
+}
+
+impl Mark {
+    /// The cost does not depend on the number of partitions.
+    pub fn of(position: Position, image: &ClusterImage) -> Self {
+        let term = image.lineage.as_ref().and_then(|lineage| {
+            let (last, earlier) = lineage.terms.split_last()?;
+            let number = lineage.dropped_terms.saturating_add(earlier.len() as u64);
+            Some(SeenTerm { bootstrap_id: lineage.bootstrap_id, number, nonce: last.nonce })
+        });
+        let brokers = image.brokers.values().take(SAMPLE_MAX);
+        Self {
+            position,
+            digest: digest(image),
+            term,
+            broker_epoch: highest_broker_epoch(image),
+            next_producer_id: next_producer_id(image),
+            brokers: brokers
+                .map(|it| SeenBroker { id: it.id, epoch: it.epoch, incarnation: it.incarnation })
+                .collect(),
+            directories: directories(image).take(SAMPLE_MAX).collect(),
+            topics: image.topic_names.keys().copied().take(SAMPLE_MAX).collect(),
+        }
+    }
+
+    /// For a broker that has logs but no metadata checkpoint: its directory ids and the topic ids of its logs.
+    pub fn of_logs(directories: Vec<Uuid>, topics: impl IntoIterator<Item = Uuid>) -> Self {
+        Self { directories, topics: topics.into_iter().take(LOGS_MAX).collect(), ..Self::default() }
+    }
+
+    /// Topic ids and directory ids are random, so a store that was bootstrapped separately has none of them.
+    pub(super) fn shares_ids_with(&self, image: &ClusterImage) -> bool {
+        self.topics.iter().any(|id| image.topic_names.contains_key(id))
+            || directories(image).any(|id| self.directories.contains(&id))
+    }
+}
+
+/// The fingerprint of an image, reduced to the 53 bits that every JSON tool preserves.
+pub fn digest(image: &ClusterImage) -> u64 {
+    image.fingerprint.value() >> 11
+}
+
+fn directories(image: &ClusterImage) -> impl Iterator<Item = Uuid> {
+    image.brokers.values().flat_map(|broker| broker.log_dirs.iter().copied())
+}
+
+pub(super) fn highest_broker_epoch(image: &ClusterImage) -> i64 {
+    let registered = image.brokers.values().map(|broker| broker.epoch);
+    registered.chain(image.last_broker_epoch.as_deref().copied()).max().unwrap_or(0)
+}
+
+pub(super) fn next_producer_id(image: &ClusterImage) -> i64 {
+    image.producer_ids.as_ref().map_or(0, |it| it.next)
+}

@@ -1,0 +1,170 @@
+//! Histories of stores, with and without a lineage.
+
+use super::ConflictKind::{Edited, Empty, Foreign, Forked, Older};
+use super::*;
+use crate::contract::broker;
+use crate::{Broker, Cluster, ProducerIds, Record, Topic, Uuid};
+
+#[derive(Clone, Default)]
+struct History {
+    has_lineage: bool,
+    ids: u128,
+    position: Position,
+    image: ClusterImage,
+    start: Option<TermStart>,
+}
+
+impl History {
+    fn bootstrap(has_lineage: bool, seed: u128) -> Self {
+        let mut store = Self { has_lineage, ids: seed << 64, ..Self::default() };
+        store.position.epoch.generation = 1;
+        store.commit(Record::Cluster(Cluster { id: "same".into() })).elect();
+        store
+    }
+
+    fn in_use(has_lineage: bool, seed: u128) -> Self {
+        let mut store = Self::bootstrap(has_lineage, seed);
+        store.register(1).create_topic();
+        store
+    }
+
+    fn backup(&self) -> Self {
+        Self { ids: self.ids + (1 << 32), ..self.clone() }
+    }
+
+    fn id(&mut self) -> Uuid {
+        self.ids += 1;
+        Uuid::from_u128(self.ids)
+    }
+
+    fn commit(&mut self, record: Record) -> &mut Self {
+        self.image.apply(&record);
+        self.position.offset += 1;
+        self
+    }
+
+    fn elect(&mut self) -> &mut Self {
+        self.position.epoch.term += 1;
+        let Position { epoch, offset } = self.position;
+        let start = TermStart { epoch, nonce: self.id(), offset, fingerprint: digest(&self.image) };
+        self.start = Some(start);
+        if self.has_lineage {
+            self.commit(Record::Lineage(Lineage::extended(self.image.lineage.as_deref(), start)));
+        }
+        self
+    }
+
+    fn move_to(&mut self, generation: u32) -> &mut Self {
+        self.position = Position::default();
+        self.position.epoch.generation = generation;
+        self.elect()
+    }
+
+    fn register(&mut self, epoch: i64) -> &mut Self {
+        let (incarnation, log_dirs) = (self.id(), vec![self.id()]);
+        self.commit(Record::Broker(Broker { incarnation, log_dirs, ..broker(1, epoch) }))
+    }
+
+    fn create_topic(&mut self) -> &mut Self {
+        let id = self.id();
+        self.commit(Record::Topic(Topic { name: id.to_string().into(), id, partitions: 0 }))
+    }
+
+    fn mark(&self) -> Mark {
+        Mark::of(self.position, &self.image)
+    }
+
+    fn conflict(&self, mark: &Mark) -> Option<ConflictKind> {
+        let store = StoreState { start: self.start, ..StoreState::new(self.position, &self.image) };
+        check(mark, store).err().map(|it| it.kind)
+    }
+}
+
+#[test]
+fn a_store_continues_all_of_its_own_history() {
+    let mut store = History::in_use(false, 1);
+    let mut marks = Vec::new();
+    for step in 1..200 {
+        store.has_lineage = step > 30;
+        match step % 8 {
+            0 => store.move_to(store.position.epoch.generation + 1),
+            1 => store.register(step + 1),
+            2 | 5 => store.create_topic(),
+            _ => store.elect(),
+        };
+        marks.push(store.mark());
+        assert_eq!(marks.iter().find_map(|mark| store.conflict(mark)), None, "step {step}");
+    }
+    assert!(store.image.lineage.unwrap().dropped_terms > 0);
+}
+
+#[test]
+fn empty_and_foreign_stores_are_rejected_at_any_position() {
+    for (ours, theirs) in [(false, false), (false, true), (true, false), (true, true)] {
+        let store = History::in_use(ours, 1);
+        let logs = Mark::of_logs(Vec::new(), store.image.topic_names.keys().copied());
+        for mark in [store.mark(), logs] {
+            assert_eq!(store.conflict(&mark), None);
+            assert_eq!(History::default().conflict(&mark), Some(Empty));
+            assert_eq!(History::bootstrap(theirs, 2).elect().conflict(&mark), Some(Empty));
+            assert_eq!(History::in_use(theirs, 2).move_to(9).conflict(&mark), Some(Foreign));
+        }
+        let misled = History::bootstrap(theirs, 2).register(1).mark();
+        assert_eq!(store.conflict(&misled), None, "a server without topics has nothing to lose");
+    }
+}
+
+#[test]
+fn a_restored_backup_is_rejected_after_it_caught_up_and_accepted_after_a_recovery() {
+    for has_lineage in [false, true] {
+        let mut store = History::in_use(has_lineage, 1);
+        let mut restored = store.backup();
+        let mark = store.create_topic().mark();
+        assert_eq!(restored.elect().create_topic().create_topic().conflict(&mark), Some(Older));
+        assert_eq!(restored.move_to(3).conflict(&mark), None);
+        assert_eq!(store.conflict(&restored.mark()), Some(Older), "the lost store returns");
+    }
+}
+
+#[test]
+fn a_lineage_reveals_a_fork_across_elections_and_switches() {
+    let mut store = History::in_use(true, 1);
+    let mut restored = store.backup();
+    restored.elect().create_topic().elect().move_to(2).move_to(3);
+    assert_eq!(restored.conflict(&store.create_topic().mark()), Some(Older));
+    assert_eq!(restored.conflict(&store.elect().mark()), Some(Forked));
+}
+
+#[test]
+fn without_a_lineage_counters_reveal_a_fork() {
+    let mut store = History::in_use(false, 1);
+    let mut restored = store.backup();
+    restored.elect().register(2).create_topic().create_topic().elect();
+    assert_eq!(restored.conflict(&store.register(2).mark()), Some(Forked));
+    store.commit(Record::ProducerIds(ProducerIds { next: 1000, broker: 1, broker_epoch: 2 }));
+    assert_eq!(restored.register(3).conflict(&store.mark()), Some(Older));
+}
+
+#[test]
+fn a_change_without_a_commit_is_an_edit() {
+    for has_lineage in [false, true] {
+        let mut store = History::in_use(has_lineage, 1);
+        let mark = store.mark();
+        let name = store.image.topics.keys().next().unwrap().clone();
+        store.image.apply(&Record::TopicRemoved(name));
+        assert_eq!(store.elect().create_topic().conflict(&mark), Some(Edited));
+    }
+}
+
+#[test]
+fn a_frame_detects_truncation_and_corruption_of_any_byte() {
+    let mark = History::in_use(true, 1).mark();
+    let bytes = frame::encode(&mark);
+    assert_eq!(frame::decode(&bytes), Ok((mark, &[][..])));
+    for at in 0..bytes.len() {
+        let mut corrupt = bytes.clone();
+        corrupt[at] ^= 0x80;
+        assert!(frame::decode::<Mark>(&corrupt).is_err());
+        assert!(frame::decode::<Mark>(&bytes[..at]).is_err());
+    }
+}
