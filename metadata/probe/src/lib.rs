@@ -37,7 +37,7 @@ const AGAIN_AFTER: Duration = Duration::from_millis(250);
 
 /// Whether a connection can be established.
 pub async fn accepts(address: &str) -> bool {
-    matches!(timeout(LONG.deadline, TcpStream::connect(address)).await, Ok(Ok(_)))
+    matches!(timeout(LONG.deadline, connect(address)).await, Ok(Ok(_)))
 }
 
 /// True iff the port refuses connections, now. The answer comes within 100 ms.
@@ -67,7 +67,7 @@ pub async fn until_ended(address: &str) {
     let mut has_answered = false;
     let mut pause = PAUSE;
     loop {
-        match timeout(LONG.deadline, TcpStream::connect(address)).await {
+        match timeout(LONG.deadline, connect(address)).await {
             Ok(Ok(mut stream)) => {
                 let opened = Instant::now();
                 has_answered = true;
@@ -90,7 +90,7 @@ async fn refuses(address: &str, patience: &Patience) -> bool {
 async fn refused(address: &str, open_for: Duration) -> bool {
     let started = Instant::now();
     loop {
-        match TcpStream::connect(address).await {
+        match connect(address).await {
             Err(error) => return is_refusal(&error),
             // While the listener of a dying process is still open, the kernel accepts for it, and
             // resets the connection a moment later.
@@ -101,6 +101,11 @@ async fn refused(address: &str, open_for: Duration) -> bool {
             },
         }
     }
+}
+
+/// A refusal at a cached address would prove nothing: the peer may have moved.
+async fn connect(address: &str) -> std::io::Result<TcpStream> {
+    TcpStream::connect(&*resolver::resolve_fresh(address).await?).await
 }
 
 fn is_refusal(error: &std::io::Error) -> bool {

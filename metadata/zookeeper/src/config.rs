@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use metadata::{ControllerId, Uuid};
 use metadata::identity::{Conflict, ConflictKind};
+use metadata::{ControllerId, Uuid};
 
 /// Everything that [`crate::ZooKeeperStore::open`] needs to know.
 #[derive(Clone, Debug)]
