@@ -40,10 +40,10 @@ impl Contexts {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
-            Err(error) => return Err(error).context(format!("read {}", path.display())),
+            Err(error) => return Err(error).context(format!("cannot read {}", path.display())),
         };
         let read = serde_json::from_str(&text);
-        read.with_context(|| format!("read {}; correct or remove it", path.display()))
+        read.with_context(|| format!("cannot parse {}; correct or remove the file", path.display()))
     }
 
     /// Replaces the file at once.
@@ -55,7 +55,7 @@ impl Contexts {
         let written = folder
             .and_then(|()| fs::write(&draft, text + "\n"))
             .and_then(|()| fs::rename(&draft, &path));
-        written.with_context(|| format!("write {}", path.display()))
+        written.with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// One by its name.
@@ -64,9 +64,12 @@ impl Contexts {
             let known: Vec<&str> = self.contexts.keys().map(String::as_str).collect();
             Usage::new(match &known[..] {
                 [] => format!(
-                    "there is no context '{name}'; `janus context add {name} --bootstrap HOST:PORT` makes it"
+                    "unknown context '{name}'; create it with `janus context add {name} \
+                     --bootstrap HOST:PORT`"
                 ),
-                known => format!("there is no context '{name}', only {}", known.join(", ")),
+                known => {
+                    format!("unknown context '{name}'; available contexts: {}", known.join(", "))
+                }
             })
         })
     }

@@ -14,11 +14,11 @@ use crate::Usage;
 /// The format of data on stdout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Aligned columns with a header, for people (default on a terminal)
+    /// Aligned columns with a header (default on a terminal)
     Table,
-    /// One row a line, fields separated by tabs, no header (default elsewhere)
+    /// Tab-separated fields, one row per line, without a header (default otherwise)
     Plain,
-    /// One JSON document; streams print one object a line
+    /// One JSON document, or one object per line for streaming commands
     Json,
 }
 
@@ -165,17 +165,18 @@ pub(crate) fn is_person_there() -> bool {
 /// Asks a person; without one the answer is no.
 pub(crate) fn confirm(question: &str) -> Result<()> {
     if !is_person_there() {
-        return Err(
-            Usage::new(format!("{question} Nobody is there to ask; add --yes to agree")).into()
-        );
+        return Err(Usage::new(format!(
+            "{question} Cannot prompt without a terminal; add --yes to confirm"
+        ))
+        .into());
     }
     eprint!("{question} [y/N] ");
-    io::stderr().flush().context("ask")?;
+    io::stderr().flush().context("cannot write the prompt")?;
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).context("read the answer")?;
+    io::stdin().read_line(&mut answer).context("cannot read the confirmation")?;
     match answer.trim().to_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => bail!("nothing was done"),
+        _ => bail!("cancelled; no changes were made"),
     }
 }
 

@@ -40,8 +40,7 @@ impl ClusterId {
     pub fn parse(text: &str) -> Result<Self, String> {
         let wrong = |why: &str| {
             format!(
-                "'{text}' is no cluster id: {why}; a cluster id has 22 characters of \
-                 A-Z a-z 0-9 - _"
+                "invalid cluster ID '{text}': {why}; expected 22 characters from A-Z a-z 0-9 - _"
             )
         };
         if text.starts_with('-') {
@@ -49,9 +48,9 @@ impl ClusterId {
         }
         parse_uuid(text).map(Self).ok_or_else(|| {
             wrong(if text.len() == 22 {
-                "it stands for no 16 bytes"
+                "it is not a base64url-encoded UUID"
             } else {
-                "its length is not 22"
+                "it has the wrong length"
             })
         })
     }
@@ -105,29 +104,29 @@ pub enum DirectoryError {
     )]
     NotFormatted { path: PathBuf },
     #[error(
-        "{} is formatted already, for node {node_id} of cluster {cluster_id}; \
-         empty it to format it anew", path.display()
+        "{} is already formatted for node {node_id} of cluster {cluster_id}; only an empty \
+         directory can be formatted", path.display()
     )]
     AlreadyFormatted { path: PathBuf, cluster_id: ClusterId, node_id: i32 },
     #[error(
-        "{} belongs to cluster {found}, not to {expected}; point log.dirs at this cluster's \
-         directory, or format an empty one", path.display()
+        "{} belongs to cluster {found}, not to {expected}; set log.dirs to a directory of this \
+         cluster, or format an empty directory", path.display()
     )]
     ForeignCluster { path: PathBuf, found: ClusterId, expected: ClusterId },
     #[error(
-        "{} belongs to node {found}, but node.id is {expected}; set node.id={found}, or point \
-         log.dirs at this node's directory", path.display()
+        "{} belongs to node {found}, but node.id is {expected}; set node.id={found}, or set \
+         log.dirs to this node's directory", path.display()
     )]
     OtherNode { path: PathBuf, found: i32, expected: i32 },
     #[error(
-        "{} is in use by another process; stop that one first, or use another directory",
+        "{} is in use by another process; stop that process or use a different directory",
         path.display()
     )]
     Locked { path: PathBuf },
     #[error(
-        "{} holds the metadata of an Apache Kafka cluster in KRaft mode ({file}), which Janus cannot \
-         read: its topics would be missing; nothing was changed there; use an empty directory, and \
-         copy the records with clients, such as MirrorMaker", path.display()
+        "{} contains the metadata of an Apache Kafka cluster in KRaft mode ({file}), which Janus \
+         cannot read; the directory was not modified; use an empty directory and migrate the \
+         records with a tool such as MirrorMaker", path.display()
     )]
     OfKafka { path: PathBuf, file: &'static str },
     #[error("{} cannot be used: {reason}; repair it, or restore it from a replica", path.display())]
@@ -227,15 +226,15 @@ fn read(directory: &Path) -> Result<Option<Meta>, DirectoryError> {
         }
         let version = find("version")?;
         if version != "1" {
-            return Err(format!("its version is {version}, and this program reads version 1"));
+            return Err(format!("unsupported version {version} (expected 1)"));
         }
         let node_id = find("node.id")?;
         let directory_id = find("directory.id")?;
         Ok(Meta {
             cluster_id: ClusterId::parse(find("cluster.id")?)?,
-            node_id: node_id.parse().map_err(|_| format!("node.id '{node_id}' is no number"))?,
+            node_id: node_id.parse().map_err(|_| format!("node.id '{node_id}' is not a number"))?,
             directory_id: parse_uuid(directory_id)
-                .ok_or_else(|| format!("directory.id '{directory_id}' is no id"))?,
+                .ok_or_else(|| format!("directory.id '{directory_id}' is not a valid ID"))?,
         })
     };
     meta().map(Some).map_err(|reason| DirectoryError::Unreadable { path, reason })
@@ -328,13 +327,16 @@ mod tests {
         let id = format_uuid(&Uuid::from_bytes([7; 16]));
         for (text, expected) in [
             ("version=1\nnode.id=1\n".to_string(), "directory.id is missing"),
-            ("version=2\n".to_string(), "its version is 2"),
+            ("version=2\n".to_string(), "unsupported version 2"),
             ("".to_string(), "version is missing"),
             (
                 format!("version=1\nnode.id=x\ncluster.id={}\ndirectory.id={id}", cluster()),
-                "is no number",
+                "is not a number",
             ),
-            (format!("version=1\nnode.id=1\ncluster.id=x\ndirectory.id={id}"), "is no cluster id"),
+            (
+                format!("version=1\nnode.id=1\ncluster.id=x\ndirectory.id={id}"),
+                "invalid cluster ID",
+            ),
             ("version=\\u12".to_string(), "line 1"),
         ] {
             fs::write(temporary.path().join(META_PROPERTIES), &text).unwrap();

@@ -8,18 +8,18 @@ use crate::{Key, Scope, Type, Update, Usage, client_metrics_keys, group_keys, ke
 pub fn documentation() -> String {
     let mut page = String::from(
         "# Configuration\n\n\
-         This page is made from the table of keys (`config/src/keys`). To make it again:\n\
+         This page is generated from `config/src/keys` by\n\
          `UPDATE=1 cargo test -p config --test documentation`.\n\n\
-         A server reads one `server.properties` file with Kafka's keys. `KAFKA_*` and\n\
-         `KAFKA_CFG_*` variables (`KAFKA_LOG_DIRS` is `log.dirs`) are stronger than the file,\n\
-         `--override key=value` is stronger than both. An unknown key is an error. Keys marked\n\
-         *no effect* are known to Kafka and do nothing here: one warning. Those marked *refused*\n\
-         promise something that Janus does not give, such as protection: only their default\n\
-         is accepted. A server that finds a mistake does not start (exit code 2); it names all\n\
-         mistakes at once, each with file, line, reason and what to do.\n\
-         `janus config explain KEY` shows one key.\n\n\
-         Update: *read-only* keys need a restart; *per-broker* and *cluster-wide* ones can be\n\
-         changed while the broker runs, for one broker or as the default of all.\n",
+         Each server reads a `server.properties` file that uses Kafka's keys. `KAFKA_*` and\n\
+         `KAFKA_CFG_*` environment variables override the file (`KAFKA_LOG_DIRS` sets\n\
+         `log.dirs`), and `--override key=value` takes precedence over both.\n\
+         Run `janus config explain KEY` to describe a single key.\n\n\
+         An unknown key is an error. Kafka keys marked *no effect* are ignored with a warning.\n\
+         Keys marked *unsupported* enable features that Janus lacks, such as authorization, and\n\
+         accept only their default. If the configuration is invalid, the server reports every\n\
+         error with its location and a suggested fix, and exits with code 2.\n\n\
+         Changing a *read-only* key requires a restart. A *per-broker* key can be updated\n\
+         dynamically for one broker, and a *cluster-wide* key also as the default for all brokers.\n",
     );
     for (title, keys) in keys::SERVER {
         section(&mut page, title, keys.iter());
@@ -31,8 +31,11 @@ pub fn documentation() -> String {
 }
 
 fn section<'a>(page: &mut String, title: &str, keys: impl Iterator<Item = &'a Key>) {
-    let _ =
-        write!(page, "\n## {title}\n\n| key | type | default | values | who | update | what |\n");
+    let _ = write!(
+        page,
+        "\n## {title}\n\n| Key | Type | Default | Valid values | Scope | Update mode \
+                      | Description |\n"
+    );
     page.push_str("|---|---|---|---|---|---|---|\n");
     for key in keys.filter(|key| !key.internal) {
         let _ = writeln!(
@@ -47,7 +50,7 @@ fn section<'a>(page: &mut String, title: &str, keys: impl Iterator<Item = &'a Ke
             match key.usage {
                 Usage::Used | Usage::Retired => "",
                 Usage::Unused => "*No effect.* ",
-                Usage::Refused => "*Refused.* ",
+                Usage::Refused => "*Unsupported.* ",
             },
             key.doc,
         );
@@ -77,7 +80,7 @@ fn who(key: &Key) -> &'static str {
 
 fn update(key: &Key) -> String {
     match (key.scope, key.update) {
-        (Scope::Topic | Scope::Group | Scope::ClientMetrics, _) => "any time".into(),
+        (Scope::Topic | Scope::Group | Scope::ClientMetrics, _) => "dynamic".into(),
         (_, Update::ReadOnly) => "read-only".into(),
         (_, Update::PerBroker) => "per-broker".into(),
         (_, Update::ClusterWide) => "cluster-wide".into(),

@@ -179,19 +179,21 @@ impl Key {
             )),
             Check::Each(separator, form) => {
                 match elements(value).find(|it| !is_endpoint(it, separator)) {
-                    Some(element) => invalid(format!("'{element}' is not {form}")),
+                    Some(element) => invalid(format!("'{element}' is not in the form {form}")),
                     None => Ok(()),
                 }
             }
             Check::AddressMap => match elements(value).find(|it| !is_address_pair(it)) {
-                Some(element) => invalid(format!("'{element}' is not HOST:PORT=HOST:PORT")),
+                Some(element) => {
+                    invalid(format!("'{element}' is not in the form HOST:PORT=HOST:PORT"))
+                }
                 None => Ok(()),
             },
             Check::Connect => {
                 let servers = value.split_once('/').map_or(value, |(servers, _)| servers);
                 match elements(servers).find(|it| !is_address(it)) {
                     Some(element) => {
-                        invalid(format!("'{element}' lacks a port: it is not HOST:PORT"))
+                        invalid(format!("'{element}' has no port (expected HOST:PORT)"))
                     }
                     None => Ok(()),
                 }

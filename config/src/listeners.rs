@@ -54,9 +54,9 @@ impl Listeners {
         if listeners.is_empty() && reader.errors.is_empty() {
             reader.fail(
                 "listeners",
-                "listeners: none is left for clients besides those of controllers",
-                "start a controller's file with janus-controller, or add a listener such as \
-                 PLAINTEXT://:9092",
+                "listeners: a broker needs at least one listener that is not a controller listener",
+                "add a listener such as PLAINTEXT://:9092, or run janus-controller if this file \
+                 configures a controller",
             );
         }
         let inter_broker = reader.inter_broker(&listeners);
@@ -76,14 +76,14 @@ impl Listeners {
             0 if !reader.errors.is_empty() => {}
             0 => reader.fail(
                 "listeners",
-                format!("listeners: no listener is called {}", controllers.join(" or ")),
-                "start a broker's file with janus-broker, or add a listener such as \
-                 CONTROLLER://:9093, or name one in controller.listener.names",
+                format!("listeners: no listener is named {}", controllers.join(" or ")),
+                "add a listener such as CONTROLLER://:9093, list an existing one in \
+                 controller.listener.names, or run janus-broker if this file configures a broker",
             ),
             several => reader.fail(
                 "listeners",
-                format!("listeners: a controller has one listener, not {several}"),
-                format!("keep one of {}", names.join(", ")),
+                format!("listeners: a controller must have exactly one listener, found {several}"),
+                format!("keep only one of {}", names.join(", ")),
             ),
         }
         ConfigErrors::or(reader.errors, Self { listeners, inter_broker: String::new() })
@@ -183,10 +183,14 @@ impl Reader<'_> {
         for it in &advertised {
             if !endpoints.iter().any(|endpoint| endpoint.name == it.name) {
                 let reason = format!(
-                    "advertised.listeners: listener {} is advertised but is not one of 'listeners'",
+                    "advertised.listeners: listener {} is not defined in 'listeners'",
                     it.name
                 );
-                self.fail("advertised.listeners", reason, "add it to listeners, or remove it here");
+                self.fail(
+                    "advertised.listeners",
+                    reason,
+                    "add it to listeners, or remove it from advertised.listeners",
+                );
             }
         }
         let mut listeners = Vec::new();
@@ -203,7 +207,8 @@ impl Reader<'_> {
                     false => "listeners",
                 };
                 let reason = format!(
-                    "{key}: {advertised_host} of listener {} can be reached by nobody",
+                    "{key}: listener {} cannot advertise the non-routable address \
+                     {advertised_host}",
                     it.name
                 );
                 let suggestion = "set advertised.listeners to an address that clients can reach, \
@@ -233,7 +238,7 @@ impl Reader<'_> {
             Some(SecurityProtocol::Plaintext) => {}
             Some(protocol) => {
                 let reason = format!(
-                    "listeners: listener {name} asks for {protocol}, which Janus cannot do yet"
+                    "listeners: listener {name} uses {protocol}, which Janus does not support"
                 );
                 self.fail("listeners", reason, "use PLAINTEXT");
             }
@@ -242,7 +247,7 @@ impl Reader<'_> {
             None => {
                 let at = if self.settings.is_set(key) { key } else { "listeners" };
                 let reason = format!("{key}: no security protocol is defined for listener {name}");
-                self.fail(at, reason, format!("add {name}:PLAINTEXT to it"));
+                self.fail(at, reason, format!("add {name}:PLAINTEXT to the map"));
             }
         }
         SecurityProtocol::Plaintext
@@ -254,21 +259,21 @@ impl Reader<'_> {
         for entry in elements(self.settings.str(key)) {
             let pair = entry.split_once(':').map(|(name, it)| (name.trim(), it.trim()));
             let Some((name, protocol)) = pair.filter(|(name, _)| !name.is_empty()) else {
-                let reason = format!("{key}: '{entry}' is not NAME:PROTOCOL");
-                self.fail(key, reason, "write, for example, INTERNAL:PLAINTEXT");
+                let reason = format!("{key}: '{entry}' is not in the form NAME:PROTOCOL");
+                self.fail(key, reason, "use an entry such as INTERNAL:PLAINTEXT");
                 protocols.insert(entry.to_uppercase(), SecurityProtocol::Plaintext);
                 continue;
             };
             let parsed = SecurityProtocol::parse(protocol);
             if parsed.is_none() {
-                let reason = format!("{key}: there is no security protocol '{protocol}'");
-                self.fail(key, reason, "use PLAINTEXT, the only one that Janus can do yet");
+                let reason = format!("{key}: unknown security protocol '{protocol}'");
+                self.fail(key, reason, "use PLAINTEXT, the only supported protocol");
             }
             // What is wrong with a name was said once.
             let protocol = parsed.unwrap_or(SecurityProtocol::Plaintext);
             if protocols.insert(name.to_uppercase(), protocol).is_some() {
-                let reason = format!("{key}: listener {name} has two security protocols");
-                self.fail(key, reason, "keep one of them");
+                let reason = format!("{key}: listener {name} is mapped more than once");
+                self.fail(key, reason, "remove the duplicate entry");
             }
         }
         protocols
@@ -284,15 +289,15 @@ impl Reader<'_> {
         let mut endpoints: Vec<Endpoint> = Vec::new();
         for text in self.settings.list(key) {
             let Some(endpoint) = parse(text) else {
-                let reason = format!("{key}: '{text}' is not NAME://host:port");
-                let suggestion =
-                    "write, for example, PLAINTEXT://localhost:9092; ports go up to 65535";
+                let reason = format!("{key}: '{text}' is not in the form NAME://host:port");
+                let suggestion = "use a value such as PLAINTEXT://localhost:9092, with a port no \
+                                  higher than 65535";
                 self.fail(key, reason, suggestion);
                 continue;
             };
             if endpoints.iter().any(|it| it.name == endpoint.name) {
-                let reason = format!("{key}: two listeners are called {}", endpoint.name);
-                self.fail(key, reason, "give each listener a name of its own");
+                let reason = format!("{key}: duplicate listener name {}", endpoint.name);
+                self.fail(key, reason, "use a unique name for each listener");
                 continue;
             }
             endpoints.push(endpoint);
@@ -313,14 +318,14 @@ impl Reader<'_> {
             let clash = before.clone().find(|it| share(&it.host, it.port, endpoint));
             if let Some(other) = clash {
                 let (a, b, port) = (&other.name, &endpoint.name, other.port);
-                let reason = format!("listeners: listeners {a} and {b} share port {port}");
-                self.fail("listeners", reason, "give each listener a port of its own");
+                let reason = format!("listeners: {a} and {b} both use port {port}");
+                self.fail("listeners", reason, "use a different port for each listener");
             }
             if watched.iter().any(|(host, port)| share(host, *port, endpoint)) {
                 let key = "janus.metrics.listener";
                 let (name, port) = (&endpoint.name, endpoint.port);
-                let reason = format!("{key}: port {port} is that of listener {name}");
-                self.fail(key, reason, "give it a port of its own");
+                let reason = format!("{key}: port {port} is already used by listener {name}");
+                self.fail(key, reason, "use a different port");
             }
         }
     }
@@ -331,12 +336,13 @@ impl Reader<'_> {
         let options = format!("choose one of {}", names.join(", "));
         if let Some(name) = self.settings.string(key).filter(|it| !it.is_empty()) {
             if self.settings.is_set("security.inter.broker.protocol") {
-                let reason = format!("{key}: security.inter.broker.protocol is set as well");
+                let reason =
+                    format!("{key}: cannot be set together with security.inter.broker.protocol");
                 self.fail(key, reason, "set only one of the two");
             }
             let found = listeners.iter().find(|it| it.name.eq_ignore_ascii_case(name));
             if found.is_none() && self.errors.is_empty() {
-                self.fail(key, format!("{key}: there is no listener {name}"), options);
+                self.fail(key, format!("{key}: listener {name} is not defined"), options);
             }
             return found.map(|it| it.name.clone()).unwrap_or_default();
         }
@@ -349,8 +355,7 @@ impl Reader<'_> {
             (None, [only]) => only.name.clone(),
             (None, _) => {
                 if self.errors.is_empty() {
-                    let reason =
-                        format!("{key}: it is not set, and no listener is called {protocol}");
+                    let reason = format!("{key} is not set, and no listener is named {protocol}");
                     self.fail("listeners", reason, format!("set {key}: {options}"));
                 }
                 String::new()
@@ -419,21 +424,21 @@ mod tests {
     fn what_cannot_be_is_refused_with_its_reason() {
         let map = "listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT\n";
         for (text, expected) in [
-            ("listeners=9092", "'9092' is not NAME://host:port"),
-            ("listeners=PLAINTEXT://h:99999", "is not NAME://host:port"),
+            ("listeners=9092", "'9092' is not in the form NAME://host:port"),
+            ("listeners=PLAINTEXT://h:99999", "is not in the form NAME://host:port"),
             ("listeners=A://h:1,B://h:2", "no security protocol is defined for listener A"),
-            ("listeners=PLAINTEXT://h:1,PLAINTEXT://h:2", "two listeners are called PLAINTEXT"),
-            (&format!("{map}listeners=A://h:1,B://h:1"), "listeners A and B share port 1"),
-            (&format!("{map}listeners=A://h:1,B://h:2"), "no listener is called PLAINTEXT"),
+            ("listeners=PLAINTEXT://h:1,PLAINTEXT://h:2", "duplicate listener name PLAINTEXT"),
+            (&format!("{map}listeners=A://h:1,B://h:1"), "A and B both use port 1"),
+            (&format!("{map}listeners=A://h:1,B://h:2"), "no listener is named PLAINTEXT"),
             (
                 "listeners=PLAINTEXT://0.0.0.0:1",
-                "0.0.0.0 of listener PLAINTEXT can be reached by nobody",
+                "listener PLAINTEXT cannot advertise the non-routable address 0.0.0.0",
             ),
-            ("advertised.listeners=SSL://h:1", "listener SSL is advertised but is not one of"),
-            ("listeners=SSL://h:1", "listener SSL asks for SSL, which Janus cannot do yet"),
-            ("listener.security.protocol.map=A", "'A' is not NAME:PROTOCOL"),
-            ("listener.security.protocol.map=A:TLS", "there is no security protocol 'TLS'"),
-            ("inter.broker.listener.name=X", "there is no listener X; choose one of PLAINTEXT"),
+            ("advertised.listeners=SSL://h:1", "listener SSL is not defined in"),
+            ("listeners=SSL://h:1", "listener SSL uses SSL, which Janus does not support"),
+            ("listener.security.protocol.map=A", "'A' is not in the form NAME:PROTOCOL"),
+            ("listener.security.protocol.map=A:TLS", "unknown security protocol 'TLS'"),
+            ("inter.broker.listener.name=X", "listener X is not defined; choose one of PLAINTEXT"),
         ] {
             let error = broker(text).unwrap_err();
             assert!(error.contains(expected), "{text}: {error}");

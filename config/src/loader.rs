@@ -52,7 +52,7 @@ impl Loader {
             let place = Place::Override(text.clone());
             match text.split_once('=') {
                 Some((key, value)) => loader.put(key.trim(), value, Source::Override, place),
-                None => loader.fail(place, "there is no '='", "write --override key=value"),
+                None => loader.fail(place, "missing '='", "use --override key=value"),
             }
         }
         loader.check_together();
@@ -112,7 +112,7 @@ impl Loader {
     fn warn_of_variable(&mut self, variable: &str, rest: &str) {
         let name = name_of_variable(rest);
         let hint = nearest(&name, server_keys()).map(|key| format!("; did you mean {key}?"));
-        let warning = format!("there is no key '{name}'{}", hint.unwrap_or_default());
+        let warning = format!("unknown key '{name}'{}", hint.unwrap_or_default());
         self.warn(&Place::Environment(variable.to_owned()), warning);
     }
 
@@ -127,8 +127,8 @@ impl Loader {
             Usage::Used => {}
             Usage::Refused if Some(value) == key.default || value.is_empty() => {}
             Usage::Refused => {
-                let reason = format!("'{name}' asks for what Janus cannot do yet");
-                return self.fail(place, reason, "remove the line, if you can do without");
+                let reason = format!("'{name}' enables a feature that Janus does not support");
+                return self.fail(place, reason, "remove the setting to run without this feature");
             }
             Usage::Unused => self.warn(&place, format!("'{name}' has no effect in Janus")),
             Usage::Retired => self.warn(&place, format!("'{name}' has no effect: {}", key.doc)),
@@ -137,10 +137,11 @@ impl Loader {
         self.settings.places_mut().insert(key.name, place.clone());
         if let (Some((before, Source::File { line })), Source::File { .. }) = (before, source) {
             if before == value {
-                self.warn(&place, format!("'{name}' is set again; line {line} has no effect"));
+                self.warn(&place, format!("duplicate key '{name}'; line {line} has no effect"));
             } else {
-                let reason = format!("'{name}' is set again, to another value than on line {line}");
-                self.fail(place, reason, "keep one of the two lines");
+                let reason =
+                    format!("duplicate key '{name}' conflicts with the value on line {line}");
+                self.fail(place, reason, "remove one of the two lines");
             }
         }
     }
@@ -157,7 +158,7 @@ impl Loader {
             }
             None => {
                 let suggestion =
-                    "remove it, or see docs/reference/configuration.md for the keys there are";
+                    "remove it, or see docs/reference/configuration.md for the supported keys";
                 self.fail(place, reason, suggestion);
             }
         }
@@ -184,9 +185,8 @@ impl Loader {
             let (small, large) = (self.settings.i64(low), self.settings.i64(high));
             if small > large && self.sound(&[low, high]) {
                 let at = if self.settings.is_set(low) { low } else { high };
-                let reason =
-                    format!("{low} is {small}, and must not exceed {high}, which is {large}");
-                self.fail_at(at, reason, format!("lower {low}, or raise {high}"));
+                let reason = format!("{low} ({small}) must not exceed {high} ({large})");
+                self.fail_at(at, reason, format!("decrease {low} or increase {high}"));
             }
         }
         self.check_session();
@@ -202,21 +202,21 @@ impl Loader {
         let fixed = &mut self.settings.fixed;
         match keys.map(|key| fixed.get(key).cloned()) {
             [None, None] => {
-                let suggestion = "give this server a number of its own, such as node.id=1";
+                let suggestion = "set a unique ID for this server, such as node.id=1";
                 return self.fail_at("node.id", "node.id is not set", suggestion);
             }
             [None, Some(id)] => drop(fixed.insert("node.id", id)),
             [Some(id), None] => drop(fixed.insert("broker.id", id)),
             [Some((a, _)), Some((b, _))] if a != b => {
                 let reason = format!("broker.id is {b}, but node.id is {a}");
-                return self.fail_at("broker.id", reason, "set node.id only");
+                return self.fail_at("broker.id", reason, "set only node.id");
             }
             _ => {}
         }
         let id = self.settings.node_id();
         if id < 0 {
-            let reason = format!("node.id is {id}, and must be at least 0");
-            let suggestion = "give this server a number of its own, such as 1";
+            let reason = format!("node.id ({id}) must be at least 0");
+            let suggestion = "set a unique ID for this server, such as node.id=1";
             self.fail_at("broker.id", reason, suggestion);
         }
     }
@@ -228,11 +228,11 @@ impl Loader {
         if (beat < 1 || session <= beat) && self.sound(&[interval, timeout]) {
             let at = if self.settings.is_set(timeout) { timeout } else { interval };
             let reason = format!(
-                "{timeout} is {session}, and must be longer than {interval}, which is {beat} and \
-                 must be at least 1"
+                "{timeout} ({session}) must be greater than {interval} ({beat}), which must be \
+                 at least 1"
             );
-            let suggestion =
-                "make the session four intervals or more, which survives a lost heartbeat";
+            let suggestion = "set the session timeout to at least four heartbeat intervals to \
+                              tolerate missed heartbeats";
             self.fail_at(at, reason, suggestion);
         }
     }
@@ -244,10 +244,10 @@ impl Loader {
         let (isr, replicas) = (self.settings.i32(minimum), self.settings.i32(factor));
         if both && isr > replicas {
             let reason = format!(
-                "{minimum} is {isr}, but {factor} is {replicas}: no write with acks=all could ever \
-                 succeed"
+                "{minimum} ({isr}) exceeds {factor} ({replicas}), so every write with acks=all \
+                 would fail"
             );
-            self.fail_at(minimum, reason, format!("lower {minimum}, or raise {factor}"));
+            self.fail_at(minimum, reason, format!("decrease {minimum} or increase {factor}"));
         }
     }
 
@@ -255,19 +255,19 @@ impl Loader {
         let key = if self.settings.is_set("log.dirs") { "log.dirs" } else { "log.dir" };
         let directories = self.settings.log_dirs();
         if directories.is_empty() {
-            let suggestion = "name one, such as log.dirs=/var/lib/janus";
-            self.fail_at(key, format!("{key} names no directory"), suggestion);
+            let suggestion = "specify at least one directory, such as log.dirs=/var/lib/janus";
+            self.fail_at(key, format!("{key} is empty"), suggestion);
         }
         for (index, directory) in directories.iter().enumerate() {
             let name = directory.display();
             if directories[..index].contains(directory) {
-                let reason = format!("{key} names {name} twice");
-                self.fail_at(key, reason, "name each directory once");
+                let reason = format!("{key} lists {name} more than once");
+                self.fail_at(key, reason, "remove the duplicate entry");
             }
             if directory.is_relative() {
                 let warning = format!(
-                    "{key}: where {name} is depends on the folder that the server is started in; \
-                     write the whole path"
+                    "{key}: {name} is relative to the server's working directory; use an \
+                     absolute path"
                 );
                 let place = self.settings.place(key);
                 self.warn(&place, warning);
@@ -283,7 +283,7 @@ impl Loader {
             for path in paths {
                 if self.settings.is_set(key) && Path::new(&path).is_file() {
                     let reason = format!("{key}: {path} is a file");
-                    self.fail_at(key, reason, "name a directory");
+                    self.fail_at(key, reason, "specify a directory");
                 }
             }
         }
@@ -304,18 +304,18 @@ fn read_text(path: &Path, origin: &Arc<str>) -> Result<String, ConfigError> {
     };
     let whole = Place::File(origin.clone());
     if path.is_dir() {
-        let suggestion = "name the server.properties file in it";
-        return Err(unreadable(whole, "this is a directory, not a file".into(), suggestion));
+        let suggestion = "specify the path to a server.properties file";
+        return Err(unreadable(whole, "the path is a directory, not a file".into(), suggestion));
     }
     let bytes = std::fs::read(path).map_err(|error| {
         let reason = format!("cannot read the file: {error}");
-        unreadable(whole, reason, "name a server.properties file that this user may read")
+        unreadable(whole, reason, "check that the file exists and is readable by this user")
     })?;
     String::from_utf8(bytes).map_err(|error| {
         let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
         let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
         let place = Place::Line { file: origin.clone(), line };
-        unreadable(place, "this line is not UTF-8".into(), "save the file as UTF-8")
+        unreadable(place, "the line is not valid UTF-8".into(), "save the file as UTF-8")
     })
 }
 

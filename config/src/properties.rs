@@ -46,14 +46,14 @@ pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {
         match property(&whole) {
             // Java takes it. It is a file that was cut off, or an edit that was not finished.
             _ if !complete => wrong(
-                "the file ends with a backslash, which announces another line".into(),
-                "remove the backslash, or add the rest",
+                "the file ends with a line continuation backslash".into(),
+                "remove the backslash or complete the value",
             ),
             Ok((key, _)) if key.is_empty() => {
-                wrong("there is no key before the separator".into(), "write key=value");
+                wrong("missing key before the separator".into(), "use the form key=value");
             }
             Ok((key, value)) => properties.push(Property { line, key, value }),
-            Err(why) => wrong(why, "write the character itself, or \\\\ for a backslash"),
+            Err(why) => wrong(why, "use the character itself, or \\\\ for a literal backslash"),
         }
     }
     (properties, errors)

@@ -56,10 +56,11 @@ impl Loader {
         }
         if !roles.contains(&mine) {
             let reason = format!("{key} is {other}, but this is janus-{mine}");
-            self.fail_at(key, reason, format!("start this file with janus-{other}"));
+            self.fail_at(key, reason, format!("run janus-{other} with this file"));
         } else if roles.contains(&other) {
             let warning = format!(
-                "{key}: this process is the {mine} only; start janus-{other} with a file of its own"
+                "{key}: this process runs only the {mine} role; run janus-{other} with a separate \
+                 configuration file"
             );
             let place = self.settings.place(key);
             self.warn(&place, warning);
@@ -76,10 +77,10 @@ impl Loader {
             "set {bootstrap}=HOST:PORT,... to the addresses of the janus-controller processes"
         );
         if self.names_nobody(&["zookeeper.connect"]) {
-            let reason = format!("{bootstrap} is not set: no controller is named");
+            let reason = format!("{bootstrap} is not set, so the broker cannot find a controller");
             return self.fail_at(bootstrap, reason, suggestion);
         }
-        let reason = "zookeeper.connect is not enough for a broker: no controller is named";
+        let reason = "zookeeper.connect is not enough for a broker to find the controllers";
         self.fail_at("zookeeper.connect", reason, suggestion);
     }
 
@@ -89,11 +90,11 @@ impl Loader {
         let zookeeper = "zookeeper.connect";
         if self.names_nobody(&[bootstrap, voters, zookeeper]) {
             let reason = format!(
-                "neither {voters} nor {zookeeper} is set: nothing says how controllers agree"
+                "neither {voters} nor {zookeeper} is set, so the coordination mode is undefined"
             );
             let suggestion = format!(
-                "set {voters}=ID@HOST:PORT,... for a quorum of their own, or \
-                 {zookeeper}=HOST:PORT,... for an ensemble"
+                "set {voters}=ID@HOST:PORT,... for raft mode, or {zookeeper}=HOST:PORT,... for \
+                 ZooKeeper mode"
             );
             self.fail_at(voters, reason, suggestion);
         }
@@ -101,16 +102,18 @@ impl Loader {
         let in_file = |key| matches!(self.settings.source(key), Source::File { .. });
         let both = in_file(zookeeper) && in_file(voters);
         if both && [zookeeper, voters].iter().all(|key| !self.names_nobody(&[key])) {
-            let reason = format!("{zookeeper} and {voters} are both set: these are two modes");
-            let suggestion = format!("keep {voters} for raft, or {zookeeper} for ZooKeeper");
+            let reason =
+                format!("{zookeeper} and {voters} are both set, but they select different modes");
+            let suggestion =
+                format!("keep {voters} for raft mode, or {zookeeper} for ZooKeeper mode");
             self.fail_at(zookeeper, reason, suggestion);
         }
         let mut ids: Vec<String> = Vec::new();
         for voter in self.settings.list(voters).into_iter().map(str::to_owned).collect::<Vec<_>>() {
             let id = voter.split('@').next().unwrap_or_default().trim().to_owned();
             if ids.contains(&id) {
-                let reason = format!("{voters} names two controllers with the id {id}");
-                self.fail_at(voters, reason, "give each controller an id of its own");
+                let reason = format!("{voters} lists controller ID {id} more than once");
+                self.fail_at(voters, reason, "use a unique ID for each controller");
             }
             ids.push(id);
         }
@@ -153,8 +156,9 @@ impl Loader {
         if let Some(path) = self.settings.string(key).filter(|it| !it.is_empty()) {
             if let Err(error) = std::fs::read(path) {
                 let reason = format!("{key}: cannot read the cluster secret {path}: {error}");
-                let suggestion = "write one with 'head -c 32 /dev/urandom | base64 > FILE', copy it \
-                                  to every server, and let this user read it";
+                let suggestion = "generate a secret with 'head -c 32 /dev/urandom | base64 > \
+                                  FILE', copy it to every server, and make it readable by this \
+                                  user";
                 self.fail_at(key, reason, suggestion);
             }
             return;
@@ -170,14 +174,14 @@ impl Loader {
         let Some(open) = guarded.filter(|it| !it.is_loopback()) else { return };
         if !self.settings.bool("janus.insecure") {
             let reason = format!(
-                "listener {} at {} can be reached from other machines, and there is no cluster \
-                 secret",
+                "listener {} at {} is reachable from other hosts, but no cluster secret is \
+                 configured",
                 open.name,
                 open.bind_address()
             );
             let suggestion = format!(
-                "set {key} on every server, listen on 127.0.0.1, or set janus.insecure=true to let \
-                 anybody who reaches it act as a server of the cluster"
+                "set {key} on every server, listen on 127.0.0.1, or set janus.insecure=true to \
+                 allow any host to act as a cluster member without authentication"
             );
             self.fail_at("listeners", reason, suggestion);
         }

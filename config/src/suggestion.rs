@@ -13,26 +13,26 @@ impl Key {
             _ => self.word(value),
         };
         if let Some(meant) = meant.filter(|it| self.validate(it).is_ok()) {
-            return format!("write {}={meant}", self.name);
+            return format!("use {}={meant}", self.name);
         }
         let what = match (self.check, self.kind) {
-            (Check::Any | Check::NotEmpty, Type::Boolean) => "write true or false".into(),
-            (Check::Any, Type::Double) => "write a number, such as 0.5".into(),
-            (Check::Any, _) => "write a whole number without a unit".into(),
+            (Check::Any | Check::NotEmpty, Type::Boolean) => "use true or false".into(),
+            (Check::Any, Type::Double) => "use a number, such as 0.5".into(),
+            (Check::Any, _) => "use an integer without a unit".into(),
             (Check::OneOf(_) | Check::OneOfIgnoringCase(_), _) => {
-                format!("choose of: {}", self.check)
+                format!("valid values: {}", self.check)
             }
             (Check::Each("", _) | Check::AddressMap | Check::Connect, _) if value.is_empty() => {
-                "name one, such as localhost:9093".into()
+                "specify at least one address, such as localhost:9093".into()
             }
-            (Check::Each("", _), _) => "write, for example, localhost:9093".into(),
+            (Check::Each("", _), _) => "use a value such as localhost:9093".into(),
             (Check::Each(separator, _), _) => {
-                format!("write, for example, 101{separator}localhost:9093")
+                format!("use a value such as 101{separator}localhost:9093")
             }
-            (Check::AddressMap, _) => "write, for example, zk1:2181=localhost:12181".into(),
-            (Check::Connect, _) => "write, for example, zk1:2181,zk2:2181,zk3:2181/janus".into(),
-            (Check::NotEmpty | Check::ThrottledReplicas, _) => "write a value".into(),
-            (check, _) => format!("choose a number: {check}"),
+            (Check::AddressMap, _) => "use a value such as zk1:2181=localhost:12181".into(),
+            (Check::Connect, _) => "use a value such as zk1:2181,zk2:2181,zk3:2181/janus".into(),
+            (Check::NotEmpty | Check::ThrottledReplicas, _) => "specify a value".into(),
+            (check, _) => format!("valid range: {check}"),
         };
         match self.default.filter(|it| !it.is_empty() && it.len() <= 20) {
             Some(default) => format!("{what}; the default is {default}"),
@@ -122,18 +122,18 @@ mod tests {
     #[test]
     fn what_was_meant_is_found() {
         for (key, value, expected) in [
-            ("log.segment.bytes", "1GiB", "write log.segment.bytes=1073741824"),
-            ("log.segment.bytes", "100_000_000", "write log.segment.bytes=100000000"),
-            ("log.segment.bytes", "4GB", "choose a number: at least 1048576"),
-            ("log.retention.ms", "7d", "write log.retention.ms=604800000"),
-            ("log.retention.hours", "7d", "write log.retention.hours=168"),
-            ("log.retention.hours", "90m", "choose a number: at least 1, or -1"),
-            ("num.partitions", "3x", "choose a number: at least 1; the default is 1"),
-            ("num.partitions", "99999999999999999999", "choose a number"),
-            ("auto.create.topics.enable", "Yes", "write auto.create.topics.enable=true"),
-            ("auto.create.topics.enable", "maybe", "write true or false; the default is true"),
-            ("log.cleanup.policy", "deletes, compact", "write log.cleanup.policy=delete,compact"),
-            ("compression.type", "brotli", "choose of: uncompressed, zstd"),
+            ("log.segment.bytes", "1GiB", "use log.segment.bytes=1073741824"),
+            ("log.segment.bytes", "100_000_000", "use log.segment.bytes=100000000"),
+            ("log.segment.bytes", "4GB", "valid range: at least 1048576"),
+            ("log.retention.ms", "7d", "use log.retention.ms=604800000"),
+            ("log.retention.hours", "7d", "use log.retention.hours=168"),
+            ("log.retention.hours", "90m", "valid range: at least 1, or -1"),
+            ("num.partitions", "3x", "valid range: at least 1; the default is 1"),
+            ("num.partitions", "99999999999999999999", "valid range"),
+            ("auto.create.topics.enable", "Yes", "use auto.create.topics.enable=true"),
+            ("auto.create.topics.enable", "maybe", "use true or false; the default is true"),
+            ("log.cleanup.policy", "deletes, compact", "use log.cleanup.policy=delete,compact"),
+            ("compression.type", "brotli", "valid values: uncompressed, zstd"),
         ] {
             let key = server_key(key).unwrap();
             assert!(key.validate(value).is_err(), "{}={value}", key.name);

@@ -61,63 +61,63 @@ mistakes! {
     "a mistyped key that is needed": Broker 1 "nodeid=1"
         => 1 "unknown key 'nodeid'"; "did you mean 'node.id'?"
     "a key twice": Broker 5 "num.partitions=1\nnum.partitions=2"
-        => 6 "'num.partitions' is set again, to another value than on line 5"; "keep one"
+        => 6 "duplicate key 'num.partitions' conflicts with the value on line 5"; "remove one"
     "a bad escape": Broker 5 "broker.rack=C:\\users"
-        => 5 "\\u must be followed by four hexadecimal digits"; "\\\\ for a backslash"
+        => 5 "\\u must be followed by four hexadecimal digits"; "\\\\ for a literal backslash"
     "a line that does not end": Broker 5 "broker.rack=a,\\"
-        => 5 "the file ends with a backslash"; "remove the backslash, or add the rest"
+        => 5 "the file ends with a line continuation backslash"; "remove the backslash or complete"
     "no key": Broker 5 "=1"
-        => 5 "there is no key before the separator"; "write key=value"
+        => 5 "missing key before the separator"; "use the form key=value"
     // What single values are.
     "not a number": Broker 5 "num.partitions=many"
         => 5 "many for configuration num.partitions: Not a number of type INT";
-        "choose a number: at least 1; the default is 1"
+        "valid range: at least 1; the default is 1"
     "a fraction": Broker 5 "num.partitions=1.5"
-        => 5 "num.partitions: Not a number of type INT"; "choose a number: at least 1"
+        => 5 "num.partitions: Not a number of type INT"; "valid range: at least 1"
     "an empty number": Broker 5 "num.partitions="
-        => 5 "num.partitions: Not a number of type INT"; "choose a number: at least 1"
+        => 5 "num.partitions: Not a number of type INT"; "valid range: at least 1"
     "a number that is too large for its type": Broker 5 "log.segment.bytes=9999999999"
         => 5 "log.segment.bytes: Not a number of type INT"; "at least 1048576"
     "a number out of range": Broker 5 "log.segment.bytes=1"
         => 5 "log.segment.bytes: Value must be at least 1048576";
         "the default is 1073741824"
     "bytes with a unit": Broker 5 "log.segment.bytes=512MB"
-        => 5 "log.segment.bytes: Not a number"; "write log.segment.bytes=536870912"
+        => 5 "log.segment.bytes: Not a number"; "use log.segment.bytes=536870912"
     "a time with a unit": Broker 5 "log.retention.ms=7d"
-        => 5 "log.retention.ms: Not a number"; "write log.retention.ms=604800000"
+        => 5 "log.retention.ms: Not a number"; "use log.retention.ms=604800000"
     "digits in groups": Broker 5 "log.segment.bytes=512_000_000"
-        => 5 "log.segment.bytes: Not a number"; "write log.segment.bytes=512000000"
+        => 5 "log.segment.bytes: Not a number"; "use log.segment.bytes=512000000"
     "a negative retention": Broker 5 "log.retention.hours=-5"
         => 5 "log.retention.hours: Value must be at least 1 or equal to -1"; "or -1"
     "a share above 1": Broker 5 "log.cleaner.min.cleanable.ratio=2"
         => 5 "log.cleaner.min.cleanable.ratio: Value must be no more than 1"; "0 to 1"
     "a bad boolean": Broker 5 "auto.create.topics.enable=yes"
         => 5 "auto.create.topics.enable: Expected value to be either true or false";
-        "write auto.create.topics.enable=true"
+        "use auto.create.topics.enable=true"
     "a mistyped word": Broker 5 "log.cleanup.policy=compcat"
         => 5 "log.cleanup.policy: String must be one of: compact, delete";
-        "write log.cleanup.policy=compact"
+        "use log.cleanup.policy=compact"
     "a word that is none of the choice": Controller 5 "janus.log.format=xml"
-        => 5 "janus.log.format: String must be one of"; "choose of: text, json"
+        => 5 "janus.log.format: String must be one of"; "valid values: text, json"
     // Who this server is.
     "no node.id": Broker 1 ""
         => 0 "node.id is not set"; "such as node.id=1"
     "a negative node.id": Broker 1 "node.id=-1"
-        => 1 "node.id: Value must be at least 0"; "choose a number: at least 0"
+        => 1 "node.id: Value must be at least 0"; "valid range: at least 0"
     "a negative broker.id": Broker 1 "broker.id=-1"
-        => 1 "node.id is -1, and must be at least 0"; "a number of its own"
+        => 1 "node.id (-1) must be at least 0"; "a unique ID"
     "two ids": Broker 5 "broker.id=2"
-        => 5 "broker.id is 2, but node.id is 1"; "set node.id only"
+        => 5 "broker.id is 2, but node.id is 1"; "set only node.id"
     "a controller's role for a broker": Broker 5 "process.roles=controller"
-        => 5 "process.roles is controller, but this is janus-broker"; "with janus-controller"
+        => 5 "process.roles is controller, but this is janus-broker"; "run janus-controller with this file"
     "a broker's role for a controller": Controller 5 "process.roles=broker"
-        => 5 "process.roles is broker, but this is janus-controller"; "with janus-broker"
+        => 5 "process.roles is broker, but this is janus-controller"; "run janus-broker with this file"
     "a controller's listeners for a broker": Broker 2 "listeners=CONTROLLER://127.0.0.1:9093"
-        => 2 "listeners: none is left for clients"; "start a controller's file with janus-controller"
+        => 2 "listeners: a broker needs at least one listener"; "run janus-controller if this file"
     "a broker's listeners for a controller": Controller 2 "listeners=PLAINTEXT://127.0.0.1:9092"
-        => 2 "listeners: no listener is called CONTROLLER"; "a broker's file with janus-broker"
+        => 2 "listeners: no listener is named CONTROLLER"; "run janus-broker if this file"
     "a role that does not exist": Broker 5 "process.roles=brokr"
-        => 5 "process.roles: String must be one of"; "write process.roles=broker"
+        => 5 "process.roles: String must be one of"; "use process.roles=broker"
     // Who the others are, and which mode this is.
     "no controllers": Broker 4 ""
         => 0 "controller.quorum.bootstrap.servers is not set"; "janus-controller processes"
@@ -125,84 +125,84 @@ mistakes! {
         => 4 "zookeeper.connect is not enough for a broker"; "controller.quorum.bootstrap.servers="
     "no mode": Controller 4 ""
         => 0 "neither controller.quorum.voters nor zookeeper.connect is set";
-        "zookeeper.connect=HOST:PORT,... for an ensemble"
+        "zookeeper.connect=HOST:PORT,... for ZooKeeper mode"
     "both modes": Controller 5 "zookeeper.connect=127.0.0.1:2181"
         => 5 "zookeeper.connect and controller.quorum.voters are both set"; "for raft"
     "a bad address of a controller": Broker 4 "controller.quorum.bootstrap.servers=machine-1"
-        => 4 "'machine-1' is not HOST:PORT"; "for example, localhost:9093"
+        => 4 "'machine-1' is not in the form HOST:PORT"; "such as localhost:9093"
     "a voter without an id": Controller 4 "controller.quorum.voters=127.0.0.1:9093"
-        => 4 "'127.0.0.1:9093' is not ID@HOST:PORT"; "101@localhost:9093"
+        => 4 "'127.0.0.1:9093' is not in the form ID@HOST:PORT"; "101@localhost:9093"
     "a voter twice": Controller 4 "controller.quorum.voters=1@a:1,1@b:1"
-        => 4 "controller.quorum.voters names two controllers with the id 1"; "id of its own"
+        => 4 "controller.quorum.voters lists controller ID 1 more than once"; "unique ID"
     "a bad connect string": Controller 4 "zookeeper.connect=zk1/janus"
-        => 4 "zookeeper.connect: 'zk1' lacks a port"; "zk1:2181,zk2:2181"
+        => 4 "zookeeper.connect: 'zk1' has no port"; "zk1:2181,zk2:2181"
     "a bad address map": Broker 5 "janus.peer.address.map=1:proxy:9092"
-        => 5 "'1:proxy:9092' is not ID=HOST:PORT"; "101=localhost:9093"
+        => 5 "'1:proxy:9092' is not in the form ID=HOST:PORT"; "101=localhost:9093"
     "a bad map of the ensemble": Controller 5 "janus.zookeeper.address.map=zk1=proxy:1"
-        => 5 "'zk1=proxy:1' is not HOST:PORT=HOST:PORT"; "zk1:2181=localhost:12181"
+        => 5 "'zk1=proxy:1' is not in the form HOST:PORT=HOST:PORT"; "zk1:2181=localhost:12181"
     // Listeners.
     "a listener without a name": Broker 2 "listeners=127.0.0.1:9092"
-        => 2 "listeners: '127.0.0.1:9092' is not NAME://host:port"; "PLAINTEXT://localhost:9092"
+        => 2 "listeners: '127.0.0.1:9092' is not in the form NAME://host:port"; "PLAINTEXT://localhost:9092"
     "a listener without a port": Broker 2 "listeners=PLAINTEXT://127.0.0.1"
-        => 2 "listeners: 'PLAINTEXT://127.0.0.1' is not NAME://host:port"; "for example"
+        => 2 "listeners: 'PLAINTEXT://127.0.0.1' is not in the form NAME://host:port"; "such as"
     "a bad port": Broker 2 "listeners=PLAINTEXT://127.0.0.1:99999"
-        => 2 "listeners: 'PLAINTEXT://127.0.0.1:99999' is not"; "ports go up to 65535"
+        => 2 "listeners: 'PLAINTEXT://127.0.0.1:99999' is not"; "no higher than 65535"
     "no listener": Broker 2 "listeners="
-        => 2 "listeners: none is left for clients"; "such as PLAINTEXT://:9092"
+        => 2 "listeners: a broker needs at least one listener"; "such as PLAINTEXT://:9092"
     "two listeners with one name": Broker 2 "listeners=PLAINTEXT://:1,PLAINTEXT://:2"
-        => 2 "listeners: two listeners are called PLAINTEXT"; "a name of its own"
+        => 2 "listeners: duplicate listener name PLAINTEXT"; "a unique name"
     "two listeners on one port": Broker 2
         "listeners=PLAINTEXT://:1,B://:1\nlistener.security.protocol.map=PLAINTEXT:PLAINTEXT,B:PLAINTEXT"
-        => 2 "listeners: listeners PLAINTEXT and B share port 1"; "a port of its own"
+        => 2 "listeners: PLAINTEXT and B both use port 1"; "a different port"
     "metrics on the port of a listener": Broker 5 "janus.metrics.listener=127.0.0.1:9092"
-        => 5 "janus.metrics.listener: port 9092 is that of listener PLAINTEXT"; "of its own"
+        => 5 "janus.metrics.listener: port 9092 is already used by listener PLAINTEXT"; "a different port"
     "a listener that the map does not know": Broker 2 "listeners=INTERNAL://127.0.0.1:1"
         => 2 "no security protocol is defined for listener INTERNAL"; "add INTERNAL:PLAINTEXT"
     "a map that is none": Broker 5 "listener.security.protocol.map=PLAINTEXT"
-        => 5 "listener.security.protocol.map: 'PLAINTEXT' is not NAME:PROTOCOL"; "for example"
+        => 5 "listener.security.protocol.map: 'PLAINTEXT' is not in the form NAME:PROTOCOL"; "such as"
     "a security protocol that does not exist": Broker 5 "listener.security.protocol.map=PLAINTEXT:TLS"
-        => 5 "listener.security.protocol.map: there is no security protocol 'TLS'"; "PLAINTEXT"
+        => 5 "listener.security.protocol.map: unknown security protocol 'TLS'"; "PLAINTEXT"
     "a security protocol that Janus does not have": Broker 2 "listeners=SSL://127.0.0.1:1"
-        => 2 "listeners: listener SSL asks for SSL, which Janus cannot do yet"; "use PLAINTEXT"
+        => 2 "listeners: listener SSL uses SSL, which Janus does not support"; "use PLAINTEXT"
     "an address that nobody can reach": Broker 5 "advertised.listeners=PLAINTEXT://0.0.0.0:9092"
-        => 5 "advertised.listeners: 0.0.0.0 of listener PLAINTEXT can be reached by nobody";
+        => 5 "advertised.listeners: listener PLAINTEXT cannot advertise the non-routable address 0.0.0.0";
         "an address that clients can reach"
     "an advertised listener that is none": Broker 5 "advertised.listeners=PLAINTEXT://a:1,B://a:2"
-        => 5 "listener B is advertised but is not one of 'listeners'"; "add it to listeners"
+        => 5 "listener B is not defined in 'listeners'"; "add it to listeners"
     "an inter-broker listener that is none": Broker 5 "inter.broker.listener.name=REPLICATION"
-        => 5 "inter.broker.listener.name: there is no listener REPLICATION"; "one of PLAINTEXT"
+        => 5 "inter.broker.listener.name: listener REPLICATION is not defined"; "one of PLAINTEXT"
     "two listeners for a controller": Controller 2
         "listeners=CONTROLLER://127.0.0.1:1,B://127.0.0.1:2\ncontroller.listener.names=CONTROLLER,B"
-        => 2 "listeners: a controller has one listener, not 2"; "keep one of CONTROLLER, B"
+        => 2 "listeners: a controller must have exactly one listener, found 2"; "keep only one of CONTROLLER, B"
     // Secrets.
     "an open door without a secret": Controller 2 "listeners=CONTROLLER://:9093"
-        => 2 "can be reached from other machines, and there is no cluster secret";
+        => 2 "is reachable from other hosts, but no cluster secret is configured";
         "set janus.cluster.secret.file"
     "a secret that cannot be read": Broker 5 "janus.cluster.secret.file=/nonexistent/secret"
         => 5 "janus.cluster.secret.file: cannot read the cluster secret /nonexistent/secret";
         "head -c 32 /dev/urandom"
     // What Kafka has and Janus has not.
     "protection that Janus does not give": Broker 5 "authorizer.class.name=a.b.StandardAuthorizer"
-        => 5 "'authorizer.class.name' asks for what Janus cannot do yet"; "remove the line"
+        => 5 "'authorizer.class.name' enables a feature that Janus does not support"; "remove the setting"
     // What does not fit together.
     "a session that is too short": Controller 5 "broker.session.timeout.ms=2000"
-        => 5 "broker.session.timeout.ms is 2000, and must be longer than broker.heartbeat.interval.ms";
-        "four intervals or more"
+        => 5 "broker.session.timeout.ms (2000) must be greater than broker.heartbeat.interval.ms";
+        "at least four heartbeat intervals"
     "no heartbeat": Controller 5 "broker.heartbeat.interval.ms=0"
-        => 5 "must be at least 1"; "four intervals or more"
+        => 5 "must be at least 1"; "at least four heartbeat intervals"
     "a longer fetch than a follower may lag": Broker 5 "replica.lag.time.max.ms=100"
-        => 5 "replica.fetch.wait.max.ms is 500, and must not exceed replica.lag.time.max.ms";
-        "lower replica.fetch.wait.max.ms, or raise replica.lag.time.max.ms"
+        => 5 "replica.fetch.wait.max.ms (500) must not exceed replica.lag.time.max.ms";
+        "decrease replica.fetch.wait.max.ms or increase replica.lag.time.max.ms"
     "more in-sync replicas than replicas": Broker 5
         "default.replication.factor=2\nmin.insync.replicas=3"
-        => 6 "min.insync.replicas is 3, but default.replication.factor is 2"; "lower min.insync"
+        => 6 "min.insync.replicas (3) exceeds default.replication.factor (2)"; "decrease min.insync"
     // Directories.
     "no directory": Broker 3 "log.dirs=,"
-        => 3 "log.dirs names no directory"; "log.dirs=/var/lib/janus"
+        => 3 "log.dirs is empty"; "log.dirs=/var/lib/janus"
     "a directory twice": Broker 3 "log.dirs=/a,/b,/a"
-        => 3 "log.dirs names /a twice"; "each directory once"
+        => 3 "log.dirs lists /a more than once"; "remove the duplicate"
     "a file as a directory": Broker 3 "log.dirs=/proc/version"
-        => 3 "log.dirs: /proc/version is a file"; "name a directory"
+        => 3 "log.dirs: /proc/version is a file"; "specify a directory"
 }
 
 fn errors(role: Role, path: &Path, overrides: &[&str], environment: &[(&str, &str)]) -> String {
@@ -283,15 +283,18 @@ fn a_file_that_is_none_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let of = |path: &Path| errors(Role::Broker, path, &[], &[]);
     let directory = of(folder.path());
-    assert!(directory.contains("this is a directory, not a file; name the"), "{directory}");
+    assert!(directory.contains("the path is a directory, not a file; specify the"), "{directory}");
     let missing = folder.path().join("missing");
     let error = of(&missing);
     assert!(error.starts_with(&format!("{}: cannot read", missing.display())), "{error}");
-    assert!(error.contains("; name a server.properties file"), "{error}");
+    assert!(error.contains("; check that the file exists"), "{error}");
     let binary = folder.path().join("binary");
     std::fs::write(&binary, b"node.id=1\nbroker.rack=\xff").unwrap();
     let error = of(&binary);
-    assert!(error.contains("binary:2: this line is not UTF-8; save the file as UTF-8"), "{error}");
+    assert!(
+        error.contains("binary:2: the line is not valid UTF-8; save the file as UTF-8"),
+        "{error}"
+    );
 }
 
 #[test]
@@ -299,13 +302,13 @@ fn what_is_odd_but_works_is_a_warning() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("server.properties");
     for (line, text, expected) in [
-        (3, "log.dirs=data", ":3: log.dirs: where data is depends on the folder"),
+        (3, "log.dirs=data", ":3: log.dirs: data is relative to the server's working directory"),
         (
             5,
             "process.roles=broker,controller",
-            ":5: process.roles: this process is the broker only",
+            ":5: process.roles: this process runs only the broker role",
         ),
-        (5, "node.id=1", ":5: 'node.id' is set again; line 1 has no effect"),
+        (5, "node.id=1", ":5: duplicate key 'node.id'; line 1 has no effect"),
         (5, "num.io.threads=8", ":5: 'num.io.threads' has no effect in Janus"),
     ] {
         let mut lines = BROKER;

@@ -49,7 +49,7 @@ fn a_variable_that_means_a_key_and_names_none_is_reported() {
     let environment = [("KAFKA_CFG_LOG_RETENTON_HOURS", "1"), ("KAFKA_HEAP_OPTS", "-Xmx1G")];
     assert_eq!(
         load("node.id=1", &[], &environment).warnings(),
-        ["environment variable KAFKA_CFG_LOG_RETENTON_HOURS: there is no key \
+        ["environment variable KAFKA_CFG_LOG_RETENTON_HOURS: unknown key \
           'log.retenton.hours'; did you mean log.retention.hours?"]
     );
 }
@@ -61,33 +61,39 @@ fn everything_wrong_is_reported_at_once_with_its_place() {
         errors(text, &["auto.create.topics.enable=perhaps", "nonsense"]),
         "server.properties:2: unknown key 'listner'; did you mean 'listeners'?\n\
          server.properties:4: Invalid value 1 for configuration log.segment.bytes: Value must be \
-         at least 1048576; choose a number: at least 1048576; the default is 1073741824\n\
+         at least 1048576; valid range: at least 1048576; the default is 1073741824\n\
          server.properties:5: Invalid value many for configuration num.partitions: Not a number of \
-         type INT; choose a number: at least 1; the default is 1\n\
+         type INT; valid range: at least 1; the default is 1\n\
          --override auto.create.topics.enable=perhaps: Invalid value perhaps for configuration \
-         auto.create.topics.enable: Expected value to be either true or false; write true or \
+         auto.create.topics.enable: Expected value to be either true or false; use true or \
          false; the default is true\n\
-         --override nonsense: there is no '='; write --override key=value"
+         --override nonsense: missing '='; use --override key=value"
     );
 }
 
 #[test]
 fn keys_that_do_not_fit_together_are_refused() {
     for (text, expected) in [
-        ("", "server.properties: node.id is not set; give this server a number of its own"),
+        ("", "server.properties: node.id is not set; set a unique ID for this server"),
         ("node.id=1\nbroker.id=2", "server.properties:2: broker.id is 2, but node.id is 1"),
-        ("broker.id=-1", "server.properties:1: node.id is -1, and must be at least 0"),
+        ("broker.id=-1", "server.properties:1: node.id (-1) must be at least 0"),
         (
             "node.id=1\nreplica.lag.time.max.ms=100",
-            "server.properties:2: replica.fetch.wait.max.ms is 500, and must not exceed \
-             replica.lag.time.max.ms, which is 100",
+            "server.properties:2: replica.fetch.wait.max.ms (500) must not exceed \
+             replica.lag.time.max.ms (100)",
         ),
-        ("node.id=1\nlog.dirs=,", "log.dirs names no directory"),
+        ("node.id=1\nlog.dirs=,", "log.dirs is empty"),
         ("node.id=1\nzzzzzz=1", "unknown key 'zzzzzz'; remove it"),
-        ("node.id=1\ncontroller.quorum.voters=1@h:1,h:2", "'h:2' is not ID@HOST:PORT"),
-        ("node.id=1\ncontroller.quorum.bootstrap.servers=h", "'h' is not HOST:PORT"),
-        ("node.id=1\njanus.peer.address.map=1=[::1]:x", "'1=[::1]:x' is not ID=HOST:PORT"),
-        ("node.id=1\njanus.zookeeper.address.map=a:1=b", "'a:1=b' is not HOST:PORT=HOST:PORT"),
+        ("node.id=1\ncontroller.quorum.voters=1@h:1,h:2", "'h:2' is not in the form ID@HOST:PORT"),
+        ("node.id=1\ncontroller.quorum.bootstrap.servers=h", "'h' is not in the form HOST:PORT"),
+        (
+            "node.id=1\njanus.peer.address.map=1=[::1]:x",
+            "'1=[::1]:x' is not in the form ID=HOST:PORT",
+        ),
+        (
+            "node.id=1\njanus.zookeeper.address.map=a:1=b",
+            "'a:1=b' is not in the form HOST:PORT=HOST:PORT",
+        ),
     ] {
         let errors = errors(text, &[]);
         assert!(errors.contains(expected), "{text}: {errors}");
@@ -113,7 +119,7 @@ fn keys_of_kafka_without_effect_warn_once() {
     let warnings = settings.warnings().join("\n");
     assert_eq!(settings.warnings().len(), 5, "{warnings}");
     assert!(warnings.contains("f:2: 'num.io.threads' has no effect in Janus"), "{warnings}");
-    assert!(warnings.contains("f:6: 'num.partitions' is set again; line 5 has no effect"));
+    assert!(warnings.contains("f:6: duplicate key 'num.partitions'; line 5 has no effect"));
     assert_eq!(settings.i32("num.partitions"), 2);
 }
 
@@ -131,7 +137,7 @@ fn an_unreadable_file_is_an_error_that_names_it() {
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(file.path(), b"node.id=1\nbroker.rack=\xff").unwrap();
     let error = Settings::load(file.path(), &[], std::iter::empty()).unwrap_err().to_string();
-    assert!(error.contains(":2: this line is not UTF-8"), "{error}");
+    assert!(error.contains(":2: the line is not valid UTF-8"), "{error}");
 }
 
 #[test]

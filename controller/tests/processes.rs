@@ -213,12 +213,12 @@ fn what_cannot_start_says_why() {
     expect(&["node.id=102"], "belongs to node 101");
     let empty = cluster.folder.path().join("empty");
     expect(&[&format!("metadata.log.dir={}", empty.display())], "janus format");
-    expect(&["controller.quorum.voters=101"], "is not ID@HOST:PORT");
-    expect(&["janus.peer.address.map=a"], "is not ID=HOST:PORT");
-    expect(&["broker.heartbeat.interval.ms=0"], "must be longer than");
+    expect(&["controller.quorum.voters=101"], "is not in the form ID@HOST:PORT");
+    expect(&["janus.peer.address.map=a"], "is not in the form ID=HOST:PORT");
+    expect(&["broker.heartbeat.interval.ms=0"], "must be greater than");
     expect(&["controller.quorum.election.timeout.ms=1"], "election timeout");
-    expect(&["listeners=PLAINTEXT://127.0.0.1:0"], "no listener is called CONTROLLER");
-    expect(&["zookeeper.connect=127.0.0.1"], "lacks a port");
+    expect(&["listeners=PLAINTEXT://127.0.0.1:0"], "no listener is named CONTROLLER");
+    expect(&["zookeeper.connect=127.0.0.1"], "has no port");
     let path = cluster.folder.path().join("101");
     let lock = directory::open(&path, 101, None).unwrap();
     expect(&[], "is in use by another process");

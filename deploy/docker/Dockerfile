@@ -1,4 +1,4 @@
-# Janus on Debian 12, in the place of an image of Kafka. Build it from the root of the sources:
+# Janus on Debian 12, as a replacement for a Kafka image. Build it from the repository root:
 #     docker build -f deploy/docker/Dockerfile -t janus .
 
 FROM rust:1.95-bookworm AS build
@@ -7,23 +7,23 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-# The compiled dependencies stay in a cache of the builder, not in a layer.
+# Compiled dependencies are kept in the build cache instead of an image layer.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/target \
     CARGO_TARGET_DIR=/target cargo build --locked --release --bins \
         -p janus -p janus-broker -p janus-controller -p container \
  && cd /target/release && install -D -s -t /out janus janus-broker janus-controller janus-server kafka-tools
 
 FROM debian:12-slim
-# nc is what many health checks call.
+# Many health checks use nc.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends librocksdb7.8 netcat-openbsd zlib1g \
  && rm -rf /var/lib/apt/lists/* /var/cache/apt/* /var/log/apt /var/log/dpkg.log \
  && useradd --system --user-group --uid 999 --home-dir /var/lib/janus --shell /usr/sbin/nologin janus \
- # Where Janus and the images of Apache, Bitnami and Confluent keep data, for whatever user a container has.
+ # Data directories of the Janus, Apache, Bitnami and Confluent images, for any container user.
  && install -d -o janus -g root -m 775 /var/lib/janus /bitnami /bitnami/kafka /var/lib/kafka /var/lib/kafka/data
 COPY --from=build /out/ /usr/local/bin/
 COPY deploy/docker/server.properties /etc/janus/
-# Kafka's tools, under the paths that they have in those images, and the commands that start a server there.
+# Install the Kafka tools and entry points at the paths that those images use.
 RUN mkdir -p /opt/kafka/bin /opt/bitnami/scripts/kafka /etc/kafka/docker /etc/confluent/docker \
  && ln -s /opt/kafka /opt/bitnami/kafka \
  && for tool in acls broker-api-versions cluster configs console-consumer console-producer consumer-groups \
@@ -39,6 +39,6 @@ ENV PATH=/opt/kafka/bin:$PATH
 USER janus
 EXPOSE 9092
 VOLUME /var/lib/janus
-# A stop is a controlled shutdown.
+# SIGTERM triggers a controlled shutdown.
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["janus-server"]

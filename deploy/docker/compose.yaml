@@ -4,11 +4,12 @@
 #     docker compose up --build --detach
 #     kcat -b localhost:19092 -L
 #
-# With a ZooKeeper ensemble instead of a quorum of the controllers:
+# With a ZooKeeper ensemble instead of the built-in Raft quorum:
 #
 #     docker compose -f compose.yaml -f zookeeper.yaml up --build --detach
 #
-# A cluster keeps its mode: `docker compose down --volumes` before the other one.
+# These files only set the initial mode. To start over in the other mode, first delete the data
+# with `docker compose down --volumes`.
 
 name: janus
 
@@ -23,11 +24,11 @@ x-server: &server
 
 x-broker-server: &broker-server
   <<: *server
-  # Brokers leave in order while there are controllers.
+  # Stop brokers before controllers so that controlled shutdown can complete.
   depends_on: [controller-101, controller-102, controller-103]
 
 x-environment: &environment
-  # A cluster of your own gets an id of its own: `docker run --rm janus kafka-storage.sh random-uuid`.
+  # Generate a unique ID for each cluster: `docker run --rm janus kafka-storage.sh random-uuid`.
   CLUSTER_ID: 5L6g3nShT-eMCtK--X86sw
   KAFKA_JANUS_CLUSTER_SECRET_FILE: /run/secrets/cluster-secret
   KAFKA_CONTROLLER_QUORUM_VOTERS: 101@controller-101:9093,102@controller-102:9093,103@controller-103:9093
@@ -75,7 +76,7 @@ services:
     environment:
       <<: *broker
       KAFKA_NODE_ID: "1"
-      # Containers use 9092, programs on this machine 19092.
+      # Containers connect to port 9092. Clients on the host connect to port 19092.
       KAFKA_LISTENERS: PLAINTEXT://:9092,HOST://:19092,REPLICATION://:9094
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://broker-1:9092,HOST://localhost:19092,REPLICATION://broker-1:9094
     ports: ["127.0.0.1:19092:19092"]
@@ -86,7 +87,7 @@ services:
     environment:
       <<: *broker
       KAFKA_NODE_ID: "2"
-      # Containers use 9092, programs on this machine 19093.
+      # Containers connect to port 9092. Clients on the host connect to port 19093.
       KAFKA_LISTENERS: PLAINTEXT://:9092,HOST://:19093,REPLICATION://:9094
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://broker-2:9092,HOST://localhost:19093,REPLICATION://broker-2:9094
     ports: ["127.0.0.1:19093:19093"]
@@ -97,7 +98,7 @@ services:
     environment:
       <<: *broker
       KAFKA_NODE_ID: "3"
-      # Containers use 9092, programs on this machine 19094.
+      # Containers connect to port 9092. Clients on the host connect to port 19094.
       KAFKA_LISTENERS: PLAINTEXT://:9092,HOST://:19094,REPLICATION://:9094
       KAFKA_ADVERTISED_LISTENERS: PLAINTEXT://broker-3:9092,HOST://localhost:19094,REPLICATION://broker-3:9094
     ports: ["127.0.0.1:19094:19094"]

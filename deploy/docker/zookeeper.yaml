@@ -1,4 +1,4 @@
-# What `compose.yaml` needs beside it to run on ZooKeeper. Its voters have no meaning then.
+# Overrides for `compose.yaml` that select ZooKeeper mode. The quorum voters setting is ignored.
 
 x-zookeeper: &zookeeper
   image: zookeeper:3.8

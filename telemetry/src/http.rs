@@ -48,7 +48,7 @@ pub async fn serve(listener: TcpListener, observed: Arc<dyn Observed>) {
         let stream = match listener.accept().await {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::warn!("accept on the metrics listener: {error}");
+                tracing::warn!("Failed to accept a connection on the metrics listener: {error}");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
@@ -63,8 +63,8 @@ pub async fn serve(listener: TcpListener, observed: Arc<dyn Observed>) {
                 .serve_connection(TokioIo::new(stream), service);
             match timeout(EXCHANGE_DEADLINE, exchange).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::debug!("metrics: {error}"),
-                Err(_) => tracing::debug!("metrics: request timed out"),
+                Ok(Err(error)) => tracing::debug!("Metrics request failed: {error}"),
+                Err(_) => tracing::debug!("Metrics request timed out"),
             }
             drop(permit);
         });

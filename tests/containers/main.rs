@@ -153,7 +153,7 @@ fn a_volume_of_kafka_is_refused_by_name() {
         .run()
         .failure(2);
     assert!(
-        refused.contains("/bitnami/kafka/data holds the metadata of an Apache Kafka"),
+        refused.contains("/bitnami/kafka/data contains the metadata of an Apache Kafka"),
         "{refused}"
     );
 }

@@ -76,7 +76,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("container", &["client", "config", "kafka"]),
     ("lab", &["client", "cluster", "kafka"]),
     ("console", &["client", "cluster", "kafka", "records"]),
-    ("demo", &["lab"]),
+    ("demo", &["client", "lab"]),
     ("bench", &["client", "cluster", "kafka", "lab"]),
     (
         "janus",

@@ -41,8 +41,8 @@ impl Calibration {
     /// Measures for some seconds. `folder` is on the disk where the clusters keep their data.
     pub(crate) fn take(folder: &Path) -> Result<Self> {
         Ok(Self {
-            fdatasync_us: fdatasync_us(folder).context("measure fdatasync")?,
-            loopback_round_trip_us: round_trip_us().context("measure loopback")?,
+            fdatasync_us: fdatasync_us(folder).context("cannot measure fdatasync")?,
+            loopback_round_trip_us: round_trip_us().context("cannot measure loopback")?,
             memcpy_gb_per_s: memcpy_gb_per_s(),
             fresh_page_us: fresh_page_us(),
         })

@@ -51,5 +51,5 @@ pub trait Cluster: Send {
 /// Where a cluster is made. It goes when it is dropped.
 pub(crate) fn temporary_folder() -> Result<TempDir> {
     let folder = tempfile::Builder::new().prefix("janus-bench-").tempdir();
-    folder.context("make a temporary folder")
+    folder.context("cannot create a temporary directory")
 }

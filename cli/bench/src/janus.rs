@@ -71,7 +71,7 @@ impl Cluster for Janus {
         let servers = state.servers.iter().map(|server| {
             let process = server.process.as_ref().filter(|process| process.is_alive());
             let process = process.with_context(|| {
-                format!("{} has ended\n{}", server.id, self.cluster.log_tail(server.id))
+                format!("{} exited unexpectedly\n{}", server.id, self.cluster.log_tail(server.id))
             })?;
             Ok(Server { role: server.id.role, pid: process.pid })
         });

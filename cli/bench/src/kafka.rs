@@ -26,7 +26,7 @@ impl Kafka {
     }
 
     fn cluster(&self) -> Result<&KafkaCluster> {
-        self.cluster.as_ref().context("Apache Kafka was not prepared")
+        self.cluster.as_ref().context("the Apache Kafka cluster is not initialized")
     }
 }
 
@@ -52,7 +52,7 @@ impl Cluster for Kafka {
     }
 
     async fn launch(&mut self) -> Result<()> {
-        self.cluster.as_mut().context("Apache Kafka was not prepared")?.start_all()
+        self.cluster.as_mut().context("the Apache Kafka cluster is not initialized")?.start_all()
     }
 
     fn bootstrap(&self) -> Result<String> {
@@ -87,6 +87,6 @@ impl Cluster for Kafka {
         let Some(cluster) = self.cluster.take() else { return Ok(()) };
         drop(cluster);
         let folder = self.folder.path().join("cluster");
-        fs::remove_dir_all(&folder).with_context(|| format!("remove {}", folder.display()))
+        fs::remove_dir_all(&folder).with_context(|| format!("cannot remove {}", folder.display()))
     }
 }

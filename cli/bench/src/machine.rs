@@ -106,7 +106,7 @@ impl Reading {
             servers: sum(false)?,
             zookeeper: sum(true)?,
             client: process_ticks(std::process::id() as i32)?,
-            machine: procinfo::machine_busy_ticks().context("read /proc/stat")?,
+            machine: procinfo::machine_busy_ticks().context("cannot read /proc/stat")?,
         })
     }
 }
@@ -119,7 +119,7 @@ pub(crate) fn memory_mb(servers: &[Server]) -> Result<(f64, f64)> {
         let pid = server.pid;
         let pss = procinfo::proportional_bytes(pid);
         let megabytes =
-            pss.with_context(|| format!("read the memory of process {pid}"))? as f64 / 1e6;
+            pss.with_context(|| format!("cannot read the memory of process {pid}"))? as f64 / 1e6;
         match server.role {
             Role::ZooKeeper => zookeeper += megabytes,
             Role::Broker | Role::Controller => ours += megabytes,
@@ -138,7 +138,7 @@ fn ticks_per_second() -> f64 {
 }
 
 fn process_ticks(pid: i32) -> Result<u64> {
-    cpu_ticks(pid).with_context(|| format!("process {pid}, a server of the cluster, has ended"))
+    cpu_ticks(pid).with_context(|| format!("server process {pid} exited unexpectedly"))
 }
 
 #[cfg(test)]

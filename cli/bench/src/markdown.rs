@@ -9,21 +9,25 @@ use crate::scenario::Better;
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.peer {
-            Some(peer) => writeln!(f, "# {} beside {peer}\n", self.janus)?,
-            None => writeln!(f, "# {} alone\n", self.janus)?,
+            Some(peer) => writeln!(f, "# {} compared with {peer}\n", self.janus)?,
+            None => writeln!(f, "# {}\n", self.janus)?,
         }
         if self.quick {
-            writeln!(f, "**A quick run: it tests the harness. Its figures mean nothing.**\n")?;
+            writeln!(
+                f,
+                "**This is a quick run that only tests the harness. The results are not \
+                         representative.**\n"
+            )?;
         }
         writeln!(f, "{}\n", self.summary())?;
         self.table(f)?;
         self.failures(f)?;
         self.machine(f)?;
         self.method(f)?;
-        writeln!(f, "\n## Settings\n\nWhat is not named here is the default.\n")?;
+        writeln!(f, "\n## Settings\n\nSettings that are not listed use their defaults.\n")?;
         for (whose, settings) in &self.settings {
             let settings = match settings.is_empty() {
-                true => "as shipped".to_owned(),
+                true => "defaults".to_owned(),
                 false => settings.join(", "),
             };
             writeln!(f, "- {whose}: {settings}")?;
@@ -45,14 +49,14 @@ impl Report {
         let commit = self.commit.as_deref().unwrap_or("unknown");
         let mut text = format!("{}, commit {commit}. Verdict: {verdict}", self.date);
         if judged > 0 {
-            let _ = write!(text, " ({passed} of {judged} marks reached)");
+            let _ = write!(text, " ({passed} of {judged} targets met)");
         }
         text + "."
     }
 
     fn table(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(peer) = &self.peer else {
-            writeln!(f, "| scenario | figure | unit | {} | least-most |", self.janus)?;
+            writeln!(f, "| scenario | metric | unit | {} | range |", self.janus)?;
             writeln!(f, "|---|---|---|---:|---:|")?;
             for row in &self.rows {
                 let figure = Row::figure(&row.janus).map_or("-".to_owned(), number);
@@ -60,7 +64,7 @@ impl Report {
                     f,
                     "| {} | {} | {} | {figure} | {} |",
                     row.scenario,
-                    row.metric,
+                    label(row.metric),
                     row.unit,
                     range(&row.janus)
                 )?;
@@ -69,7 +73,7 @@ impl Report {
         };
         writeln!(
             f,
-            "| scenario | figure | unit | {} | {peer} | times better | least-most | mark |",
+            "| scenario | metric | unit | {} | {peer} | ratio | range | target |",
             self.janus
         )?;
         writeln!(f, "|---|---|---|---:|---:|---:|---:|---|")?;
@@ -81,13 +85,13 @@ impl Report {
             });
             let arrow = match row.better {
                 Better::Lower => "",
-                Better::Higher => " (more is better)",
+                Better::Higher => " (higher is better)",
             };
             writeln!(
                 f,
                 "| {} | {}{arrow} | {} | {} | {} | {ratio} | {spread} | {} |",
                 row.scenario,
-                row.metric,
+                label(row.metric),
                 row.unit,
                 figure(&row.janus),
                 figure(&row.peer),
@@ -99,17 +103,21 @@ impl Report {
 
     fn failures(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if !self.failures.is_empty() {
-            writeln!(f, "\n## What does not count\n")?;
+            writeln!(f, "\n## Failed measurements\n")?;
         }
         for it in &self.failures {
             let reason = it.reason.replace('\n', " ");
-            writeln!(f, "- {}, {}, turn {}: {reason}", it.cluster, it.scenario, it.turn)?;
+            writeln!(f, "- {}, {}, round {}: {reason}", it.cluster, it.scenario, it.turn)?;
         }
         Ok(())
     }
 
     fn machine(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "\n## Machine\n\n{}. Clusters and client share it.\n", self.machine)?;
+        writeln!(
+            f,
+            "\n## Machine\n\n{}. The clusters and the client run on the same machine.\n",
+            self.machine
+        )?;
         writeln!(f, "| calibration | before | after |\n|---|---:|---:|")?;
         let rows = [
             ("fdatasync of 4 KiB, us", self.calibration.iter().map(|it| it.fdatasync_us).collect()),
@@ -119,7 +127,7 @@ impl Report {
             ),
             ("memcpy, GB/s", self.calibration.iter().map(|it| it.memcpy_gb_per_s).collect()),
             (
-                "first write into a page, us",
+                "first write to a page, us",
                 self.calibration.iter().map(|it| it.fresh_page_us).collect(),
             ),
         ];
@@ -140,26 +148,27 @@ impl Report {
         writeln!(f, "\n## Method\n")?;
         writeln!(
             f,
-            "- {turns} turns in the order A B B A ...; a figure is the median of its turns, a ratio \
-             the median of the turns' ratios, always so that more than 1 is better for Janus.\n\
-             - Warm-up with every kind of load: {}. Who is not measured is paused (SIGSTOP): it keeps \
-             its memory and compiled code and uses no CPU. After a pause: wait until all replicas are \
-             in sync, then a load of 200 MB.\n\
-             - Three brokers and three controllers or ZooKeepers each; the same client, librdkafka, in \
-             one process with one producer and one consumer. Records are JSON of about half random \
-             text; 1 GB is 10^9 bytes of their values.\n\
-             - Server CPU: user and system time of all brokers and controllers (/proc/PID/stat) from \
-             the first record to the last one consumed; ZooKeepers and the client stand apart. \
-             Memory: proportional set size. Latencies: from the intended send time to the consumer.\n\
-             - A guard counts every partition's sequence: a turn that lost, repeated or reordered a \
-             record is void, and the run fails.\n\
-             - Cold start: from the start of the processes, on formatted disks, to a record of a new \
-             topic acknowledged by all replicas. Memory and CPU without work: `cold-start` of the new \
-             cluster, `idle` after the loads before it, each after {QUIET_S} s without work.\n\
-             - Partitions: on the warm clusters, after six minutes of rest, in which ext4 without a \
-             journal forgets deleted files (it creates files slowly until then). The topics of earlier \
-             turns stay, for the same reason. The clients are warm too: the producer has its id and has \
-             sent a record to another topic.",
+            "- Rounds: {turns}, in the order A B B A ... Values and ratios are medians across \
+             rounds. A ratio above 1 favors Janus.\n- Warm-up with all workloads: {}. The \
+             cluster that is not being measured is paused with SIGSTOP, so it keeps its memory \
+             and compiled code but uses no CPU. After resuming it, the harness waits for all \
+             replicas to be in sync and sends 200 MB.\n- Each cluster has three brokers and \
+             three controllers or ZooKeeper servers. Both use the same librdkafka client, with \
+             one producer and one consumer in one process. Records are JSON with about 50 % \
+             random text. 1 GB is 10^9 bytes of record values.\n- Server CPU is the user and \
+             system time of all brokers and controllers (/proc/PID/stat), from the first record \
+             produced to the last record consumed. ZooKeeper and the client are reported \
+             separately. Memory is the proportional set size. Latency is measured from the \
+             scheduled send time to delivery to the consumer.\n- The consumer verifies sequence \
+             numbers in every partition. A lost, duplicated or reordered record invalidates the \
+             round and fails the run.\n- Cold start is the time from process start, with \
+             formatted disks, until all replicas acknowledge a record in a new topic. Idle \
+             memory and CPU are measured after {QUIET_S} s of inactivity: on a new cluster in \
+             `cold-start`, and after the preceding workloads in `idle`.\n- The partitions \
+             scenario runs on warm clusters after a six-minute pause, because ext4 without a \
+             journal creates files slowly after recent deletions. Topics from earlier rounds are \
+             kept for the same reason. The producer already has a producer ID and has sent a \
+             record to another topic.",
             warm_up.join(" for Janus, "),
         )
     }
@@ -168,7 +177,7 @@ impl Report {
 fn mark(row: &Row) -> String {
     match (row.mark, row.pass) {
         (None, _) => String::new(),
-        (Some(mark), Some(true)) => format!("{} reached", number(mark)),
+        (Some(mark), Some(true)) => format!("{} met", number(mark)),
         (Some(mark), Some(false)) => format!("{} **missed**", number(mark)),
         (Some(mark), None) => number(mark),
     }
@@ -199,6 +208,20 @@ pub(crate) fn number(value: f64) -> String {
         grouped.push(character);
     }
     grouped
+}
+
+/// The display name of a metric. Metric names identify rows in the JSON report and cannot change.
+fn label(metric: &str) -> &str {
+    match metric {
+        "until each took a record" => "time to write to all partitions",
+        "to the first acknowledged record" => "time to first acknowledged record",
+        "server CPU until then" => "server CPU time",
+        "server CPU each" => "server CPU per record",
+        "client CPU each" => "client CPU per record",
+        "memory without work" => "idle memory",
+        "CPU without work" => "idle CPU",
+        other => other,
+    }
 }
 
 #[cfg(test)]

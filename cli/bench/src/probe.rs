@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use ::client::words::plural;
 use anyhow::{Context, Result, bail};
 use lab::client;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
@@ -111,11 +112,11 @@ impl Topic {
         let admin = admin(&self.bootstrap)?;
         let options = AdminOptions::new().request_timeout(Some(Duration::from_secs(60)));
         let deleted = admin.delete_topics(&[&self.name], &options).await;
-        for result in deleted.context("delete a topic")? {
+        for result in deleted.context("cannot delete a topic")? {
             match result {
                 // The answer to librdkafka's first try was late.
                 Ok(_) | Err((_, RDKafkaErrorCode::UnknownTopicOrPartition)) => {}
-                Err((name, error)) => bail!("delete the topic {name}: {error}"),
+                Err((name, error)) => bail!("cannot delete the topic {name}: {error}"),
             }
         }
         Ok(())
@@ -130,7 +131,7 @@ async fn blocking<T: Send + 'static>(
     let guard = CancelOnDrop(Arc::clone(&cancelled));
     let result = tokio::task::spawn_blocking(move || work(cancelled)).await;
     drop(guard);
-    result.context("the load crashed")?
+    result.context("the workload task panicked")?
 }
 
 fn admin(bootstrap: &str) -> Result<Admin> {
@@ -138,7 +139,7 @@ fn admin(bootstrap: &str) -> Result<Admin> {
     // Soon after a start nobody answers yet; that must not become a wait of the client's making.
     config.set("reconnect.backoff.ms", "5").set("reconnect.backoff.max.ms", "20");
     config.set("topic.metadata.refresh.fast.interval.ms", "10");
-    config.create().context("cannot make a Kafka client")
+    config.create().context("cannot create a Kafka client")
 }
 
 async fn create_topic(admin: &Admin, name: &str, partitions: i32, timeout: Duration) -> Result<()> {
@@ -149,7 +150,7 @@ async fn create_topic(admin: &Admin, name: &str, partitions: i32, timeout: Durat
         match result {
             // An earlier try was done and its answer was late.
             Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
-            Err((name, error)) => bail!("create the topic {name}: {error}"),
+            Err((name, error)) => bail!("cannot create the topic {name}: {error}"),
         }
     }
     Ok(())
@@ -186,7 +187,7 @@ pub(crate) async fn cold_start(cluster: &mut dyn Cluster) -> Result<ColdStart> {
     let name = load::name();
     while let Err(error) = try_create_topic(&bootstrap, &name).await {
         if begin.elapsed() > SERVING_TIMEOUT {
-            return Err(error).context("no topic could be created after the start");
+            return Err(error).context("cannot create a topic after startup");
         }
         // Fails, with the end of its log, when one of them has ended.
         cluster.servers()?;
@@ -224,7 +225,9 @@ async fn try_create_topic(bootstrap: &str, name: &str) -> Result<()> {
     let admin = tokio::task::spawn_blocking(move || {
         let metadata = admin.inner().fetch_metadata(None, FIRST_ANSWER_TIMEOUT)?;
         match metadata.brokers().len() {
-            few if few < REPLICATION_FACTOR as usize => bail!("there are only {few} brokers"),
+            few if few < REPLICATION_FACTOR as usize => {
+                bail!("the cluster has only {}", plural(few, "broker"))
+            }
             _ => Ok(admin),
         }
     })
@@ -281,7 +284,8 @@ pub(crate) async fn wait_until_serving(bootstrap: &str) -> Result<()> {
             Ok(()) => good += 1,
             Err(error) if begin.elapsed() > SERVING_TIMEOUT => {
                 let seconds = SERVING_TIMEOUT.as_secs();
-                return Err(error).with_context(|| format!("not serving after {seconds} s"));
+                return Err(error)
+                    .with_context(|| format!("the cluster is not ready after {seconds} s"));
             }
             Err(_) => good = 0,
         }
@@ -302,7 +306,7 @@ async fn look(admin: &Arc<Admin>) -> Result<()> {
     match existing {
         None => {
             create_topic(&admin, SERVING_TOPIC, load::PARTITIONS, ANSWER_TIMEOUT).await?;
-            bail!("{SERVING_TOPIC} was created a moment ago")
+            bail!("topic {SERVING_TOPIC} was just created and is not ready yet")
         }
         Some(whole) if whole < load::PARTITIONS as usize => {
             bail!("{whole} of {} partitions have all replicas in sync", load::PARTITIONS)

@@ -117,7 +117,7 @@ async fn measure(
     let usage = meter.read()?;
     let idle_cpu_percent = 100.0 * usage.servers_s / usage.wall_s;
     let (memory_mb, _) = memory_mb(&servers)?;
-    tell(&format!("  {memory_mb:.0} MB, {idle_cpu_percent:.1} % of a core without work"));
+    tell(&format!("  idle: {memory_mb:.0} MB, {idle_cpu_percent:.1} % of a core"));
 
     let active = ServerId::controller(cluster.active_controller().await?);
     let clock = Instant::now();
@@ -125,7 +125,7 @@ async fn measure(
     let after = NewTopic { name: "after".into(), partitions: Some(1), ..Default::default() };
     client.create_topic(&after, true).await?;
     let controller_failover_s = clock.elapsed().as_secs_f64();
-    tell(&format!("  a controller replaced in {controller_failover_s:.2} s"));
+    tell(&format!("  controller failover in {controller_failover_s:.2} s"));
     cluster.start(active).await?;
     cluster.wait_until_ready().await?;
 
@@ -139,20 +139,20 @@ async fn measure(
         cluster.kill(KILLED).await?;
         let living =
             |it: &MetadataResponsePartition| it.leader_id >= 0 && it.leader_id != KILLED.id;
-        let led_s = until(cluster, clock, "a partition has no living leader", living).await?;
+        let led_s = until(cluster, clock, "a partition has no live leader", living).await?;
 
         let clock = Instant::now();
         cluster.start(KILLED).await?;
         let full = |it: &MetadataResponsePartition| it.isr_nodes.len() == it.replica_nodes.len();
-        let full_s = until(cluster, clock, "an ISR lacks a replica", full).await?;
-        tell(&format!("  new leaders in {led_s:.2} s, ISRs full in {full_s:.1} s"));
+        let full_s = until(cluster, clock, "a partition is under-replicated", full).await?;
+        tell(&format!("  leader failover in {led_s:.2} s, ISR recovery in {full_s:.1} s"));
         new_leaders_s.push(led_s);
         full_isrs_s.push(full_s);
     }
 
     let freezes_ms = [switch(cluster, mode.other()).await?, switch(cluster, mode).await?];
     tell(&format!(
-        "  frozen for {} and {} ms by switches of the mode",
+        "  mode switches paused metadata writes for {} and {} ms",
         freezes_ms[0], freezes_ms[1]
     ));
     Ok(Scale {
@@ -173,7 +173,9 @@ async fn switch(cluster: &LocalCluster, to: Mode) -> Result<i64> {
     let ended = cluster.switch_mode(to, LIMIT).await?;
     let said = ended.said;
     let report = ended.report.with_context(|| format!("the switch to {to} mode failed: {said}"))?;
-    report["freeze_ms"].as_i64().context("nobody decided after the switch")
+    report["freeze_ms"]
+        .as_i64()
+        .context("the switch report does not include the duration of the metadata pause")
 }
 
 fn servers(cluster: &LocalCluster) -> Result<Vec<Server>> {
@@ -205,7 +207,10 @@ async fn until(
         for endpoint in &endpoints {
             while wrong_topic(endpoint, slice::from_ref(&late), &wanted).await.is_some() {
                 if since.elapsed() >= LIMIT {
-                    bail!("after {} s {otherwise}, as {endpoint} says", LIMIT.as_secs());
+                    bail!(
+                        "timed out after {} s: {endpoint} reports that {otherwise}",
+                        LIMIT.as_secs()
+                    );
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
@@ -242,19 +247,20 @@ fn topic(number: i32) -> String {
 
 impl fmt::Display for ScaleReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "# Many partitions\n")?;
+        writeln!(f, "# Partition scalability\n")?;
         writeln!(
             f,
-            "{TOPICS} topics with {REPLICATION_FACTOR} replicas of each partition, three brokers and three controllers \
-             as `janus up` makes them, on {}. A broker is killed {KILLS} times: the columns of \
-             leaders and ISRs are medians. `janus bench scale` measures it again.\n",
+            "Measured with `janus bench scale` on {}. The cluster has three brokers and three \
+             controllers with the defaults of `janus up`, and {TOPICS} topics with replication \
+             factor {REPLICATION_FACTOR}. Leader failover and ISR recovery are medians of {KILLS} \
+             broker kills.\n",
             self.machine
         )?;
         writeln!(
             f,
-            "| partitions | mode | created, s | memory, MB | idle, % of a core | controller replaced, s | new leaders, s \
-             | ISRs full again, s | frozen by a switch away, ms | and back, ms |\n\
-             |---:|---|---:|---:|---:|---:|---:|---:|---:|---:|"
+            "| partitions | mode | creation, s | memory, MB | idle CPU, % of a core | controller \
+             failover, s | leader failover, s | ISR recovery, s | mode switch pause, ms | switch \
+             back pause, ms |\n|---:|---|---:|---:|---:|---:|---:|---:|---:|---:|"
         )?;
         for row in &self.rows {
             writeln!(

@@ -66,31 +66,31 @@ impl Scenario {
     pub fn description(self) -> String {
         match self {
             Self::ColdStart => {
-                "start of all servers to the first acknowledged record; then memory \
-                                and CPU without work"
+                "time from startup to the first acknowledged record, then idle memory and CPU"
                     .to_owned()
             }
-            Self::Idle => "memory and CPU without work, after work".to_owned(),
+            Self::Idle => "idle memory and CPU after the preceding workloads".to_owned(),
             Self::Throughput(compression) => format!(
-                "1 GB of 1 KiB records, {compression}, flat out, with one consumer: server CPU per \
-                 GB, MB/s, memory"
+                "maximum throughput, server CPU per GB and memory for 1 GB of 1 KiB records \
+                 ({compression}) with one consumer"
             ),
             Self::SmallRecords => {
-                "records of 100 bytes flat out, with one consumer: a second, and \
-                                   CPU each"
+                "maximum record rate and CPU per record for 100-byte records with one consumer"
                     .to_owned()
             }
             Self::Requests => {
-                "one record of 100 bytes per request, five requests in flight to each \
-                               broker: a second, and CPU each"
+                "request rate and CPU per request, with one 100-byte record per request and five \
+                 requests in flight per broker"
                     .to_owned()
             }
             Self::Latency(rate) => {
-                format!("end to end from intended send times at {rate} records of 1 KiB a second")
+                format!(
+                    "end-to-end latency from the scheduled send time, for 1 KiB records at \
+                         {rate} records/s"
+                )
             }
             Self::Partitions => {
-                "one topic of 1,000 partitions, from its creation until each has taken a record"
-                    .to_owned()
+                "time to create a topic with 1,000 partitions and write a record to each".to_owned()
             }
         }
     }

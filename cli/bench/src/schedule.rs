@@ -109,10 +109,10 @@ pub async fn run(
     let mut remarks = Vec::new();
     let moved = before.moved(&after);
     if !moved.is_empty() {
-        remarks.push(format!("the machine changed during the run: {}", moved.join(", ")));
+        remarks.push(format!("machine performance changed during the run: {}", moved.join(", ")));
     }
     if let Some((cores, place)) = run.others.filter(|(cores, _)| *cores > OTHERS_CORES_MAX) {
-        remarks.push(format!("others used up to {cores:.2} cores ({place})"));
+        remarks.push(format!("other processes used up to {cores:.2} cores ({place})"));
     }
     let rows = run.rows.judged();
     Ok(Report {
@@ -154,7 +154,7 @@ impl Run<'_> {
         }
         for scenarios in [loads, partitions] {
             if scenarios.contains(&Scenario::Partitions) && !self.options.quick {
-                (self.tell)(&format!("{REST_S} s of rest, until the file system has forgotten"));
+                (self.tell)(&format!("waiting {REST_S} s for the file system to settle"));
                 tokio::time::sleep(Duration::from_secs(REST_S)).await;
             }
             for (turn, index) in self.turns(!scenarios.is_empty()) {
@@ -190,21 +190,21 @@ impl Run<'_> {
     async fn warm_up(&mut self, index: usize) -> Result<()> {
         let subject = &mut self.subjects[index];
         let (name, seconds) = (subject.cluster.name(), subject.warm_up_s);
-        (self.tell)(&format!("{name}: start, then a warm-up of {seconds} s"));
+        (self.tell)(&format!("{name}: starting, then warming up for {seconds} s"));
         let warmed = async {
             subject.cluster.prepare().await?;
             subject.cluster.launch().await?;
             probe::wait_until_serving(&subject.cluster.bootstrap()?).await?;
             measure::warm_up(subject.cluster, seconds).await
         };
-        warmed.await.with_context(|| format!("warm {name} up"))?;
+        warmed.await.with_context(|| format!("warm-up of {name} failed"))?;
         subject.cluster.pause().await
     }
 
     async fn measure(&mut self, scenario: Scenario, turn: u32, index: usize) {
         let subject = &mut self.subjects[index];
         let (side, name) = (subject.side, subject.cluster.name());
-        let place = format!("{scenario}, {name}, turn {} of {}", turn + 1, self.options.turns);
+        let place = format!("{scenario}, {name}, round {} of {}", turn + 1, self.options.turns);
         match measure::measure(scenario, subject.cluster, self.sizes).await {
             Ok(measured) => {
                 let figures = measured.values.iter().map(|(metric, value)| {
@@ -231,7 +231,7 @@ impl Run<'_> {
 
     fn fail(&mut self, cluster: String, scenario: &str, turn: u32, error: &anyhow::Error) {
         let reason = format!("{error:#}");
-        (self.tell)(&format!("{scenario}, {cluster}, turn {}: FAILED: {reason}", turn + 1));
+        (self.tell)(&format!("{scenario}, {cluster}, round {}: FAILED: {reason}", turn + 1));
         let scenario = scenario.to_owned();
         self.failures.push(Failure { cluster, scenario, turn: turn + 1, reason });
     }

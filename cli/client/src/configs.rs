@@ -48,7 +48,7 @@ impl std::fmt::Display for Resource {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match (self.kind, self.name.as_str()) {
             (2, name) => write!(f, "topic '{name}'"),
-            (4, "") => f.write_str("the default of all brokers"),
+            (4, "") => f.write_str("the cluster-wide broker defaults"),
             (4, id) => write!(f, "broker {id}"),
             (_, name) => write!(f, "group '{name}'"),
         }
@@ -89,8 +89,9 @@ impl Client {
             Some(id) => self.call_broker(id, &request).await?,
             None => self.call(&request).await?,
         };
-        let result = response.results.into_iter().next().context("the answer is empty")?;
-        let what = format!("read the configuration of {resource}");
+        let result =
+            response.results.into_iter().next().context("the broker returned an empty response")?;
+        let what = format!("cannot read the configuration of {resource}");
         check(what, result.error_code, result.error_message.as_deref())?;
         Ok(result.configs)
     }
@@ -106,8 +107,10 @@ impl Client {
         if let Some(change) = changes.iter().find(is_mistyped) {
             let key = change.key();
             match nearest_key([key]) {
-                Some(meant) => bail!("brokers have no key '{key}'; did you mean {meant}?"),
-                None => bail!("brokers have no key '{key}'"),
+                Some(meant) => {
+                    bail!("unknown broker configuration key '{key}'; did you mean {meant}?")
+                }
+                None => bail!("unknown broker configuration key '{key}'"),
             }
         }
         let configs = changes.iter().map(|change| match change {
@@ -137,8 +140,8 @@ impl Client {
                 self.administer(&request, code).await?
             }
         };
-        let result = response.responses.first().context("the answer is empty")?;
-        let what = format!("change the configuration of {resource}");
+        let result = response.responses.first().context("the broker returned an empty response")?;
+        let what = format!("cannot change the configuration of {resource}");
         let outcome = check(what, result.error_code, result.error_message.as_deref());
         let meant = nearest_key(changes.iter().map(Change::key));
         outcome.or_else(|error| match meant {

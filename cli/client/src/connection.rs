@@ -19,16 +19,16 @@ const RESPONSE_BYTES_MAX: usize = 256 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
     /// Try another broker, or the same one later.
-    #[error("no answer from {address}: {source}")]
+    #[error("no response from {address}: {source}")]
     Unreachable { address: String, source: io::Error },
     /// This cluster cannot do it.
-    #[error("the broker at {address} does not support {message} in a version that janus knows")]
+    #[error("the broker at {address} does not support a compatible version of {message}")]
     Unsupported { address: String, message: &'static str },
     /// The request holds something that the negotiated version has no place for.
     #[error("the broker at {address} is too old for this request: {source}")]
     Encode { address: String, source: EncodeError },
     /// Not a Kafka broker, or a fault in it or in us.
-    #[error("{address} sent something that is not a {message}: {source}")]
+    #[error("invalid {message} from {address}: {source}")]
     Malformed { address: String, message: &'static str, source: DecodeError },
 }
 
@@ -111,7 +111,10 @@ impl Connection {
         self.stream.write_all(frame).await?;
         let length = self.stream.read_u32().await? as usize;
         if length > RESPONSE_BYTES_MAX {
-            let reason = format!("a frame of {length} bytes: this is no Kafka broker");
+            let reason = format!(
+                "invalid response size of {length} bytes; check that this is a plaintext Kafka \
+                 listener"
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         let mut body = BytesMut::zeroed(length);
@@ -132,7 +135,7 @@ async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -
         Ok(result) => result,
         Err(_) => Err(io::Error::new(
             io::ErrorKind::TimedOut,
-            format!("nothing within {} ms", limit.as_millis()),
+            format!("timed out after {} ms", limit.as_millis()),
         )),
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 
 use crate::patience::{Patience, Wait};
+use crate::words::plural;
 use crate::{Client, PartitionName};
 
 /// How often sizes are compared: every broker is asked for all of its replicas.
@@ -65,7 +66,7 @@ fn describe(behind: &Behind) -> String {
     let brokers: Vec<String> = brokers.iter().map(i32::to_string).collect();
     let more = match behind.len() - 1 {
         0 => String::new(),
-        more => format!(", and {more} more partitions"),
+        more => format!(", and {}", plural(more, "more partition")),
     };
     format!("{topic}-{partition} is not in sync yet on {word} {}{more}", brokers.join(", "))
 }

@@ -33,7 +33,7 @@ impl Disks {
     }
 
     fn of(response: DescribeLogDirsResponse) -> Result<Self> {
-        check("ask for the log directories", response.error_code, None)?;
+        check("cannot describe log directories", response.error_code, None)?;
         let mut disks = Self::default();
         for directory in response.results {
             if directory.error_code != 0 {

@@ -87,10 +87,14 @@ impl Client {
             let response = self.call_broker(broker, &ListGroupsRequest::default()).await?;
             let error = ErrorCode::from(response.error_code);
             if error != ErrorCode::CoordinatorLoadInProgress {
-                check(format!("list the groups of broker {broker}"), response.error_code, None)?;
+                check(
+                    format!("cannot list the groups of broker {broker}"),
+                    response.error_code,
+                    None,
+                )?;
                 return Ok(response.groups);
             }
-            wait.goes_on(&format!("broker {broker} does not know its groups yet: {error}"))?;
+            wait.goes_on(&format!("broker {broker} is still loading group metadata: {error}"))?;
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }
@@ -166,12 +170,16 @@ impl Client {
     async fn describe_classic_group(&mut self, coordinator: i32, group: &str) -> Result<Group> {
         let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
         let response = self.call_broker(coordinator, &request).await?;
-        let found = response.groups.into_iter().next().context("the answer names no group")?;
-        let what = format!("describe group '{group}'");
+        let found = response
+            .groups
+            .into_iter()
+            .next()
+            .context("the response does not include the group")?;
+        let what = format!("cannot describe group '{group}'");
         check(&what, found.error_code, found.error_message.as_deref())?;
         // Older brokers answer so for a group that does not exist.
         if found.group_state == "Dead" {
-            bail!("{what}: there is no such group; `janus groups list` names those there are");
+            bail!("{what}: the group does not exist; run `janus groups list` to list groups");
         }
         let members = found.members.iter().map(|member| Member {
             id: member.member_id.to_string(),
@@ -201,8 +209,8 @@ impl Client {
             OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
         let request = OffsetFetchRequest { groups: vec![wanted], ..Default::default() };
         let response = self.call_broker(coordinator, &request).await?;
-        let found = response.groups.first().context("the answer names no group")?;
-        check(format!("read the offsets of group '{group}'"), found.error_code, None)?;
+        let found = response.groups.first().context("the response does not include the group")?;
+        check(format!("cannot read the offsets of group '{group}'"), found.error_code, None)?;
         let mut committed = BTreeMap::new();
         for topic in &found.topics {
             // Newer versions name a topic by its id only.
@@ -291,7 +299,8 @@ impl Client {
         let response = self.call_coordinator(group, &request, code).await?;
         for it in response.topics.iter().flat_map(|topic| &topic.partitions) {
             let partition = it.partition_index;
-            let what = format!("commit the offset of partition {partition} for group '{group}'");
+            let what =
+                format!("cannot commit the offset of partition {partition} for group '{group}'");
             check(what, it.error_code, None)?;
         }
         Ok(())
@@ -304,8 +313,8 @@ impl Client {
             response.results.first().map_or(0, |result| result.error_code)
         };
         let response = self.call_coordinator(group, &request, code).await?;
-        let result = response.results.first().context("the answer names no group")?;
-        check(format!("delete group '{group}'"), result.error_code, None)
+        let result = response.results.first().context("the response does not include the group")?;
+        check(format!("cannot delete group '{group}'"), result.error_code, None)
     }
 }
 
@@ -335,8 +344,8 @@ fn as_names<S: serde::Serializer>(
 
 /// Leaves only the partitions that are meant.
 fn narrow(metadata: &mut MetadataResponse, name: &str, partition: Option<i32>) -> Result<()> {
-    let topic = metadata.topics.first_mut().context("the answer names no topic")?;
-    check(format!("find topic '{name}'"), topic.error_code, None)?;
+    let topic = metadata.topics.first_mut().context("the response does not include the topic")?;
+    check(format!("cannot find topic '{name}'"), topic.error_code, None)?;
     if let Some(partition) = partition {
         topic.partitions.retain(|it| it.partition_index == partition);
         if topic.partitions.is_empty() {
@@ -350,7 +359,7 @@ fn narrow(metadata: &mut MetadataResponse, name: &str, partition: Option<i32>) -
 fn known(offsets: Offsets) -> Result<GroupOffsets> {
     let each = offsets.into_iter().map(|((topic, partition), offset)| match offset {
         Ok(offset) => Ok(((topic, partition), offset)),
-        Err(error) => bail!("find the offsets of {topic}-{partition}: {error}"),
+        Err(error) => bail!("cannot find the offsets of {topic}-{partition}: {error}"),
     });
     each.collect()
 }

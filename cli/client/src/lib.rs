@@ -28,6 +28,7 @@ mod position;
 mod reassignment;
 mod topics;
 mod trouble;
+pub mod words;
 
 pub use configs::{Change, Resource, nearest_key};
 pub use connection::{ClientError, Connection};
@@ -131,7 +132,7 @@ impl Client {
     pub async fn call_broker<R: Request>(&mut self, id: i32, request: &R) -> Result<R::Response> {
         let address = self.brokers.get(&id).with_context(|| {
             let known: Vec<String> = self.brokers().map(|id| id.to_string()).collect();
-            format!("broker {id} is not there; the running brokers are: {}", known.join(", "))
+            format!("broker {id} is not available; available brokers: {}", known.join(", "))
         })?;
         let connection = match self.connections.entry(id) {
             Entry::Occupied(entry) => entry.into_mut(),
@@ -177,7 +178,7 @@ impl Client {
                 return Ok((response, again));
             }
             again = true;
-            wait.goes_on("no broker reaches an active controller")?;
+            wait.goes_on("no broker can reach an active controller")?;
             tokio::time::sleep(RETRY_INTERVAL).await;
             self.metadata(Some(&[])).await?;
         }
@@ -242,7 +243,8 @@ impl Client {
         let request =
             FindCoordinatorRequest { coordinator_keys: vec![group.into()], ..Default::default() };
         let response = self.call(&request).await?;
-        let found = response.coordinators.first().context("the answer names no coordinator")?;
+        let found =
+            response.coordinators.first().context("the response does not include a coordinator")?;
         let (id, error) = (found.node_id, ErrorCode::from(found.error_code));
         if error != ErrorCode::None {
             return Ok(Err(error));
@@ -253,7 +255,7 @@ impl Client {
         // A broker is named as soon as it leads the partition, before it has loaded it.
         let request = DescribeGroupsRequest { groups: vec![group.into()], ..Default::default() };
         let response = self.call_broker(id, &request).await?;
-        let group = response.groups.first().context("the answer names no group")?;
+        let group = response.groups.first().context("the response does not include the group")?;
         Ok(match ErrorCode::from(group.error_code) {
             error if coordinator_is_missing(error) => Err(error),
             _ => Ok(id),
@@ -289,11 +291,13 @@ pub fn check(what: impl Display, code: i16, message: Option<&str>) -> Result<()>
 /// What to do next, where the broker's words do not say it.
 fn advice(error: ErrorCode) -> Option<&'static str> {
     match error {
-        ErrorCode::UnknownTopicOrPartition => Some("`janus topics list` shows the topics"),
-        ErrorCode::GroupIdNotFound => Some("`janus groups list` shows the groups"),
-        ErrorCode::NonEmptyGroup => Some("stop its members first"),
-        ErrorCode::UnknownMemberId => Some("a group with members moves its offsets itself"),
-        ErrorCode::LeaderNotAvailable => Some("look with `janus status`"),
+        ErrorCode::UnknownTopicOrPartition => Some("run `janus topics list` to list topics"),
+        ErrorCode::GroupIdNotFound => Some("run `janus groups list` to list groups"),
+        ErrorCode::NonEmptyGroup => Some("stop the group's consumers first"),
+        ErrorCode::UnknownMemberId => {
+            Some("stop the group's consumers before changing its offsets")
+        }
+        ErrorCode::LeaderNotAvailable => Some("run `janus status` for details"),
         _ => None,
     }
 }
@@ -310,8 +314,8 @@ async fn first_that_answers(addresses: &[String]) -> Result<Connection> {
         }
     }
     bail!(
-        "no broker answers: {}; start a cluster with `janus up --detach`, or name one with \
-         --bootstrap HOST:PORT",
+        "no broker is reachable: {}; start a cluster with `janus up --detach`, or specify one \
+         with --bootstrap HOST:PORT",
         refusals.join(", ")
     )
 }

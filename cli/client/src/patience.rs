@@ -63,7 +63,7 @@ impl Wait {
     pub fn goes_on(&mut self, reason: &str) -> Result<()> {
         if self.since.elapsed() >= self.patience.limit {
             let seconds = self.patience.limit.as_secs();
-            bail!("{reason}; nothing changed for {seconds} s (--timeout)");
+            bail!("{reason}; timed out after {seconds} s without progress (--timeout)");
         }
         if self.quiet_since.elapsed() >= SILENCE && self.told != reason {
             (self.patience.tell)(&format!("waiting: {reason}"));
@@ -108,7 +108,7 @@ mod tests {
         assert_eq!(*heard.lock().unwrap(), ["waiting: no leader", "waiting: one replica"]);
         wait.since = Instant::now().checked_sub(Duration::from_secs(60)).unwrap();
         let error = wait.goes_on("one replica").unwrap_err().to_string();
-        assert_eq!(error, "one replica; nothing changed for 60 s (--timeout)");
+        assert_eq!(error, "one replica; timed out after 60 s without progress (--timeout)");
         wait.moved();
         wait.goes_on("one replica").unwrap();
     }

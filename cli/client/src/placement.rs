@@ -40,8 +40,8 @@ pub fn drain(partitions: &[Placement], racks: &Racks, leaving: i32) -> Result<Ve
         let Some(at) = placement.replicas.iter().position(|id| *id == leaving) else { continue };
         let Some(heir) = load.best(placement, at) else {
             bail!(
-                "{}-{} has {} replicas, and no other broker runs that could take the one of broker {leaving}; \
-                 add a broker first",
+                "{}-{} has replication factor {}, and no other broker is available to replace \
+                 broker {leaving}; add a broker first",
                 placement.topic,
                 placement.partition,
                 placement.replicas.len()
@@ -205,7 +205,7 @@ mod tests {
         assert_eq!(counts(&before, &plan, &racks)[0], (0, 0));
         let three = racks.into_iter().take(3).collect();
         let error = drain(&before[..4], &three, 1).unwrap_err().to_string();
-        assert!(error.contains("orders-0 has 3 replicas"), "{error}");
+        assert!(error.contains("orders-0 has replication factor 3"), "{error}");
     }
 
     #[test]

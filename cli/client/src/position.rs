@@ -26,8 +26,8 @@ pub enum Position {
 /// The text names no position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "'{0}' is no position; give earliest, latest, an offset, +N, -N, -1h (s, m, h, d, w), or a time such as \
-     @2026-12-17T08:00, @2026-12-17T08:00Z or @MILLISECONDS"
+    "invalid position '{0}'; expected earliest, latest, an offset, +N, -N, -1h (s, m, h, d, w), \
+     or a time such as @2026-12-17T08:00, @2026-12-17T08:00Z or @MILLISECONDS"
 )]
 pub struct NoPosition(String);
 

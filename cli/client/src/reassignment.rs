@@ -89,7 +89,7 @@ impl Client {
         let metadata = self.metadata(topics).await?;
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            check(format!("find topic '{name}'"), topic.error_code, None)?;
+            check(format!("cannot find topic '{name}'"), topic.error_code, None)?;
         }
         let mut layout = Layout::of(&metadata);
         layout.take_away(leaving);
@@ -139,10 +139,14 @@ impl Client {
             ..Default::default()
         };
         let response = self.administer(&request, |response| response.error_code).await?;
-        check("move partitions", response.error_code, response.error_message.as_deref())?;
+        check(
+            "cannot reassign partitions",
+            response.error_code,
+            response.error_message.as_deref(),
+        )?;
         for topic in &response.responses {
             for it in &topic.partitions {
-                let what = format!("move {}-{}", topic.name, it.partition_index);
+                let what = format!("cannot move {}-{}", topic.name, it.partition_index);
                 check(what, it.error_code, it.error_message.as_deref())?;
             }
         }
@@ -169,7 +173,7 @@ impl Client {
     ) -> Result<impl Iterator<Item = (PartitionName, OngoingPartitionReassignment)>> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: ADMIN_TIMEOUT_MS, topics };
         let response = self.administer(&request, |response| response.error_code).await?;
-        let what = "ask which partitions move";
+        let what = "cannot list partition reassignments";
         check(what, response.error_code, response.error_message.as_deref())?;
         Ok(response.topics.into_iter().flat_map(|topic| {
             let name = topic.name.to_string();
@@ -197,7 +201,7 @@ impl Client {
             // An earlier command was cut off: to ask again for the same changes nothing, and tells when it is done.
             moves.extend(layout.leave(id).cloned());
             if moves.is_empty() {
-                wait.goes_on("brokers have not heard yet of what has moved")?;
+                wait.goes_on("the reassignment has not propagated to all brokers yet")?;
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
@@ -234,7 +238,7 @@ impl Client {
             timeout_ms: ADMIN_TIMEOUT_MS,
         };
         let response = self.administer(&request, |response| response.error_code).await?;
-        check("elect preferred leaders", response.error_code, None)?;
+        check("cannot elect preferred leaders", response.error_code, None)?;
         let mut elections = Elections::default();
         for topic in &response.replica_election_results {
             for it in &topic.partition_result {
@@ -242,8 +246,10 @@ impl Client {
                     ErrorCode::None => elections.elected += 1,
                     ErrorCode::ElectionNotNeeded => {}
                     _ => {
-                        let what =
-                            format!("elect the leader of {}-{}", topic.topic, it.partition_id);
+                        let what = format!(
+                            "cannot elect the leader of {}-{}",
+                            topic.topic, it.partition_id
+                        );
                         let refused = check(what, it.error_code, it.error_message.as_deref());
                         elections.refused.extend(refused.err().map(|error| error.to_string()));
                     }
@@ -257,7 +263,7 @@ impl Client {
     pub async fn unregister_broker(&mut self, broker_id: i32) -> Result<()> {
         let request = UnregisterBrokerRequest { broker_id };
         let response = self.administer(&request, |response| response.error_code).await?;
-        let what = format!("unregister broker {broker_id}");
+        let what = format!("cannot unregister broker {broker_id}");
         check(what, response.error_code, response.error_message.as_deref())
     }
 }

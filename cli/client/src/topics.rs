@@ -46,12 +46,12 @@ impl Client {
         let code =
             |response: &CreateTopicsResponse| response.topics.first().map_or(0, |it| it.error_code);
         let (response, again) = self.administer_again(&request, code).await?;
-        let result = response.topics.first().context("the answer names no topic")?;
+        let result = response.topics.first().context("the response does not include the topic")?;
         let exists = ErrorCode::from(result.error_code) == ErrorCode::TopicAlreadyExists;
         if exists && (may_exist || again) {
             return Ok(again);
         }
-        let what = format!("create topic '{}'", topic.name);
+        let what = format!("cannot create topic '{}'", topic.name);
         let outcome = check(what, result.error_code, result.error_message.as_deref());
         let meant = nearest_key(topic.configs.iter().map(|(key, _)| key.as_str()));
         outcome.map(|()| true).or_else(|error| match meant {
@@ -72,8 +72,8 @@ impl Client {
             response.results.first().map_or(0, |it| it.error_code)
         };
         let response = self.administer(&request, code).await?;
-        let result = response.results.first().context("the answer names no topic")?;
-        let what = format!("add partitions to topic '{name}'");
+        let result = response.results.first().context("the response does not include the topic")?;
+        let what = format!("cannot add partitions to topic '{name}'");
         check(what, result.error_code, result.error_message.as_deref())
     }
 
@@ -94,7 +94,8 @@ impl Client {
         let (response, again) = self.administer_again(&request, code).await?;
         let is_gone = |code: i16| ErrorCode::from(code) == ErrorCode::UnknownTopicOrPartition;
         for result in response.responses.iter().filter(|it| !again || !is_gone(it.error_code)) {
-            let what = format!("delete topic '{}'", result.name.as_deref().unwrap_or_default());
+            let what =
+                format!("cannot delete topic '{}'", result.name.as_deref().unwrap_or_default());
             check(what, result.error_code, result.error_message.as_deref())?;
         }
         Ok(())

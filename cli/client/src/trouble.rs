@@ -7,6 +7,7 @@ use kafka::messages::describe_quorum::{PartitionData, TopicData};
 use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
 use kafka::messages::{DescribeQuorumRequest, MetadataResponse};
 
+use crate::words::plural;
 use crate::{Client, LONG_WAIT, Resource};
 
 /// The topic in which groups keep their offsets.
@@ -68,7 +69,7 @@ impl Client {
     async fn trouble_with(&mut self, work: &Work) -> Option<String> {
         let (Work::Write { topic } | Work::Read { topic }) = work;
         let Some(metadata) = self.metadata_now(topic).await else {
-            return Some("no broker answers".into());
+            return Some("no broker is reachable".into());
         };
         let found = metadata.topics.first()?;
         let code = ErrorCode::from(found.error_code);
@@ -84,7 +85,7 @@ impl Client {
         let trouble = self.trouble_with_controllers().await;
         trouble.or_else(|| {
             Some(match code {
-                ErrorCode::None => format!("the leaders of '{topic}' do not acknowledge anything"),
+                ErrorCode::None => format!("the leaders of '{topic}' are not acknowledging writes"),
                 code => format!("topic '{topic}': {code}"),
             })
         })
@@ -93,7 +94,7 @@ impl Client {
     /// Why a group has no coordinator, or its coordinator writes nothing.
     pub async fn trouble_with_group(&mut self, group: &str) -> Option<String> {
         let Some(metadata) = self.metadata_now(OFFSETS_TOPIC).await else {
-            return Some("no broker answers".into());
+            return Some("no broker is reachable".into());
         };
         let brokers = metadata.brokers.len();
         let topic = metadata.topics.into_iter().next()?;
@@ -103,7 +104,9 @@ impl Client {
             let wanted = self.number_of(&resource, key).await?;
             return match brokers < wanted {
                 true => Some(format!(
-                    "group '{group}' has no coordinator: {key} is {wanted}, but only {brokers} brokers run"
+                    "group '{group}' has no coordinator: {key} is {wanted}, but the cluster has \
+                     only {}",
+                    plural(brokers, "live broker")
                 )),
                 false => self.trouble_with_controllers().await,
             };
@@ -116,7 +119,7 @@ impl Client {
             Some(partition) => without_leader(OFFSETS_TOPIC, partition),
             None => self.too_few_in_sync(&topic).await?,
         };
-        Some(format!("group '{group}' waits for its coordinator: {trouble}"))
+        Some(format!("the coordinator of group '{group}' is unavailable: {trouble}"))
     }
 
     async fn too_few_in_sync(&mut self, topic: &MetadataResponseTopic) -> Option<String> {
@@ -127,7 +130,8 @@ impl Client {
         (in_sync < needed).then(|| {
             let replicas = if in_sync == 1 { "replica" } else { "replicas" };
             format!(
-                "partition {} of '{name}' has {in_sync} in-sync {replicas}, {needed} are needed",
+                "partition {} of '{name}' has {in_sync} in-sync {replicas}, but \
+                 min.insync.replicas is {needed}",
                 fewest.partition_index
             )
         })
@@ -147,7 +151,7 @@ impl Client {
             // A cluster that does not tell.
             Ok(Err(_)) => true,
         };
-        (!active).then(|| "no controller is active; look with `janus status`".into())
+        (!active).then(|| "no controller is active; run `janus status` for details".into())
     }
 
     async fn metadata_now(&mut self, topic: &str) -> Option<MetadataResponse> {

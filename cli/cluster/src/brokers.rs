@@ -25,7 +25,9 @@ impl LocalCluster {
             let ids = state.of_role(Role::Broker).map(|it| it.id.id).chain(taken.iter().copied());
             let id = ids.max().unwrap_or(0) + 1;
             if id > BROKERS_MAX {
-                bail!("a local cluster has brokers 1 to {BROKERS_MAX}; remove one first");
+                bail!(
+                    "a local cluster supports broker IDs 1 to {BROKERS_MAX}; remove a broker first"
+                );
             }
             let wanted = first_port(&state).unwrap_or(0);
             let found = ports::find(wanted, |ports| vec![ports.broker_server(id)]);
@@ -45,18 +47,19 @@ impl LocalCluster {
         let folder = server.id.folder(&self.data);
         // What a broker of this number has left belongs to no cluster any more.
         super::remove_folder(&folder)?;
-        fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+        fs::create_dir_all(&folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         let sibling = state.of_role(Role::Broker).next();
         let text = match sibling.map(|it| it.id.properties(&self.data)) {
             Some(path) => {
                 let text = fs::read_to_string(&path)
-                    .with_context(|| format!("read {}", path.display()))?;
+                    .with_context(|| format!("cannot read {}", path.display()))?;
                 properties::for_sibling(&text, server, &self.data)
             }
             None => properties::render(server, &properties::of_server(server, state, &self.data)),
         };
         let path = server.id.properties(&self.data);
-        fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
+        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         let cluster_id = ClusterId::parse(&state.cluster_id).map_err(anyhow::Error::msg)?;
         format_server(&path, cluster_id).map(drop)
     }
@@ -79,7 +82,7 @@ impl LocalCluster {
         let _lock = lock(&self.data).await?;
         let mut state = self.state()?;
         if state.server(id)?.is_alive() {
-            bail!("{id} runs; stop it first with `janus stop {id}`");
+            bail!("{id} is running; stop it first with `janus stop {id}`");
         }
         state.servers.retain(|server| server.id != id);
         state.write(&self.data)?;

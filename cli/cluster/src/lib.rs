@@ -98,7 +98,7 @@ pub struct LocalCluster {
 impl LocalCluster {
     /// `binaries`: the folder with `janus-broker` and `janus-controller`.
     pub fn new(data: &Path, binaries: PathBuf) -> Result<Self> {
-        let data = std::path::absolute(data).context("find the current folder")?;
+        let data = std::path::absolute(data).context("cannot determine the current directory")?;
         Ok(Self { data, binaries, disk_faults: None, network: None })
     }
 
@@ -122,7 +122,8 @@ impl LocalCluster {
     pub fn state(&self) -> Result<ClusterState> {
         self.state_if_any()?.with_context(|| {
             format!(
-                "no cluster in {}; make one with `janus up`, or name its folder with --data",
+                "no cluster in {}; create one with `janus up`, or specify its directory with \
+                 --data",
                 self.data.display()
             )
         })
@@ -149,7 +150,7 @@ impl LocalCluster {
 fn remove_folder(folder: &Path) -> Result<()> {
     match std::fs::remove_dir_all(folder) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-            Err(error).context(format!("remove {}", folder.display()))
+            Err(error).context(format!("cannot remove {}", folder.display()))
         }
         _ => Ok(()),
     }
@@ -160,12 +161,13 @@ pub fn find_binaries() -> Result<PathBuf> {
     if let Some(folder) = std::env::var_os("JANUS_BIN_DIR") {
         return Ok(folder.into());
     }
-    let program = std::env::current_exe().context("find the folder of this program")?;
+    let program = std::env::current_exe().context("cannot locate the janus executable")?;
     let folders = program.ancestors().skip(1).take(2);
     match folders.into_iter().find(|folder| folder.join(BROKER_BINARY).is_file()) {
         Some(folder) => Ok(folder.to_owned()),
         None => bail!(
-            "{BROKER_BINARY} is not beside {}; build it with `make build`, or set JANUS_BIN_DIR",
+            "{BROKER_BINARY} not found next to {}; build it with `make build`, or set \
+             JANUS_BIN_DIR",
             program.display()
         ),
     }

@@ -26,7 +26,8 @@ impl LocalCluster {
     /// Cuts a server off from all others. Clients still reach it.
     pub fn cut_off(&self, server: ServerId) -> Result<()> {
         let network = self.network();
-        let network = network.ok_or_else(|| Usage::new("its network cannot be cut from here"))?;
+        let network = network
+            .ok_or_else(|| Usage::new("network fault injection is not enabled for this cluster"))?;
         network.isolate(&server);
         Ok(())
     }
@@ -38,7 +39,7 @@ impl LocalCluster {
             let (mut peers, mut controllers, mut ensemble) = (Vec::new(), Vec::new(), Vec::new());
             for to in state.servers.iter().filter(|to| to.id != from.id) {
                 let port = network.open(&from.id, &to.id, address(to)).await;
-                let port = port.with_context(|| format!("open a way to {}", to.id))?;
+                let port = port.with_context(|| format!("cannot start a proxy for {}", to.id))?;
                 let way = format!("127.0.0.1:{port}");
                 match to.id.role {
                     Role::ZooKeeper => ensemble.push(format!("{}={way}", to.endpoint())),
@@ -49,7 +50,8 @@ impl LocalCluster {
                 }
             }
             let path = from.id.properties(&self.data);
-            let text = fs::read_to_string(&path).with_context(|| format!("read {path:?}"))?;
+            let text =
+                fs::read_to_string(&path).with_context(|| format!("cannot read {path:?}"))?;
             let mut text = set_in_text(&text, "janus.peer.address.map", &peers.join(","));
             // Bootstrap servers are named without ids, so the address map cannot redirect them.
             text =
@@ -57,7 +59,7 @@ impl LocalCluster {
             if !ensemble.is_empty() {
                 text = set_in_text(&text, "janus.zookeeper.address.map", &ensemble.join(","));
             }
-            fs::write(&path, text).with_context(|| format!("write {path:?}"))?;
+            fs::write(&path, text).with_context(|| format!("cannot write {path:?}"))?;
         }
         Ok(())
     }

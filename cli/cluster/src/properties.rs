@@ -97,7 +97,7 @@ fn listeners(server: &Server) -> String {
 /// The text of a new properties file.
 pub(super) fn render(server: &Server, properties: &Properties) -> String {
     let mut text =
-        format!("# {}, written by `janus up`. Edit it, then restart the server.\n", server.id);
+        format!("# {}, written by `janus up`. Restart the server to apply changes.\n", server.id);
     for (key, value) in properties {
         writeln!(text, "{key}={value}").expect("a String takes everything");
     }
@@ -107,7 +107,7 @@ pub(super) fn render(server: &Server, properties: &Properties) -> String {
 /// The file of a broker like another one, whose `text` people may have edited.
 pub(super) fn for_sibling(text: &str, server: &Server, data: &Path) -> String {
     let header = format!(
-        "# {}, written by `janus brokers add`. Edit it, then restart the server.",
+        "# {}, written by `janus brokers add`. Restart the server to apply changes.",
         server.id
     );
     let settings = text.lines().filter(|line| !line.starts_with("# broker "));

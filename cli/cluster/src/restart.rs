@@ -31,7 +31,8 @@ impl LocalCluster {
         if let Some(down) = state.needed().find(|server| !server.is_alive()) {
             let id = down.id;
             bail!(
-                "{id} is down: with another one away, clients would notice; start it first with `janus start {id}`"
+                "{id} is down, so a rolling restart could cause an outage; start it first with \
+                 `janus start {id}`"
             );
         }
         for broker in state.of_role(Role::Broker) {

@@ -22,9 +22,9 @@ const LOCK: &str = "cluster.lock";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
-    /// The controllers form a quorum of their own.
+    /// Store metadata in the controllers' built-in Raft quorum.
     Raft,
-    /// The controllers share an external ZooKeeper ensemble.
+    /// Store metadata in an external ZooKeeper ensemble.
     #[value(name = "zookeeper")]
     ZooKeeper,
 }
@@ -121,17 +121,18 @@ impl ClusterState {
         let text = match fs::read_to_string(&path) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(error) => return Err(error).context(format!("read {}", path.display())),
+            Err(error) => return Err(error).context(format!("cannot read {}", path.display())),
         };
         let mut state: Self = serde_json::from_str(&text).with_context(|| {
             format!(
-                "read {}; it is written by `janus up` and not meant to be edited",
+                "cannot parse {}; this file is managed by `janus up` and must not be edited",
                 path.display()
             )
         })?;
         if state.format > FORMAT {
             bail!(
-                "{} has format {}, newer than this janus knows ({FORMAT}); use the janus that made it",
+                "{} has format version {}, but this release supports up to {FORMAT}; use the \
+                 release that created the cluster",
                 path.display(),
                 state.format
             );
@@ -147,7 +148,7 @@ impl ClusterState {
         let written = File::create(&draft)
             .and_then(|mut file| file.write_all(text.as_bytes()))
             .and_then(|()| fs::rename(&draft, &path));
-        written.with_context(|| format!("write {}", path.display()))
+        written.with_context(|| format!("cannot write {}", path.display()))
     }
 
     /// A server; the error for one that is not there names those that are.
@@ -182,7 +183,7 @@ impl ClusterState {
 
     fn unknown(&self, id: ServerId) -> String {
         let names: Vec<String> = self.servers.iter().map(|server| server.id.to_string()).collect();
-        format!("no {id} in this cluster; its servers are: {}", names.join(", "))
+        format!("no {id} in this cluster; available servers: {}", names.join(", "))
     }
 }
 
@@ -288,13 +289,13 @@ impl fmt::Display for ServerId {
 pub(super) async fn lock(data: &Path) -> Result<Lock> {
     let path = data.join(LOCK);
     let file = File::options().create(true).truncate(false).write(true).open(&path);
-    let file = file.with_context(|| format!("open {}", path.display()))?;
+    let file = file.with_context(|| format!("cannot open {}", path.display()))?;
     loop {
         match file.try_lock() {
             Ok(()) => return Ok(Lock(file)),
             Err(TryLockError::WouldBlock) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(TryLockError::Error(error)) => {
-                return Err(error).context(format!("lock {}", path.display()));
+                return Err(error).context(format!("cannot lock {}", path.display()));
             }
         }
     }

@@ -43,12 +43,12 @@ impl LocalCluster {
 
     /// SIGSTOP: the process is there and does nothing.
     pub async fn pause(&self, id: ServerId) -> Result<()> {
-        self.running(id)?.pause().await.with_context(|| format!("pause {id}"))
+        self.running(id)?.pause().await.with_context(|| format!("cannot pause {id}"))
     }
 
     /// SIGCONT.
     pub async fn resume(&self, id: ServerId) -> Result<()> {
-        self.running(id)?.resume().await.with_context(|| format!("resume {id}"))
+        self.running(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
     }
 
     /// Stops every server in order, brokers first, so that the controllers can serve them until the
@@ -93,7 +93,7 @@ impl LocalCluster {
         let _lock = lock(&self.data).await?;
         let state = self.state()?;
         if let Some(server) = state.servers.iter().find(|server| server.is_alive()) {
-            bail!("{} still runs; stop the cluster with `janus down` first", server.id);
+            bail!("{} is still running; stop the cluster with `janus down` first", server.id);
         }
         for server in &state.servers {
             remove_folder(&server.id.folder(&self.data))?;
@@ -103,7 +103,7 @@ impl LocalCluster {
             let path = self.data.join(file);
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return Err(error).context(format!("remove {}", path.display()));
+                    return Err(error).context(format!("cannot remove {}", path.display()));
                 }
                 _ => {}
             }
@@ -143,7 +143,7 @@ impl LocalCluster {
         let state = self.state()?;
         match state.server(id)? {
             server if server.is_alive() => Ok(server.process.clone().expect("it is alive")),
-            _ => bail!("{id} does not run; start it with `janus start {id}`"),
+            _ => bail!("{id} is not running; start it with `janus start {id}`"),
         }
     }
 }
@@ -158,18 +158,18 @@ fn shutdown_timeout(state: &ClusterState) -> Duration {
 
 /// SIGKILL, and waits until the process is gone.
 pub(super) async fn kill(id: ServerId, process: &Process) -> Result<()> {
-    process.signal(Signal::KILL).with_context(|| format!("kill {id}"))?;
+    process.signal(Signal::KILL).with_context(|| format!("cannot kill {id}"))?;
     match process.ended_within(KILL_TIMEOUT).await {
         true => Ok(()),
-        false => bail!("{id} (pid {}) does not end, not even by SIGKILL", process.pid),
+        false => bail!("{id} (pid {}) did not exit after SIGKILL", process.pid),
     }
 }
 
 /// SIGTERM. False: the process did not end in time and was killed.
 pub(super) async fn terminate(id: ServerId, process: &Process, limit: Duration) -> Result<bool> {
-    process.signal(Signal::TERM).with_context(|| format!("stop {id}"))?;
+    process.signal(Signal::TERM).with_context(|| format!("cannot stop {id}"))?;
     // A paused process acts on signals only once it goes on.
-    process.signal(Signal::CONT).with_context(|| format!("stop {id}"))?;
+    process.signal(Signal::CONT).with_context(|| format!("cannot stop {id}"))?;
     if process.ended_within(limit).await {
         return Ok(true);
     }

@@ -52,7 +52,7 @@ impl LocalCluster {
         switch.arg("--data").arg(&self.data).args(["mode", "switch", "-o", "json", "--to"]);
         switch.args([&to.to_string(), "--timeout", &limit.as_secs().to_string()]);
         let ended = switch.stdin(Stdio::null()).kill_on_drop(true).output().await;
-        let ended = ended.with_context(|| format!("run {}", command.display()))?;
+        let ended = ended.with_context(|| format!("cannot run {}", command.display()))?;
         Ok(SwitchEnded {
             report: serde_json::from_slice(&ended.stdout).ok(),
             said: String::from_utf8_lossy(&ended.stderr).trim().to_owned(),
@@ -68,10 +68,10 @@ impl LocalCluster {
         let newest = hints.iter().map(|(_, hint)| generation(hint)).max();
         Ok(hints.iter().find_map(|(server, hint)| {
             if Some(generation(hint)) != newest {
-                return Some(format!("{server} does not know yet where the metadata is"));
+                return Some(format!("{server} has not recorded the current metadata store yet"));
             }
             let target = hint.as_ref()?.target.as_ref()?;
-            Some(format!("a switch to {} is under way", target.mode()))
+            Some(format!("a switch to {} is in progress", target.mode()))
         }))
     }
 
@@ -87,7 +87,7 @@ impl LocalCluster {
         for server in state.of_role(Role::Controller) {
             let path = server.id.properties(&self.data);
             let text = fs::read_to_string(&path);
-            let text = text.with_context(|| format!("read {}", path.display()))?;
+            let text = text.with_context(|| format!("cannot read {}", path.display()))?;
             let right = properties::mode_of_controller(&state);
             let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
             let before = outdated.len();
@@ -101,7 +101,7 @@ impl LocalCluster {
             }
             if write && outdated.len() > before {
                 fs::write(&path, lines.join("\n") + "\n")
-                    .with_context(|| format!("write {}", path.display()))?;
+                    .with_context(|| format!("cannot write {}", path.display()))?;
             }
         }
         Ok(outdated)

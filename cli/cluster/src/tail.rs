@@ -9,8 +9,8 @@ const BYTES_READ: u64 = 16 << 10;
 
 /// The last lines of a log, under the name of the file.
 pub(super) fn of_log(path: &Path) -> String {
-    let tail = read(path).unwrap_or_else(|error| format!("(cannot be read: {error})"));
-    format!("the end of {}:\n{tail}", path.display())
+    let tail = read(path).unwrap_or_else(|error| format!("(cannot read the log: {error})"));
+    format!("last lines of {}:\n{tail}", path.display())
 }
 
 fn read(path: &Path) -> std::io::Result<String> {

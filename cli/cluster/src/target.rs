@@ -2,36 +2,36 @@
 
 use clap::Subcommand;
 
-/// The words behind `janus kill`, `stop`, `pause`, `resume`, `start`, `restart` and `logs`.
+/// The target of `janus kill`, `stop`, `pause`, `resume`, `start`, `restart` and `logs`.
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub enum Target {
-    /// A broker by its node id
+    /// A broker, by node ID
     Broker {
         /// 1, 2, ...
         #[arg(value_name = "N")]
         id: i32,
     },
-    /// A controller by its node id, or the active one
+    /// A controller, by node ID, or the active controller
     Controller {
-        /// 101, 102, ..., or `active`
+        /// Node ID (101, 102, ...) or `active`
         #[arg(value_name = "N|active", value_parser = parse_controller)]
         which: Which,
     },
-    /// A ZooKeeper server by its number, or the leader of the ensemble
+    /// A ZooKeeper server, by ID, or the ensemble leader
     #[command(name = "zookeeper")]
     ZooKeeper {
-        /// 1, 2, ..., or `leader`
+        /// Server ID (1, 2, ...) or `leader`
         #[arg(value_name = "N|leader", value_parser = parse_zookeeper)]
         which: Which,
     },
-    /// The broker that leads a partition
+    /// The leader of a partition
     Leader {
-        /// The topic's name
+        /// Topic name
         topic: String,
         /// 0, 1, ...
         partition: i32,
     },
-    /// Every server of the cluster
+    /// All servers in the cluster
     All,
 }
 
@@ -56,7 +56,7 @@ fn parse(word: &str, leading: &str) -> Result<Which, String> {
     if word == leading {
         return Ok(Which::Leading);
     }
-    word.parse().map(Which::Id).map_err(|_| format!("give a node id or '{leading}'"))
+    word.parse().map(Which::Id).map_err(|_| format!("expected a node ID or '{leading}'"))
 }
 
 #[cfg(test)]

@@ -49,8 +49,8 @@ pub fn can_start_zookeeper() -> bool {
 pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>)> {
     if !can_start_zookeeper() {
         bail!(
-            "{JAR} is missing; install ZooKeeper with `apt-get install zookeeper`, or name an \
-             ensemble that runs with --zookeeper HOST:PORT,..."
+            "{JAR} not found; install ZooKeeper with `apt-get install zookeeper`, or specify a \
+             running ensemble with --zookeeper HOST:PORT,..."
         );
     }
     let mut arguments: Vec<String> = JVM.iter().map(ToString::to_string).collect();
@@ -64,18 +64,19 @@ pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>
 /// Writes the server's configuration and its number.
 pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) -> Result<()> {
     let directory = server.id.folder(data).join("data");
-    fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
+    fs::create_dir_all(&directory)
+        .with_context(|| format!("cannot create {}", directory.display()))?;
     let myid = directory.join("myid");
     fs::write(&myid, server.id.id.to_string())
-        .with_context(|| format!("write {}", myid.display()))?;
+        .with_context(|| format!("cannot write {}", myid.display()))?;
     let path = server.id.properties(data);
     fs::write(&path, configuration(server, cluster, &directory))
-        .with_context(|| format!("write {}", path.display()))
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 fn configuration(server: &Server, cluster: &ClusterState, directory: &Path) -> String {
     let mut text =
-        format!("# {}, written by `janus up`. Edit it, then restart the server.\n", server.id);
+        format!("# {}, written by `janus up`. Restart the server to apply changes.\n", server.id);
     let mut set = |key: &str, value: &dyn std::fmt::Display| {
         writeln!(text, "{key}={value}").expect("a String takes everything");
     };
@@ -133,10 +134,11 @@ async fn servers(state: &ClusterState) -> Vec<ZooKeeperServerStatus> {
 pub(super) async fn leader(state: &ClusterState) -> Result<ServerId> {
     let servers = servers(state).await;
     if servers.is_empty() {
-        bail!("this cluster has no ZooKeeper servers of its own (mode {})", state.mode);
+        bail!("this cluster has no local ZooKeeper servers (mode {})", state.mode);
     }
     let leader = servers.iter().find(|server| server.role == "leader");
-    let leader = leader.context("no ZooKeeper server leads; look with `janus status`")?;
+    let leader =
+        leader.context("the ZooKeeper ensemble has no leader; run `janus status` for details")?;
     Ok(ServerId::zookeeper(leader.id))
 }
 

@@ -21,15 +21,15 @@ function hero(view) {
       mode && fact('Mode ', h('a', { href: '#mode' }, mode), generation ? `, generation ${generation}` : ''),
       controller != null && fact('Controller ', controller, epoch != null ? `, epoch ${number(epoch)}` : ''),
       fact('Brokers ', running === view.brokers.length ? running : `${running} of ${view.brokers.length}`),
-      fact('Partitions ', number(view.partitions), view.offline ? ', offline ' : '', view.offline || '', view.short ? ', short of a replica ' : '', view.short ? number(view.short) : ''),
-      fact('Stored ', bytes(view.bytes_per_s), ' a second')));
+      fact('Partitions ', number(view.partitions), view.offline ? ', offline ' : '', view.offline || '', view.short ? ', under-replicated ' : '', view.short ? number(view.short) : ''),
+      fact('Log growth ', bytes(view.bytes_per_s), '/s')));
 }
 
 const failover = view => section('failover', 'Failover', h('ol', { class: 'steps' },
   view.failover.map(it => h('li', { class: it.waits && 'waits' }, h('b', null, duration(it.after_ms)), it.text))));
 
 /// Faults are marked: what a failover costs is to be seen.
-export function rates(view, title = 'Records a second') {
+export function rates(view, title = 'Records per second') {
   const { at_ms, written, read } = view.rates, now = at_ms.at(-1) ?? view.at_ms;
   const marks = view.events.filter(it => /^Broker \d+ (lost|is back)/.test(it.text)).slice(0, 2)
     .map(it => ({ at: it.at_ms, text: it.text.match(/^Broker \d+ (lost|is back)/)[0] }));
@@ -47,8 +47,8 @@ function brokers(view) {
     cells: [String(it.id), state(it), number(it.leads), number(it.follows), number(it.lacks), it.bytes_per_s == null ? '–' : bytes(it.bytes_per_s) + '/s', bytes(it.size_bytes), bytes(it.free_bytes), ...(mayBreak ? [faults(it)] : [])],
   }));
   return section('brokers', 'Brokers',
-    table(['Broker', 'State', '>Leads', '>Follows', '>Lacks', '~>Grows by', '~>Stores', '~>Disk left', ...(mayBreak ? ['Break or mend'] : [])], rows),
-    view.map.topics.length > 0 && figure('Replicas', 'full: leads; with a dot: leads since the last failover; open: follows; a dash: behind or missing', map(view.map)));
+    table(['Broker', 'State', '>Leaders', '>Followers', '>Out of sync', '~>Growth', '~>Size', '~>Free space', ...(mayBreak ? ['Actions'] : [])], rows),
+    view.map.topics.length > 0 && figure('Replicas', 'filled: leader; dot: elected in the last failover; outline: follower; dash: out of sync or offline', map(view.map)));
 }
 
 /// What can be done to a server of a local cluster.
@@ -56,7 +56,7 @@ function faults(broker) {
   const server = { role: 'broker', id: broker.id };
   const button = (fault, word) => act(word, { change: 'fault', fault, server }, `${word} broker ${broker.id}`);
   const choice = { running: [['kill', 'Kill'], ['pause', 'Pause'], ['stop', 'Stop']], fenced: [['resume', 'Resume'], ['kill', 'Kill']], down: [['start', 'Start']] };
-  const network = !mayCut || broker.state === 'down' ? [] : broker.cut_off ? [['heal', 'Heal']] : [['cut', 'Cut off']];
+  const network = !mayCut || broker.state === 'down' ? [] : broker.cut_off ? [['heal', 'Reconnect']] : [['cut', 'Isolate']];
   return h('span', { class: 'does' }, [...network, ...choice[broker.state]].map(it => button(...it)));
 }
 
@@ -78,12 +78,12 @@ function map({ brokers, topics, left_out }) {
   }
   const label = `Replicas of ${plural(all, 'partition')} on ${plural(brokers.length, 'broker')}`;
   return h('div', null, h('div', { class: 'plot map' }, s('svg', { height: 22 + brokers.length * row, role: 'img', 'aria-label': label }, marks)),
-    left_out > 0 && h('p', { class: 'note' }, `${plural(left_out, 'partition')} more are not drawn.`));
+    left_out > 0 && h('p', { class: 'note' }, `${plural(left_out, 'more partition')} not shown.`));
 }
 
 /// Names of groups with what they have not read yet.
 export const lag = group => [h('a', { href: link('group', group.name) }, group.name), ' ', h('b', null, number(group.lag)),
-  group.state === 'Empty' ? h('small', null, 'no member') : grows(group) && h('small', null, `grows by ${number(group.growth)} a second`)];
+  group.state === 'Empty' ? h('small', null, 'no members') : grows(group) && h('small', null, `growing by ${number(group.growth)}/s`)];
 export const grows = group => group.growth > Math.max(1, group.rate / 100) && group.lag > group.rate;
 
 function topics(view) {
@@ -92,8 +92,8 @@ function topics(view) {
     cells: [h('a', { href: link('topic', it.name) }, it.name), number(it.partitions), number(it.rate), spark(it.rates), it.groups.length ? it.groups.map(group => h('div', null, lag(group))) : '–'],
   }));
   const more = view.topics_all - view.topics.length;
-  return section('topics', 'Topics', table(['Topic', '~>Partitions', '>Records/s', '~2 minutes', 'Groups and their lag'], rows),
-    more > 0 && h('p', { class: 'note' }, `The ${view.topics.length} with most records a second; ${plural(more, 'topic')} more are there. `, h('a', { href: '#topics' }, 'Find one')),
+  return section('topics', 'Topics', table(['Topic', '~>Partitions', '>Records/s', '~Last 2 minutes', 'Consumer lag'], rows),
+    more > 0 && h('p', { class: 'note' }, `Showing the ${view.topics.length} busiest of ${plural(view.topics_all, 'topic')}. `, h('a', { href: '#topics' }, 'Search topics')),
     mayChange && control('create'));
 }
 
@@ -102,5 +102,5 @@ function events(view) {
   // No row moves under the pointer.
   if (!document.querySelector('#events table:hover')) shown = view.events;
   if (!shown.length) return null;
-  return section('events', 'What happened', table(['Time', 'Event'], shown.map(it => [clock(it.at_ms, true), h('span', { class: it.bad && 'trouble' }, it.text)]), 'events'));
+  return section('events', 'Events', table(['Time', 'Event'], shown.map(it => [clock(it.at_ms, true), h('span', { class: it.bad && 'trouble' }, it.text)]), 'events'));
 }

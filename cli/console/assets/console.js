@@ -20,8 +20,8 @@ let stream, heard, view, place, answer, problem, asked = 0;
 
 function show() {
   if (!view) return;
-  const body = problem ? h('div', { class: 'hero small' }, h('p', { class: 'verdict' }, 'That did not work'), h('h1', null, problem))
-    : place.question && answer === undefined ? h('p', { class: 'hero small', 'aria-busy': 'true' }, 'Asking the cluster') : place.draw(view, answer);
+  const body = problem ? h('div', { class: 'hero small' }, h('p', { class: 'verdict' }, 'Request failed'), h('h1', null, problem))
+    : place.question && answer === undefined ? h('p', { class: 'hero small', 'aria-busy': 'true' }, 'Loading…') : place.draw(view, answer);
   morph(main, h('main', { id: 'main' }, body));
   for (const part of main.querySelectorAll('[data-keep]')) {
     if (part.firstChild) continue;
@@ -68,7 +68,7 @@ function listen() {
   // The command was ended, or this machine slept: the page goes on when it is back.
   stream.onerror = () => {
     stream.close();
-    live.textContent = heard ? `no connection since ${clock(heard)}, trying again` : 'no connection, trying again';
+    live.textContent = heard ? `disconnected since ${clock(heard)}, reconnecting` : 'disconnected, reconnecting';
     setTimeout(() => document.hidden || listen(), 1000);
   };
 }

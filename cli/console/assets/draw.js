@@ -73,7 +73,7 @@ export function table(columns, rows, kind) {
 
 export async function copy(button, text) {
   const was = button.textContent;
-  try { await navigator.clipboard.writeText(text); button.textContent = 'Copied'; } catch { button.textContent = 'Not allowed here'; }
+  try { await navigator.clipboard.writeText(text); button.textContent = 'Copied'; } catch { button.textContent = 'Copy failed'; }
   setTimeout(() => button.textContent = was, 1600);
 }
 /// What one would type in a terminal for the same.
@@ -121,7 +121,7 @@ export function spark(values) {
     s('path', { class: 'a', d: d + 'L120 20L0 20Z' }), s('path', { class: 'l', d }));
 }
 
-const REPLICA = { L: 'leads', N: 'leads, since the last failover', F: 'follows', B: 'is behind', G: 'is missing' };
+const REPLICA = { L: 'is the leader', N: 'became the leader in the last failover', F: 'is an in-sync follower', B: 'is out of sync', G: 'is offline' };
 /// One replica: full leads, with a dot newly, open follows, a dash is behind or missing.
 export function replica(letter, x, width, y, height, tip) {
   const title = s('title', null, tip + REPLICA[letter]), middle = y + height / 2;

@@ -6,14 +6,14 @@ import { trend } from './topic.js';
 
 export const groups = () => ({
   name: 'groups', question: { ask: 'groups' },
-  draw: (_, all) => [h('div', { class: 'hero small' }, h('h1', null, all.length ? plural(all.length, 'consumer group') : 'No consumer group has committed anything yet.')),
-    all.length > 0 && section('all', 'Groups', table(['Group', 'State', '>Lag', '~>Reads a second', '~Topics'], all.map(it => [h('a', { href: link('group', it.name) }, it.name), it.state.toLowerCase(), number(it.lag), number(it.rate), it.topics.join(', ')])))],
+  draw: (_, all) => [h('div', { class: 'hero small' }, h('h1', null, all.length ? plural(all.length, 'consumer group') : 'No consumer group has committed offsets yet.')),
+    all.length > 0 && section('all', 'Groups', table(['Group', 'State', '>Lag', '~>Records/s', '~Topics'], all.map(it => [h('a', { href: link('group', it.name) }, it.name), it.state.toLowerCase(), number(it.lag), number(it.rate), it.topics.join(', ')])))],
 });
 
 export const group = name => ({ name, question: { ask: 'group', name }, draw: (_, { group: it, pace }) => [
-  h('div', { class: 'hero small' }, h('h1', null, it.members.length ? `${plural(it.members.length, "member")} ${it.members.length === 1 ? "reads" : "read"}, ${number(it.lag)} records behind.` : `Nobody reads for this group. It is ${number(it.lag)} records behind.`),
+  h('div', { class: 'hero small' }, h('h1', null, `${it.members.length ? plural(it.members.length, 'active member') : 'No active members'}. Total lag: ${plural(it.lag, 'record')}.`),
     h('ul', { class: 'facts-row' }, h('li', null, 'State ', h('b', null, it.state.toLowerCase())), h('li', null, 'Coordinator ', h('b', null, `broker ${it.coordinator}`)), pace?.growth != null && h('li', null, 'Lag ', h('b', null, trend({ ...pace, lag: it.lag }))))),
-  it.members.length > 0 && section('members', 'Members', table(['Client', '~Host', 'Reads'], it.members.map(member => [member.client_id, member.host, member.partitions.join(', ') || 'nothing']))),
-  section('offsets', 'Offsets', table(['Topic', '>Partition', '>Goes on at', '~>End', '>Lag'], it.offsets.map(at => [h('a', { href: link('topic', at.topic) }, at.topic), at.partition, at.committed == null ? '–' : number(at.committed), at.end == null ? '–' : number(at.end), at.lag == null ? '–' : number(at.lag)]))),
-  section('reset', 'Go elsewhere', control('reset', name, ...new Set(it.offsets.map(at => at.topic)))),
+  it.members.length > 0 && section('members', 'Members', table(['Client', '~Host', 'Assigned partitions'], it.members.map(member => [member.client_id, member.host, member.partitions.join(', ') || 'none']))),
+  section('offsets', 'Offsets', table(['Topic', '>Partition', '>Committed offset', '~>End offset', '>Lag'], it.offsets.map(at => [h('a', { href: link('topic', at.topic) }, at.topic), at.partition, at.committed == null ? '–' : number(at.committed), at.end == null ? '–' : number(at.end), at.lag == null ? '–' : number(at.lag)]))),
+  section('reset', 'Reset offsets', control('reset', name, ...new Set(it.offsets.map(at => at.topic)))),
 ] });

@@ -1,5 +1,5 @@
 // How the cluster keeps its own memory, and the switch to the other way while everything runs.
-import { clock, command, duration, h, number, section, sign } from './draw.js';
+import { clock, command, duration, h, number, plural, section, sign } from './draw.js';
 import { act } from './changes.js';
 import { mayBreak } from './talk.js';
 
@@ -9,25 +9,25 @@ export const mode = () => ({
   name: 'mode', question: { ask: 'mode' }, quick: true,
   draw: (view, switching) => {
     const { mode: now, generation } = view.coordination, goesOn = switching && !switching.result && !switching.problem;
-    if (!now) return h('div', { class: 'hero small' }, h('h1', null, 'This cluster does not tell how it coordinates.'));
+    if (!now) return h('div', { class: 'hero small' }, h('h1', null, 'This cluster does not report its coordination mode.'));
     const other = now === 'raft' ? 'zookeeper' : 'raft', done = switching?.result;
-    const [kind, verdict, sentence] = goesOn ? ['runs', `Switching to ${NAMES[switching.to]}`, 'Writes go on. Until the commit point it can be taken back.']
-      : switching?.problem ? ['warn', `Not switched to ${NAMES[switching.to]}`, switching.problem]
-      : done ? ['yes', `Switched from ${NAMES[done.from]} to ${NAMES[done.to]}`, done.freeze_ms == null ? 'No server was restarted.' : `Nothing could be decided for ${duration(done.freeze_ms)}. No server was restarted.`]
-      : ['yes', `Mode ${NAMES[now]}`, now === 'raft' ? 'The controllers keep the metadata themselves, in a quorum of their own.' : 'The controllers keep the metadata in a ZooKeeper ensemble.'];
+    const [kind, verdict, sentence] = goesOn ? ['runs', `Switching to ${NAMES[switching.to]}`, 'Clients can continue to write. The switch can be aborted until the commit point.']
+      : switching?.problem ? ['warn', `The switch to ${NAMES[switching.to]} did not complete`, switching.problem]
+      : done ? ['yes', `Switched from ${NAMES[done.from]} to ${NAMES[done.to]}`, done.freeze_ms == null ? 'No server was restarted.' : `Metadata writes paused for ${duration(done.freeze_ms)}. No server was restarted.`]
+      : ['yes', `Mode ${NAMES[now]}`, now === 'raft' ? 'The controllers store metadata in their built-in Raft quorum.' : 'The controllers store metadata in a ZooKeeper ensemble.'];
     return [h('div', { class: 'hero small', 'aria-live': 'polite' }, h('p', { class: 'verdict' }, sign(kind), verdict), h('h1', null, sentence),
-      h('ul', { class: 'facts-row' }, h('li', null, 'Serves ', h('b', null, NAMES[now])), generation && h('li', null, 'Generation ', h('b', null, generation)), switching && h('li', null, 'Began ', h('b', null, clock(switching.began_ms))))),
-    goesOn && section('steps', 'Steps', steps(switching)), done && section('steps', 'The switch', result(done)),
-    section('switch', 'Switch', mayBreak && h('p', null, goesOn ? act('Take it back', { change: 'abort_switch' }) : act(`Switch to ${NAMES[other]}`, { change: 'switch_mode', to: other })), command(goesOn ? 'janus mode abort' : `janus mode switch --to ${other}`))];
+      h('ul', { class: 'facts-row' }, h('li', null, 'Current mode ', h('b', null, NAMES[now])), generation && h('li', null, 'Generation ', h('b', null, generation)), switching && h('li', null, 'Started ', h('b', null, clock(switching.began_ms))))),
+    goesOn && section('steps', 'Steps', steps(switching)), done && section('steps', 'Result', result(done)),
+    section('switch', 'Switch', mayBreak && h('p', null, goesOn ? act('Abort switch', { change: 'abort_switch' }) : act(`Switch to ${NAMES[other]}`, { change: 'switch_mode', to: other })), command(goesOn ? 'janus mode abort' : `janus mode switch --to ${other}`))];
   },
 });
 
 function steps({ to, status }) {
   const copy = status?.switch, step = (state, name, words) => h('li', { class: state }, h('b', null, name), words);
-  return h('ol', { class: 'steps' }, step(copy ? null : 'waits', 'Plan', copy ? 'Everybody reaches everybody.' : 'Looks whether everybody reaches everybody.'),
-    step('waits', 'Copy', copy ? `${number(copy.records_copied)} entries; up to change ${number(copy.copied_offset)} of ${number(copy.decided_offset)}.${copy.waits_for ? ' Waits: ' + copy.waits_for : ''}` : 'Changes follow at once.'),
-    step('waits', 'Commit point', `One record says: ${NAMES[to]}.`), step('waits', 'Serve', `${NAMES[to]} decides.`));
+  return h('ol', { class: 'steps' }, step(copy ? null : 'waits', 'Plan', copy ? 'All servers are reachable.' : 'Checking connectivity between servers.'),
+    step('waits', 'Copy', copy ? `Copied ${plural(copy.records_copied, 'record')}, up to offset ${number(copy.copied_offset)} of ${number(copy.decided_offset)}.${copy.waits_for ? ' Waiting: ' + copy.waits_for : ''}` : 'Copy the metadata and replicate new changes.'),
+    step('waits', 'Commit point', `Commit the switch to ${NAMES[to]}.`), step('waits', 'Serve', `Resume metadata writes in ${NAMES[to]} mode.`));
 }
 
-const result = it => h('dl', { class: 'figures' }, [['Pause', it.freeze_ms == null ? '–' : duration(it.freeze_ms), 'without decisions'], ['Sent again', number(it.queued), 'commands'],
-  ['Without a leader', number(it.leaderless_partitions), 'partitions'], ['Copied', number(it.records_copied), 'entries']].map(([name, value, words]) => h('div', null, h('dt', null, name), h('dd', { class: 'n' }, value), h('dd', null, words))));
+const result = it => h('dl', { class: 'figures' }, [['Pause', it.freeze_ms == null ? '–' : duration(it.freeze_ms), 'in metadata writes'], ['Retried', number(it.queued), 'commands'],
+  ['Without a leader', number(it.leaderless_partitions), 'partitions'], ['Copied', number(it.records_copied), 'metadata records']].map(([name, value, words]) => h('div', null, h('dt', null, name), h('dd', { class: 'n' }, value), h('dd', null, words))));

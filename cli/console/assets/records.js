@@ -1,5 +1,5 @@
 // Records of a topic: read, found, followed, opened, written. All of it is strangers' text, and only ever set as text.
-import { bytes, clock, command, copy, h, number } from './draw.js';
+import { bytes, clock, command, copy, h, number, plural } from './draw.js';
 import { link } from './cluster.js';
 import { ask, change, mayChange, read } from './talk.js';
 
@@ -48,21 +48,21 @@ export function records(root, topic, partitions) {
   const partition = h('select', { id: 'partition' }, h('option', { value: '' }, `all ${partitions}`), Array.from({ length: Math.min(partitions, 1000) }, (_, it) => h('option', null, it)));
   const place = h('input', { type: 'text', id: 'place', hidden: true, 'aria-label': 'Offset or time' });
   const starts = h('div', { class: 'a1', role: 'radiogroup', 'aria-label': 'Start' }, choice('radio', 'start', 'newest', 'newest first', true), choice('radio', 'start', 'oldest', 'oldest first'),
-    choice('radio', 'start', 'offset', 'at an offset'), choice('radio', 'start', 'time', 'at a time'), choice('radio', 'start', 'follow', 'follow new ones'), place);
+    choice('radio', 'start', 'offset', 'at an offset'), choice('radio', 'start', 'time', 'at a time'), choice('radio', 'start', 'follow', 'live tail'), place);
   const find = h('input', { type: 'search', id: 'find', 'aria-label': 'Find' });
-  const looks = h('span', { class: 'a1', role: 'group', 'aria-label': 'Look in' }, ['key', 'value', 'headers'].map(it => choice('checkbox', 'look', it, it, true)));
+  const looks = h('span', { class: 'a1', role: 'group', 'aria-label': 'Search in' }, ['key', 'value', 'headers'].map(it => choice('checkbox', 'look', it, it, true)));
   const form = h('form', { class: 'ask' }, h('label', { class: 'q', for: 'partition' }, 'Partition'), h('div', { class: 'a1' }, partition), h('span', { class: 'q' }, 'Start'), starts,
     h('label', { class: 'q', for: 'find' }, 'Find'), h('div', { class: 'a1' }, find, looks, h('button', { type: 'submit' }, 'Read')));
   const words = h('span', { role: 'status' }), stop = h('button', { type: 'button', hidden: true }, 'Stop'), bar = h('i');
   const reach = h('div', { class: 'reach', role: 'progressbar', 'aria-label': 'Records read', hidden: true }, bar);
-  const more = h('button', { type: 'button', hidden: true }, 'More'), take = h('button', { type: 'button', hidden: true }, 'Download these');
+  const more = h('button', { type: 'button', hidden: true }, 'More'), take = h('button', { type: 'button', hidden: true }, 'Download results');
   const body = h('tbody'), typed = h('div');
   const list = h('div', { class: 'scroll' }, h('table', { class: 'found' }, h('colgroup', null, h('col', { class: 'c-time' }), h('col', { class: 'wide c-part' }), h('col', { class: 'c-offset' }), h('col', { class: 'wide c-key' }), h('col')),
     h('thead', null, h('tr', null, h('th', { scope: 'col' }, 'Time'), h('th', { scope: 'col', class: 'wide r' }, 'Partition'), h('th', { scope: 'col', class: 'r' }, 'Offset'), h('th', { scope: 'col', class: 'wide' }, 'Key'), h('th', { scope: 'col' }, 'Value'))), body));
 
   const start = () => form.elements.start.value, key = it => `${it.partition}/${it.offset}`;
   const address = it => link('topic', topic, it.partition, it.offset);
-  const row = it => h('tr', { 'data-at': key(it) }, h('th', { scope: 'row' }, h('a', { href: address(it) }, it.at_ms < 0 ? 'no time' : clock(it.at_ms, true))), h('td', { class: 'wide r' }, it.partition),
+  const row = it => h('tr', { 'data-at': key(it) }, h('th', { scope: 'row' }, h('a', { href: address(it) }, it.at_ms < 0 ? 'no timestamp' : clock(it.at_ms, true))), h('td', { class: 'wide r' }, it.partition),
     h('td', { class: 'r' }, number(it.offset)), h('td', { class: 'wide' }, it.key == null ? '' : marked([short(it.key)].flat()[0], typeof it.key === 'string' && find.value)),
     h('td', null, typeof it.value === 'string' ? marked(it.value.slice(0, 600), find.value) : short(it.value)));
 
@@ -95,10 +95,10 @@ export function records(root, topic, partitions) {
         if (told.progress) {
           const { read: done, of } = told.progress, share = of ? done / of : 1, left = (performance.now() - begun) * (1 / Math.max(share, .001) - 1) / 1000;
           bar.style.width = `${100 * share}%`; reach.ariaValueNow = Math.round(100 * share);
-          if (find.value) words.replaceChildren(h('b', null, `${number(found.length)} found`), `, ${number(done)} of ${number(of)} records read` + (share < 1 && left > 1 ? `, ${Math.ceil(left)} s to go` : ''));
+          if (find.value) words.replaceChildren(h('b', null, `${number(found.length)} found`), `, ${number(done)} of ${plural(of, 'record')} scanned` + (share < 1 && left > 1 ? `, ${Math.ceil(left)} s remaining` : ''));
         }
-        if (follows) words.replaceChildren(h('b', null, `${number(found.length)} new`), passed ? `; ${number(passed)} more came too fast to be shown` : '');
-        if (told.end) { positions = told.end.positions; more.hidden = !Object.keys(positions).length; if (!find.value) words.textContent = found.length ? `${number(found.length)} records` : 'No records here'; }
+        if (follows) words.replaceChildren(h('b', null, `${number(found.length)} new`), passed ? `; ${number(passed)} skipped to keep up` : '');
+        if (told.end) { positions = told.end.positions; more.hidden = !Object.keys(positions).length; if (!find.value) words.textContent = found.length ? plural(found.length, 'record') : 'No records'; }
         if (told.failed) throw new Error(told.failed);
       }
     } catch (error) { if (error.name !== 'AbortError') words.textContent = error.message; }
@@ -118,7 +118,7 @@ export function records(root, topic, partitions) {
   }
   function record(it) {
     const text = typeof it.value === 'string' ? it.value : null, shown = h('pre');
-    const looks = { JSON: () => pretty(text, find.value), Text: () => it.value == null ? 'null: a tombstone' : marked(text ?? new TextDecoder('latin1').decode(raw(it.value)), find.value), Hex: () => hex(raw(it.value)) };
+    const looks = { JSON: () => pretty(text, find.value), Text: () => it.value == null ? 'null (tombstone)' : marked(text ?? new TextDecoder('latin1').decode(raw(it.value)), find.value), Hex: () => hex(raw(it.value)) };
     const buttons = Object.keys(looks).map(look => h('button', { type: 'button', onclick: () => choose(look) }, look));
     const choose = look => {
       try { shown.replaceChildren(...[looks[look]()].flat()); } catch { if (look === 'JSON') { buttons[0].disabled = true; return choose(text == null && it.value != null ? 'Hex' : 'Text'); } }
@@ -130,8 +130,8 @@ export function records(root, topic, partitions) {
     return h('div', { class: 'record' }, h('div', { class: 'does', role: 'group', 'aria-label': 'Show the value as' }, buttons,
       h('button', { type: 'button', onclick: event => copy(event.target, text ?? hex(raw(it.value))) }, 'Copy value'), h('button', { type: 'button', onclick: event => copy(event.target, location.href) }, 'Copy link'),
       h('button', { type: 'button', onclick: () => save(`${topic}-${it.partition}-${it.offset}`, raw(it.value)) }, 'Download'), h('a', { href: link('topic', topic) }, 'Close')), shown,
-      h('dl', { class: 'facts' }, fact('Written', it.at_ms < 0 ? 'no time given' : `${new Date(it.at_ms).toLocaleDateString('en', { dateStyle: 'long' })}, ${clock(it.at_ms, true)}, by the ${it.by_log ? "broker's" : "client's"} clock`),
-        fact('Where', `partition ${it.partition}, offset ${number(it.offset)}`), fact('Key', it.key == null ? 'none' : short(it.key)),
+      h('dl', { class: 'facts' }, fact('Timestamp', it.at_ms < 0 ? 'none' : `${new Date(it.at_ms).toLocaleDateString('en', { dateStyle: 'long' })}, ${clock(it.at_ms, true)} (${it.by_log ? 'LogAppendTime' : 'CreateTime'})`),
+        fact('Position', `partition ${it.partition}, offset ${number(it.offset)}`), fact('Key', it.key == null ? 'none' : short(it.key)),
         it.headers.length > 0 && fact('Headers', it.headers.map(([name, value]) => h('div', null, name, ': ', short(value)))), fact('Size', bytes(it.bytes))),
       command(`janus consume ${topic} --partition ${it.partition} --offset ${it.offset} --max 1`));
   }
@@ -151,18 +151,18 @@ export function records(root, topic, partitions) {
   const listener = () => root.isConnected ? open() : removeEventListener('hashchange', listener);
   addEventListener('hashchange', listener);
   root.className = 'body';
-  root.append(form, h('div', { class: 'under' }, words, h('span', { class: 'does' }, stop, take), reach), list, h('div', null, more), mayChange ? writer(topic, run) : '', h('div', { class: 'say' }, h('h3', null, 'The same in the terminal'), typed));
+  root.append(form, h('div', { class: 'under' }, words, h('span', { class: 'does' }, stop, take), reach), list, h('div', null, more), mayChange ? writer(topic, run) : '', h('div', { class: 'say' }, h('h3', null, 'Equivalent command'), typed));
   run().then(open);
 }
 
 /// Writes one record.
 function writer(topic, written) {
-  const key = h('input', { type: 'text', 'aria-label': 'Key', placeholder: 'key, or nothing' }), value = h('textarea', { rows: 3, 'aria-label': 'Value', placeholder: 'value' });
-  const said = h('span', { role: 'status' }), form = h('form', { class: 'ask' }, h('span', { class: 'q' }, 'Key'), h('div', { class: 'a1' }, key), h('span', { class: 'q' }, 'Value'), h('div', { class: 'a1' }, value, h('button', { type: 'submit' }, 'Write'), said));
+  const key = h('input', { type: 'text', 'aria-label': 'Key', placeholder: 'key (optional)' }), value = h('textarea', { rows: 3, 'aria-label': 'Value', placeholder: 'value' });
+  const said = h('span', { role: 'status' }), form = h('form', { class: 'ask' }, h('span', { class: 'q' }, 'Key'), h('div', { class: 'a1' }, key), h('span', { class: 'q' }, 'Value'), h('div', { class: 'a1' }, value, h('button', { type: 'submit' }, 'Produce'), said));
   form.onsubmit = async event => {
     event.preventDefault();
     try { const it = await change({ change: 'produce', topic, key: key.value || null, value: value.value }); said.textContent = `partition ${it.partition}, offset ${number(it.offset)}`; written(); }
     catch (error) { said.textContent = error.message; }
   };
-  return h('details', null, h('summary', null, 'Write a record'), form);
+  return h('details', null, h('summary', null, 'Produce a record'), form);
 }

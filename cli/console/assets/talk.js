@@ -7,7 +7,7 @@ export const mayChange = rights.includes('change'), mayBreak = rights.includes('
 async function send(path, body, signal) {
   let response;
   try { response = await fetch(path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body), signal }); }
-  catch (error) { throw error.name === 'AbortError' ? error : new Error('the console does not answer: was its command ended?'); }
+  catch (error) { throw error.name === 'AbortError' ? error : new Error('cannot reach the console; check that it is still running'); }
   if (response.ok) return response;
   const answer = await response.json().catch(() => null);
   throw new Error(answer?.error ?? response.statusText);

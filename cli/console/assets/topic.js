@@ -1,5 +1,5 @@
 // One topic: how it does, who reads it, its records, partitions and settings. And the search for one.
-import { bytes, duration, figure, h, number, overTime, replica, s, section, sign, spark, table } from './draw.js';
+import { bytes, duration, figure, h, number, overTime, plural, replica, s, section, sign, spark, table } from './draw.js';
 import { grows, link } from './cluster.js';
 import { control } from './changes.js';
 import { mayChange } from './talk.js';
@@ -13,25 +13,25 @@ function hero(it) {
   const fact = (word, value) => h('li', null, word, ' ', h('b', null, value));
   return h('div', { class: 'hero small' }, h('p', { class: 'verdict' }, sign(it.headline.sign), it.headline.verdict), h('h1', null, it.headline.sentence),
     h('ul', { class: 'facts-row' }, fact('Records', number(it.records)), it.size_bytes != null && fact('Size', bytes(it.size_bytes)),
-      it.stored_bytes != null && fact('With copies', bytes(it.stored_bytes)), fact('Partitions', number(it.partitions.length)), fact('Groups', it.groups.length)));
+      it.stored_bytes != null && fact('Size of all replicas', bytes(it.stored_bytes)), fact('Partitions', number(it.partitions.length)), fact('Groups', it.groups.length)));
 }
 
 function rates(it) {
   const { at_ms, written, read } = it.rates, now = written.at(-1) ?? 0;
   const growth = it.records && it.size_bytes ? now * it.size_bytes / it.records : 0;
-  return section('rates', 'Records a second', h('div', null,
-    h('p', null, h('b', null, number(now)), ' written, ', h('b', null, number(read[0] ?? 0)), ' read by groups', growth > 0 && `; it grows by about ${bytes(growth)} a second`),
-    overTime(at_ms, [{ name: 'written', values: written, area: true }], [], it.at_ms, `Records a second over two minutes: now ${number(now)} written`)));
+  return section('rates', 'Records per second', h('div', null,
+    h('p', null, h('b', null, number(now)), ' written, ', h('b', null, number(read[0] ?? 0)), ' read by groups', growth > 0 && `; growing by about ${bytes(growth)}/s`),
+    overTime(at_ms, [{ name: 'written', values: written, area: true }], [], it.at_ms, `Records per second over two minutes: now ${number(now)} written`)));
 }
 
 /// What becomes of a lag, in words.
-export const trend = group => group.growth == null ? 'not watched for long' : grows(group) ? `grows by ${number(group.growth)} a second`
-  : group.growth < -Math.max(1, group.rate / 100) ? `shrinks by ${number(-group.growth)} a second` : 'steady';
+export const trend = group => group.growth == null ? 'not enough data' : grows(group) ? `growing by ${number(group.growth)}/s`
+  : group.growth < -Math.max(1, group.rate / 100) ? `shrinking by ${number(-group.growth)}/s` : 'steady';
 
 function groups(it) {
   if (!it.groups.length) return null;
   const behind = group => group.rate > 0 ? duration(1000 * group.lag / group.rate) : group.lag ? '–' : duration(0);
-  return section('groups', 'Groups', table(['Group', '~State', '>Lag', '~>Behind', '~2 minutes', 'Trend'], it.groups.map(group => ({
+  return section('groups', 'Groups', table(['Group', '~State', '>Lag', '~>Time lag', '~Last 2 minutes', 'Trend'], it.groups.map(group => ({
     class: grows(group) ? 'late' : null,
     cells: [h('a', { href: link('group', group.name) }, group.name), group.state.toLowerCase(), number(group.lag), behind(group), spark(group.lags), trend(group)],
   }))));
@@ -45,23 +45,23 @@ function partitions(it) {
   const row = one => ({
     class: one.leader == null ? 'bad' : /[BG]/.test(one.letters) ? 'late' : null,
     cells: [String(one.index), three(one.letters, one.index), one.leader == null ? 'none' : String(one.leader), one.isr.join(', '),
-      one.behind.map(([broker, lacks]) => `broker ${broker}, ${number(lacks)} records`).join('; ') || '–', one.first == null ? '–' : number(one.first), one.end == null ? '–' : number(one.end), bytes(one.size_bytes)],
+      one.behind.map(([broker, lacks]) => `broker ${broker}, ${plural(lacks, 'record')}`).join('; ') || '–', one.first == null ? '–' : number(one.first), one.end == null ? '–' : number(one.end), bytes(one.size_bytes)],
   });
-  const columns = ['Partition', 'Replicas', 'Leader', '~In sync', '~Behind', '~>First offset', '>Next offset', '~>Size'];
+  const columns = ['Partition', 'Replicas', 'Leader', '~In sync', '~Replica lag', '~>Start offset', '>End offset', '~>Size'];
   const ill = it.partitions.filter(one => one.leader == null || /[BG]/.test(one.letters)), many = it.partitions.length > UNFOLDED;
-  return section('partitions', 'Partitions', figure(`Replicas on brokers ${it.brokers.join(', ')}`, 'full: leads; open: follows; a dash: behind or missing',
+  return section('partitions', 'Partitions', figure(`Replicas on brokers ${it.brokers.join(', ')}`, 'filled: leader; outline: follower; dash: out of sync or offline',
     many ? [ill.length > 0 && table(columns, ill.slice(0, UNFOLDED).map(row)), h('details', null, h('summary', null, `All ${it.partitions.length}`), table(columns, it.partitions.map(row)))]
       : table(columns, it.partitions.map(row))));
 }
 
 const settings = it => section('configuration', 'Configuration', h('div', { 'data-keep': `settings/${encodeURIComponent(it.name)}` }));
-const changes = it => mayChange && !it.internal && section('changes', 'Change', control('topic', it.name, it.partitions.length));
+const changes = it => mayChange && !it.internal && section('changes', 'Actions', control('topic', it.name, it.partitions.length));
 
 /// All topics whose names contain what is typed.
 export const topics = (find = '') => ({
   name: 'topics', question: { ask: 'topics', find },
   draw: (_, rows) => [h('div', { class: 'hero small' }, h('h1', null, 'Topics')),
     section('found', 'Find', h('div', { 'data-keep': 'find' }),
-      table(['Topic', '>Partitions', '>Records/s', '~2 minutes'], rows.map(it => [h('a', { href: link('topic', it.name) }, it.name), number(it.partitions), number(it.rate), spark(it.rates)])),
-      rows.length >= 30 && h('p', { class: 'note' }, 'There may be more: type a part of the name.'))],
+      table(['Topic', '>Partitions', '>Records/s', '~Last 2 minutes'], rows.map(it => [h('a', { href: link('topic', it.name) }, it.name), number(it.partitions), number(it.rate), spark(it.rates)])),
+      rows.length >= 30 && h('p', { class: 'note' }, 'The list may be incomplete. Filter by name to narrow it.'))],
 });

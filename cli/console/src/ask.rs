@@ -150,7 +150,7 @@ impl Observer {
         let layout = self.known().layout.clone();
         let key: Arc<str> = name.into();
         let topic =
-            layout.topics.get(&key).with_context(|| format!("there is no topic '{name}'"))?;
+            layout.topics.get(&key).with_context(|| format!("topic '{name}' does not exist"))?;
         let mut links = Links::new(ANSWER_TIMEOUT);
         links.follow(&layout);
         let partitions = topic.partitions.iter();

@@ -6,6 +6,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;
 use client::placement::{balance, place};
+use client::words::count;
 use client::{
     ADMIN_TIMEOUT_MS, Change as Setting, Client, NewTopic, Position, Resource, check,
     partition_of_key,
@@ -18,7 +19,6 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::observe::Observer;
-use crate::words::count;
 
 /// Everything that a page may change.
 #[derive(Clone, Debug, Deserialize)]
@@ -109,7 +109,8 @@ impl Observer {
     pub(crate) async fn change(&self, change: Change) -> Result<Value> {
         let done = match change {
             Change::Fault { fault, server } => {
-                let cluster = self.local.as_ref().context("its servers are not on this machine")?;
+                let cluster =
+                    self.local.as_ref().context("this action requires a local cluster")?;
                 break_or_mend(cluster, fault, server).await?;
                 format!("{server}: {}", fault.done())
             }
@@ -142,7 +143,7 @@ async fn administer(client: &mut Client, change: Change) -> Result<String> {
             let configs = configs.into_iter().collect();
             let topic = NewTopic { name, partitions, replication_factor, configs };
             client.create_topic(&topic, false).await?;
-            format!("topic {} is created", topic.name)
+            format!("created topic {}", topic.name)
         }
         Change::Configure { topic, configs } => {
             let setting = |(key, value): (String, Option<String>)| match value {
@@ -151,54 +152,57 @@ async fn administer(client: &mut Client, change: Change) -> Result<String> {
             };
             let settings: Vec<Setting> = configs.into_iter().map(setting).collect();
             client.alter_configs(&Resource::topic(&topic), &settings).await?;
-            format!("topic {topic} is configured")
+            format!("updated the configuration of topic {topic}")
         }
         Change::AddPartitions { topic, count } => {
             client.add_partitions(&topic, count).await?;
-            format!("topic {topic} has {count} partitions")
+            format!("topic {topic} now has {count} partitions")
         }
         Change::DeleteTopic { name } => {
             client.delete_topics(std::slice::from_ref(&name)).await?;
-            format!("topic {name} is deleted")
+            format!("deleted topic {name}")
         }
         Change::Move { topic, to } => {
             let layout = client.layout(Some(std::slice::from_ref(&topic))).await?;
             if let Some(missing) = to.iter().find(|id| !layout.racks.contains_key(id)) {
-                bail!("broker {missing} does not run");
+                bail!("broker {missing} is not running");
             }
             let moves = place(&layout.partitions, &to);
             client.move_partitions(&moves, quiet).await?;
             client.elect_preferred_leaders(Some(&[topic])).await?;
-            format!("{} moved", count(moves.len(), "partition"))
+            format!("reassigned {}", count(moves.len(), "partition"))
         }
         Change::Balance => {
             let layout = client.layout(None).await?;
             let moves = balance(&layout.partitions, &layout.racks);
             client.move_partitions(&moves, quiet).await?;
             client.elect_preferred_leaders(None).await?;
-            format!("{} moved", count(moves.len(), "partition"))
+            format!("reassigned {}", count(moves.len(), "partition"))
         }
         Change::Elect { topic } => {
             let topics = topic.map(|it| vec![it]);
             let elections = client.elect_preferred_leaders(topics.as_deref()).await?;
             if let Some(first) = elections.refused.first() {
-                bail!("{} keep their leader: {first}", count(elections.refused.len(), "partition"));
+                bail!(
+                    "preferred leader election failed for {}: {first}",
+                    count(elections.refused.len(), "partition")
+                );
             }
-            format!("{} led by the first replica again", count(elections.elected, "partition"))
+            format!("elected the preferred leader for {}", count(elections.elected, "partition"))
         }
         Change::Drain { broker } => {
             let moved = client.drain_broker(broker, quiet).await?;
-            format!("broker {broker} holds nothing any more; {} moved", count(moved, "partition"))
+            format!("drained broker {broker}; reassigned {}", count(moved, "partition"))
         }
         Change::ResetOffsets { group, topic, partition, to } => {
             let to: Position = to.parse()?;
             let reset = client.plan_reset(&group, &topic, partition, to).await?;
             client.commit_offsets(&group, &reset.after).await?;
-            format!("group {group} goes on there")
+            format!("reset the offsets of group {group}")
         }
         Change::DeleteGroup { name } => {
             client.delete_group(&name).await?;
-            format!("group {name} is deleted")
+            format!("deleted group {name}")
         }
         Change::Produce { .. }
         | Change::Fault { .. }
@@ -235,10 +239,10 @@ impl Fault {
             Self::Kill => "killed",
             Self::Stop => "stopped",
             Self::Pause => "paused",
-            Self::Resume => "goes on",
+            Self::Resume => "resumed",
             Self::Start => "started",
-            Self::Cut => "cut off from the others",
-            Self::Heal => "the network is whole",
+            Self::Cut => "isolated from the other servers",
+            Self::Heal => "network restored",
         }
     }
 }
@@ -251,8 +255,8 @@ async fn produce(
     record: &Record,
 ) -> Result<Value> {
     let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
-    let found = metadata.topics.first().context("the answer names no topic")?;
-    check(format!("find topic '{topic}'"), found.error_code, None)?;
+    let found = metadata.topics.first().context("the response does not include the topic")?;
+    check(format!("cannot find topic '{topic}'"), found.error_code, None)?;
     let partitions = found.partitions.len() as i32;
     let partition = match (partition, &record.key) {
         (Some(partition), _) => partition,
@@ -279,9 +283,9 @@ async fn produce(
     };
     let response = client.call_broker(place.leader_id, &request).await?;
     let written = response.responses.iter().flat_map(|it| &it.partition_responses).next();
-    let written = written.context("the answer names no partition")?;
+    let written = written.context("the response does not include the partition")?;
     check(
-        format!("write to {topic}-{partition}"),
+        format!("cannot write to {topic}-{partition}"),
         written.error_code,
         written.error_message.as_deref(),
     )?;

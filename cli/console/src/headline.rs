@@ -5,11 +5,11 @@
 
 use std::sync::Arc;
 
+use client::words::{brokers, count, sentence};
 use serde::Serialize;
 
 use crate::layout::{Partition, Place, Topic};
 use crate::watch::{BrokerState, Watch, some_places};
-use crate::words::{brokers, count, sentence};
 
 /// The sign beside a verdict, never a colour alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -43,11 +43,11 @@ fn headline(sign: Sign, verdict: String, sentence: impl Into<String>) -> Headlin
 /// Never empty.
 pub(crate) fn headlines(watch: &Watch) -> Vec<Headline> {
     if let Some((_, reason)) = &watch.silence {
-        return vec![headline(Sign::No, "No broker answers".into(), sentence(reason))];
+        return vec![headline(Sign::No, "No broker is reachable".into(), sentence(reason))];
     }
     if watch.layout.cluster_id.is_none() && watch.layout.brokers.is_empty() {
-        let what = "The first answer of the cluster is on its way.";
-        return vec![headline(Sign::Open, "Asking the cluster".into(), what)];
+        let what = "Waiting for the first response from the cluster.";
+        return vec![headline(Sign::Open, "Connecting".into(), what)];
     }
     let mut found = Vec::new();
     partitions(watch, &mut found);
@@ -56,16 +56,15 @@ pub(crate) fn headlines(watch: &Watch) -> Vec<Headline> {
     copying(watch, &mut found);
     if found.is_empty() {
         let (serving, all) = (watch.layout.brokers.len(), watch.layout.partitions().count());
-        let serve = if serving == 1 { "serves" } else { "serve" };
         let sentence = match all {
-            0 => format!("{} {serve}. There is no topic yet.", count(serving, "broker")),
+            0 => format!("{} online. The cluster has no topics.", count(serving, "broker")),
             _ => format!(
-                "{} {serve} {}. Every replica is in sync.",
+                "{} online, hosting {}. All replicas are in sync.",
                 count(serving, "broker"),
                 count(all, "partition")
             ),
         };
-        found.push(headline(Sign::Yes, "All is well".into(), sentence));
+        found.push(headline(Sign::Yes, "Healthy".into(), sentence));
     }
     found
 }
@@ -80,18 +79,17 @@ fn partitions(watch: &Watch, found: &mut Vec<Headline>) {
     if !offline.is_empty() {
         let have = if offline.len() == 1 { "has" } else { "have" };
         let verdict = format!("{} {have} no leader", count(offline.len(), "partition"));
-        let sentence =
-            format!("Nothing can be written to {} or read there.", some_places(&offline));
+        let sentence = format!("Reads and writes are unavailable for {}.", some_places(&offline));
         found.push(headline(Sign::No, verdict, sentence));
     }
     let needed = |topic: &Arc<str>| watch.minimums.get(topic).copied().unwrap_or(0);
     let starved = places(&|topic, it| it.leader.is_some() && it.isr.len() < needed(topic));
     if !starved.is_empty() {
-        let (refuse, have) =
-            if starved.len() == 1 { ("refuses", "has") } else { ("refuse", "have") };
-        let verdict = format!("{} {refuse} writes", count(starved.len(), "partition"));
+        let (are, have) = if starved.len() == 1 { ("is", "has") } else { ("are", "have") };
+        let verdict = format!("{} {are} below the minimum ISR", count(starved.len(), "partition"));
         let sentence = format!(
-            "{} {have} fewer replicas in sync than min.insync.replicas asks for.",
+            "{} {have} fewer in-sync replicas than min.insync.replicas. Writes with acks=all are \
+             rejected.",
             some_places(&starved)
         );
         found.push(headline(Sign::No, verdict, sentence));
@@ -100,8 +98,8 @@ fn partitions(watch: &Watch, found: &mut Vec<Headline>) {
 
 fn controllers(watch: &Watch, found: &mut Vec<Headline>) {
     if watch.coordination.is_told && watch.coordination.controller.is_none() {
-        let sentence =
-            "Until one is, no leader can be replaced and nothing can be changed. Records flow.";
+        let sentence = "Leader elections and metadata changes are unavailable. Existing leaders \
+                        continue to serve clients.";
         found.push(headline(Sign::No, "No controller is active".into(), sentence));
     }
 }
@@ -117,7 +115,8 @@ fn lost_brokers(watch: &Watch, found: &mut Vec<Headline>) {
             if !lost.is_empty() {
                 let are = if lost.len() == 1 { "is" } else { "are" };
                 let verdict = format!("{} {are} {word}", sentence(&brokers(&lost)));
-                let what = "The others serve in its place. One more failure may cost partitions.";
+                let what = "The remaining brokers are serving clients. Another failure could take \
+                            partitions offline.";
                 found.push(headline(Sign::Warn, verdict, what));
             }
             continue;
@@ -126,7 +125,7 @@ fn lost_brokers(watch: &Watch, found: &mut Vec<Headline>) {
         let verdict = format!("{} {are} {word}", sentence(&brokers(&lost)));
         let mut what = last.sentence();
         if lost.len() > 1 {
-            what = format!("Broker {} was the last. {what}", last.broker);
+            what = format!("Broker {} failed most recently. {what}", last.broker);
         }
         found.push(headline(Sign::Warn, verdict, what));
     }
@@ -141,9 +140,9 @@ fn copying(watch: &Watch, found: &mut Vec<Headline>) {
         .filter(|(_, it)| it.replicas.iter().any(|id| !it.isr.contains(id) && runs(id)));
     let behind: Vec<Place> = behind.map(|(topic, it)| (topic.clone(), it.index)).collect();
     if !behind.is_empty() {
-        let wait = if behind.len() == 1 { "waits" } else { "wait" };
-        let verdict = format!("{} {wait} for a replica", count(behind.len(), "partition"));
-        let sentence = format!("Replicas of {} copy what they lack.", some_places(&behind));
+        let are = if behind.len() == 1 { "is" } else { "are" };
+        let verdict = format!("{} {are} under-replicated", count(behind.len(), "partition"));
+        let sentence = format!("Replicas of {} are catching up.", some_places(&behind));
         found.push(headline(Sign::Warn, verdict, sentence));
     }
 }
@@ -163,16 +162,16 @@ impl Watch {
             found.push(format!("{} no leader.", of(offline, "has", "have")));
         }
         if short > 0 {
-            found.push(format!("{} for a replica.", of(short, "waits", "wait")));
+            found.push(format!("{} under-replicated.", of(short, "is", "are")));
         }
         let groups = self.groups_of(name);
         for group in groups.iter().filter(|it| it.falls_behind()) {
-            found.push(format!("The group {} falls behind.", group.name));
+            found.push(format!("Group {} is falling behind.", group.name));
         }
         let verdict = match found.len() {
             0 => format!("Topic {name}"),
-            1 => format!("Topic {name}: one thing needs a look"),
-            many => format!("Topic {name}: {many} things need a look"),
+            1 => format!("Topic {name}: 1 issue"),
+            many => format!("Topic {name}: {many} issues"),
         };
         let sign = match (offline, found.is_empty()) {
             (0, true) => Sign::Yes,
@@ -182,8 +181,8 @@ impl Watch {
         if found.is_empty() {
             // A group without members may have much to read: nobody knows whether it will.
             let all_read = groups.iter().all(|it| it.lag == 0 || it.state != "Empty");
-            let groups = if all_read { ", and no group falls behind" } else { "" };
-            found.push(format!("Every replica is in sync{groups}."));
+            let groups = if all_read { ", and no group is falling behind" } else { "" };
+            found.push(format!("All replicas are in sync{groups}."));
         }
         headline(sign, verdict, found.join(" "))
     }

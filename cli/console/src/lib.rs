@@ -31,7 +31,6 @@ mod serve;
 mod top;
 mod view;
 mod watch;
-mod words;
 
 pub use observe::Observer;
 pub use serve::{Address, serve};

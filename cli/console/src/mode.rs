@@ -19,7 +19,7 @@ const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 impl Observer {
     /// Returns when the other side serves.
     pub(crate) async fn switch_mode(&self, to: Mode) -> Result<String> {
-        let cluster = self.local.as_ref().context("its servers are not on this machine")?;
+        let cluster = self.local.as_ref().context("this action requires a local cluster")?;
         let begun = Switching { to, began_ms: now_ms(), status: None, result: None, problem: None };
         self.note_switch(|switching| *switching = Some(begun));
         let to_word = to.to_string();
@@ -52,9 +52,9 @@ impl Observer {
 
     /// Takes a switch back that has not happened yet.
     pub(crate) async fn abort_switch(&self) -> Result<String> {
-        let cluster = self.local.as_ref().context("its servers are not on this machine")?;
+        let cluster = self.local.as_ref().context("this action requires a local cluster")?;
         janus(cluster, &["mode", "abort"]).await?;
-        Ok("the switch is taken back".into())
+        Ok("aborted the mode switch".into())
     }
 
     fn note_switch(&self, change: impl FnOnce(&mut Option<Switching>)) {
@@ -64,14 +64,14 @@ impl Observer {
 
 /// Runs this program again with other words.
 async fn janus(cluster: &LocalCluster, words: &[&str]) -> Result<Value> {
-    let program = std::env::current_exe().context("find this program")?;
+    let program = std::env::current_exe().context("cannot locate the janus executable")?;
     let mut command = Command::new(program);
     command.arg("--data").arg(cluster.data()).args(words).args(["-o", "json"]);
     let output = command.stdin(Stdio::null()).kill_on_drop(true).output().await;
-    let output = output.context("start `janus mode`")?;
+    let output = output.context("cannot run `janus mode`")?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
         bail!("{}", said.trim().trim_start_matches("error: "));
     }
-    serde_json::from_slice(&output.stdout).context("understand `janus mode`")
+    serde_json::from_slice(&output.stdout).context("cannot parse the output of `janus mode`")
 }

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use client::words::{count, duration};
 use serde::Serialize;
 
 use crate::flow::Flow;
 use crate::layout::{Layout, Place};
-use crate::words::{count, duration};
 
 /// A partition is busy if records came to it so shortly before.
 const BUSY_MS: u64 = 3_000;
@@ -131,13 +131,13 @@ impl Outage {
             format!("Its {} have", count(led, "partition"))
         };
         match (led, self.new_leaders_ms, self.written_ms) {
-            (0, _, _) => "It led nothing: no client waits.".into(),
-            (1, None, _) => "Its partition waits for a new leader.".into(),
-            (_, None, _) => format!("Its {} wait for new leaders.", count(led, "partition")),
+            (0, _, _) => "It was not the leader of any partition.".into(),
+            (1, None, _) => "Its partition is waiting for a new leader.".into(),
+            (_, None, _) => format!("Its {} are waiting for new leaders.", count(led, "partition")),
             (_, Some(_), Some(written)) => {
                 let pause = duration(written - self.at_ms);
                 let leaders = if led == 1 { "leader" } else { "leaders" };
-                format!("{its} new {leaders}. Writes went on after {pause}.")
+                format!("{its} new {leaders}. Writes resumed after {pause}.")
             }
             (1, Some(_), None) => format!("{its} new leader."),
             (_, Some(_), None) => format!("{its} new leaders."),
@@ -154,13 +154,13 @@ impl Outage {
             steps.push((self.new_leaders_ms, done, "Waiting for new leaders".into()));
         }
         if self.written_ms.is_some() || !self.waiting.is_empty() {
-            let waits = "Waiting for writes to go on".into();
-            steps.push((self.written_ms, "All written again".into(), waits));
+            let waits = "Waiting for writes to resume".into();
+            steps.push((self.written_ms, "Writes resumed".into(), waits));
         }
-        let waits = format!("Waiting for broker {broker} to return");
+        let waits = format!("Waiting for broker {broker} to rejoin");
         steps.push((self.back_ms, format!("Broker {broker} is back"), waits));
-        let waits = format!("Broker {broker} copies what it missed");
-        steps.push((self.in_sync_ms, "Every replica in sync".into(), waits));
+        let waits = format!("Broker {broker} is catching up");
+        steps.push((self.in_sync_ms, "All replicas in sync".into(), waits));
         let done = steps.iter().filter(|(at, ..)| at.is_some()).count();
         // Writes may go on before the layout says who leads: the order is that of time.
         steps.sort_by_key(|(at, ..)| at.unwrap_or(u64::MAX));
@@ -205,7 +205,7 @@ mod tests {
             steps.map(|it| (it.after_ms, it.text, it.waits)).collect::<Vec<_>>()
         };
         assert_eq!(texts(&outage)[1], (7_500, "Waiting for new leaders".into(), true));
-        assert_eq!(outage.sentence(), "Its 2 partitions wait for new leaders.");
+        assert_eq!(outage.sentence(), "Its 2 partitions are waiting for new leaders.");
 
         outage.see_layout(1600, &layout([Some(1), None], &[1]), false);
         assert_eq!(outage.new_leaders_ms, None, "one has none yet");
@@ -217,7 +217,7 @@ mod tests {
         outage.see_ends(1700, &orders, &[(1, 13)]);
         assert_eq!(
             outage.sentence(),
-            "Its 2 partitions have new leaders. Writes went on after 200 ms."
+            "Its 2 partitions have new leaders. Writes resumed after 200 ms."
         );
         assert!(!outage.is_urgent(1700));
 
@@ -226,9 +226,9 @@ mod tests {
         let expected = [
             (0, "Broker 2 lost"),
             (120, "New leaders for 2 partitions"),
-            (200, "All written again"),
+            (200, "Writes resumed"),
             (3_500, "Broker 2 is back"),
-            (5_000, "Every replica in sync"),
+            (5_000, "All replicas in sync"),
         ];
         let expected = expected.map(|(after, text)| (after, text.to_owned(), false));
         assert_eq!(texts(&outage), expected);

@@ -244,7 +244,10 @@ pub(crate) async fn read_one(
     let window = BTreeMap::from([(partition, Range { from: offset, to: offset + 1 })]);
     let found = reader.read_windows(&window).await?.into_iter().next();
     found.with_context(|| {
-        format!("there is no record at offset {offset} of {topic}-{partition}: it was deleted, or is still to come")
+        format!(
+            "no record at offset {offset} of {topic}-{partition}: it was deleted or has not \
+                 been written yet"
+        )
     })
 }
 
@@ -300,8 +303,10 @@ impl<'a> Reader<'a> {
         loop {
             let layout = self.layout();
             let name: Arc<str> = self.wanted.topic.as_str().into();
-            let topic =
-                layout.topics.get(&name).with_context(|| format!("there is no topic '{name}'"))?;
+            let topic = layout
+                .topics
+                .get(&name)
+                .with_context(|| format!("topic '{name}' does not exist"))?;
             let partitions = topic.partitions.iter();
             let partitions =
                 partitions.filter(|it| self.wanted.partition.is_none_or(|one| one == it.index));
@@ -322,8 +327,8 @@ impl<'a> Reader<'a> {
                 let missing: Vec<i32> =
                     missing.filter(|it| found.iter().all(|(id, _)| id != it)).collect();
                 bail!(
-                    "no leader answers for partition {} of '{name}'",
-                    crate::words::list(missing)
+                    "the leader is not available for partition {} of '{name}'",
+                    client::words::list(missing)
                 );
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
@@ -447,8 +452,10 @@ impl<'a> Reader<'a> {
         while !left.is_empty() {
             let layout = self.layout();
             let name: Arc<str> = self.wanted.topic.as_str().into();
-            let topic =
-                layout.topics.get(&name).with_context(|| format!("topic '{name}' is gone"))?;
+            let topic = layout
+                .topics
+                .get(&name)
+                .with_context(|| format!("topic '{name}' no longer exists"))?;
             let source = Source {
                 name: &name,
                 id: topic.id,
@@ -467,7 +474,7 @@ impl<'a> Reader<'a> {
                 Some(source.read_from(link, ranges))
             });
             let reads = futures::future::join_all(reads).await;
-            let mut reason = "no leader answers".to_owned();
+            let mut reason = "the leader is not available".to_owned();
             for Read { records, done, failure } in reads {
                 found.extend(records);
                 for partition in done {
@@ -480,7 +487,7 @@ impl<'a> Reader<'a> {
                 break;
             }
             if moved.elapsed() >= PATIENCE {
-                bail!("read {name}-{}: {reason}", left.keys().next().unwrap_or(&0));
+                bail!("cannot read {name}-{}: {reason}", left.keys().next().unwrap_or(&0));
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }

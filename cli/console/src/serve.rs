@@ -107,9 +107,12 @@ impl Address {
     /// Takes a port, 0 for any. An address that others can reach gets a token.
     pub async fn bind(ip: IpAddr, port: u16) -> Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(ip, port)).await.with_context(|| {
-            format!("listen at {ip}, port {port}; name another one with --port, or 0 for any")
+            format!(
+                "cannot listen on {ip}, port {port}; choose a different port with --port, or \
+                     use 0 for any free port"
+            )
         })?;
-        let port = listener.local_addr().context("find the port")?.port();
+        let port = listener.local_addr().context("cannot determine the listening port")?.port();
         let token = (!ip.is_loopback()).then(|| uuid::Uuid::new_v4().simple().to_string());
         let url = match &token {
             None => format!("http://localhost:{port}/"),
@@ -216,12 +219,13 @@ fn refuse(refusal: Refusal) -> Response {
     let (status, why) = match refusal {
         Refusal::Host => (
             StatusCode::MISDIRECTED_REQUEST,
-            "This page answers to localhost only. To reach it under another name, start it with --listen.",
+            "The console only accepts requests for localhost. To use another hostname, start it \
+             with --listen.",
         ),
-        Refusal::Origin => (StatusCode::FORBIDDEN, "Another page may not ask this."),
+        Refusal::Origin => (StatusCode::FORBIDDEN, "Cross-origin requests are not allowed."),
         Refusal::Token => (
             StatusCode::UNAUTHORIZED,
-            "Open the address with the token that `janus console` printed.",
+            "Missing or invalid access token. Open the URL printed by `janus console`.",
         ),
     };
     (status, [(CONTENT_TYPE, "text/plain")], format!("{why}\n")).into_response()
@@ -248,7 +252,7 @@ async fn asset(request: Request) -> Response {
             let kind = format!("{}; charset=utf-8", it.kind);
             ([(CONTENT_TYPE, kind)], it.read().into_owned()).into_response()
         }
-        None => (StatusCode::NOT_FOUND, "There is no such page.\n").into_response(),
+        None => (StatusCode::NOT_FOUND, "Page not found.\n").into_response(),
     }
 }
 
@@ -265,7 +269,9 @@ async fn ask(State(site): State<Arc<Site>>, body: Bytes) -> Response {
     match serde_json::from_slice(&body) {
         Ok(question) => {
             let answer = tokio::time::timeout(ANSWER_TIMEOUT, site.observer.answer(question)).await;
-            answer_with(answer.unwrap_or_else(|_| Err(anyhow!("the cluster does not answer"))))
+            answer_with(
+                answer.unwrap_or_else(|_| Err(anyhow!("the request to the cluster timed out"))),
+            )
         }
         Err(error) => answer_with(Err(error.into())),
     }
@@ -273,7 +279,9 @@ async fn ask(State(site): State<Arc<Site>>, body: Bytes) -> Response {
 
 async fn change(State(site): State<Arc<Site>>, body: Bytes) -> Response {
     if !site.changes {
-        return answer_with(Err(anyhow!("this page only looks; start it with --allow-changes")));
+        return answer_with(Err(anyhow!(
+            "the console is read-only; restart it with --allow-changes"
+        )));
     }
     let change = match serde_json::from_slice(&body) {
         Ok(change) => change,

@@ -2,13 +2,13 @@
 
 use std::fmt::Write;
 
+use client::words::{bytes, duration, thousands};
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::headline::Sign;
 use crate::view::{BrokerRow, GroupRow, TopicRow, View};
 use crate::watch::BrokerState;
-use crate::words::{bytes, duration, thousands};
 
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const BAR_COLUMNS: usize = 60;
@@ -54,7 +54,7 @@ impl Screen {
             lines.push(self.paint(&line, "0"));
         }
         lines.push(String::new());
-        let head = "BROKER  STATE            LEADS  FOLLOWS    LACKS    GROWS BY    STORES";
+        let head = "BROKER  STATE          LEADERS  FOLLOWERS  OUT OF SYNC      GROWTH      SIZE";
         lines.push(self.paint(head, "36"));
         for broker in &view.brokers {
             let color = if broker.state == BrokerState::Running { "0" } else { "31" };
@@ -63,8 +63,8 @@ impl Screen {
         lines.push(String::new());
         let width = view.topics.iter().map(|it| it.name.chars().count()).max().unwrap_or(0).max(5);
         let head = format!(
-            "{:width$}  PARTITIONS  RECORDS/S  {:TOPIC_BAR_COLUMNS$}  GROUPS AND THEIR LAG",
-            "TOPIC", "2 MINUTES"
+            "{:width$}  PARTITIONS  RECORDS/S  {:TOPIC_BAR_COLUMNS$}  CONSUMER LAG",
+            "TOPIC", "LAST 2 MINUTES"
         );
         lines.push(self.paint(&head, "36"));
         let room = self.rows.saturating_sub(lines.len() + EVENTS_MIN + 2);
@@ -109,12 +109,12 @@ fn facts(view: &View) -> String {
     let running = view.brokers.iter().filter(|it| it.state == BrokerState::Running).count();
     let (all, partitions) = (view.brokers.len(), thousands(view.partitions as u64));
     let _ = write!(facts, "brokers {running} of {all}   partitions {partitions}");
-    for (count, what) in [(view.offline, "offline"), (view.short, "short of a replica")] {
+    for (count, what) in [(view.offline, "offline"), (view.short, "under-replicated")] {
         if count > 0 {
             let _ = write!(facts, ", {} {what}", thousands(count as u64));
         }
     }
-    let _ = write!(facts, "   stored {} a second", bytes(view.bytes_per_s));
+    let _ = write!(facts, "   log growth {}/s", bytes(view.bytes_per_s));
     facts
 }
 
@@ -131,7 +131,7 @@ fn broker_line(broker: &BrokerRow, now_ms: u64) -> String {
     let state = state.to_owned() + &since.unwrap_or_default();
     let growth = broker.bytes_per_s.map_or_else(|| "-".into(), |it| format!("{}/s", bytes(it)));
     format!(
-        "{:<8}{state:<15}{:>7}  {:>7}  {:>7}  {growth:>10}  {:>8}",
+        "{:<8}{state:<15}{:>7}  {:>9}  {:>11}  {growth:>10}  {:>8}",
         broker.id,
         broker.leads,
         broker.follows,

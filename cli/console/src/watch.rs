@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use client::Disks;
+use client::words::{brokers, count, list, sentence};
 use cluster::Mode;
 use serde::Serialize;
 use serde_json::Value;
@@ -11,7 +12,6 @@ use serde_json::Value;
 use crate::flow::{Flow, Progress, STEPS_MAX};
 use crate::layout::{Layout, Place};
 use crate::outage::Outage;
-use crate::words::{brokers, count, list, sentence};
 
 const EVENTS_MAX: usize = 200;
 /// An outage that is over is shown for so long.
@@ -231,7 +231,7 @@ impl Watch {
             let outage = Outage::new(broker, now_ms, self.led_by(now_ms, broker), &self.flows);
             let led = match outage.led.len() {
                 0 => String::new(),
-                led => format!("; it led {}", count(led, "partition")),
+                led => format!("; it was the leader of {}", count(led, "partition")),
             };
             self.outages.insert(broker, outage);
             self.tell(now_ms, true, format!("Broker {broker} lost{led}"));
@@ -250,9 +250,9 @@ impl Watch {
     fn hear_layout(&mut self, now_ms: u64, layout: Layout) -> bool {
         let was_silent = self.silence.take();
         if let Some((since_ms, _)) = &was_silent {
-            let silent = crate::words::duration(now_ms.saturating_sub(*since_ms));
+            let silent = client::words::duration(now_ms.saturating_sub(*since_ms));
             if self.layout.cluster_id.is_some() {
-                self.tell(now_ms, false, format!("Brokers answer again, after {silent}"));
+                self.tell(now_ms, false, format!("Reconnected to the cluster after {silent}"));
             }
         }
         if *self.layout == layout {
@@ -264,7 +264,7 @@ impl Watch {
         let new = self.layout.clone();
         if old.cluster_id.is_some() && old.cluster_id != new.cluster_id {
             *self = Self { layout: new, ..Self::default() };
-            self.tell(now_ms, false, "Another cluster answers at this address");
+            self.tell(now_ms, false, "The cluster ID at this address has changed");
             return true;
         }
         self.flows.retain(|topic, _| new.topics.contains_key(topic));
@@ -294,7 +294,7 @@ impl Watch {
         }
         for (name, topic) in new.topics.iter().filter(|(name, _)| !old.topics.contains_key(*name)) {
             let partitions = count(topic.partitions.len(), "partition");
-            self.tell(now_ms, false, format!("Topic {name} created, {partitions}"));
+            self.tell(now_ms, false, format!("Topic {name} created with {partitions}"));
         }
         for name in old.topics.keys().filter(|name| !new.topics.contains_key(*name)) {
             self.tell(now_ms, false, format!("Topic {name} deleted"));
@@ -326,10 +326,10 @@ impl Watch {
         for (from, (moved, to)) in moves {
             let to: Vec<i32> = to.into_iter().collect();
             let leaders = sentence(&brokers(&to));
-            let lead = if to.len() == 1 { "leads" } else { "lead" };
+
             let partitions = count(moved, "partition");
-            let from = from.map(|it| format!(" instead of broker {it}")).unwrap_or_default();
-            self.tell(now_ms, false, format!("{leaders} {lead} {partitions}{from}"));
+            let from = from.map(|it| format!(" from broker {it}")).unwrap_or_default();
+            self.tell(now_ms, false, format!("{leaders} took over {partitions}{from}"));
         }
     }
 
@@ -343,11 +343,11 @@ impl Watch {
             outage.see_layout(now_ms, &self.layout, serving.contains(&outage.broker));
             let (broker, away) = (outage.broker, now_ms.saturating_sub(outage.at_ms));
             if !was_back && outage.back_ms.is_some() {
-                let away = crate::words::duration(away);
-                news.push(format!("Broker {broker} is back, after {away}"));
+                let away = client::words::duration(away);
+                news.push(format!("Broker {broker} is back after {away}"));
             }
             if outage.in_sync_ms.is_some() {
-                news.push(format!("Every replica of broker {broker} is in sync again"));
+                news.push(format!("All replicas on broker {broker} are in sync again"));
             }
         }
         news.into_iter().for_each(|text| self.tell(now_ms, false, text));
@@ -407,8 +407,8 @@ impl Watch {
             let group = self.groups.entry(name.clone()).or_default();
             if group.state != committed.state && !is_first {
                 match committed.state.as_str() {
-                    "Empty" => news.push(format!("Group {name} has no member any more")),
-                    "Stable" => news.push(format!("Group {name} reads")),
+                    "Empty" => news.push(format!("Group {name} has no active members")),
+                    "Stable" => news.push(format!("Group {name} is stable")),
                     _ => {}
                 }
             }
@@ -437,7 +437,7 @@ impl Watch {
         }
         match (old.controller, new.controller) {
             (Some(before), None) => {
-                self.tell(now_ms, true, format!("Controller {before} is not active any more"));
+                self.tell(now_ms, true, format!("Controller {before} is no longer active"));
             }
             (before, Some(now)) if before != Some(now) => {
                 self.tell(now_ms, false, format!("Controller {now} is active"));

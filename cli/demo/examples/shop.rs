@@ -45,14 +45,14 @@ async fn main() -> anyhow::Result<()> {
 }
 
 fn fault_action(fault: &str) -> anyhow::Result<FaultAction> {
-    let (second, command) = fault.split_once(':').context("a fault is SECOND:COMMAND")?;
-    let at_second = second.parse().with_context(|| format!("'{second}' is no number"))?;
+    let (second, command) = fault.split_once(':').context("expected SECOND:COMMAND")?;
+    let at_second = second.parse().with_context(|| format!("'{second}' is not a number"))?;
     let command = command.to_owned();
     let name = command.clone();
     let run = Box::new(move || {
         let done = async move {
             let status = Command::new("sh").args(["-c", &command]).status().await?;
-            ensure!(status.success(), "it ended with {status}");
+            ensure!(status.success(), "the command failed with {status}");
             Ok("done".to_owned())
         };
         Box::pin(done) as demo::FaultFuture

@@ -64,7 +64,7 @@ pub(crate) async fn run_faults(
             tokio::time::sleep(left.min(STOP_CHECK)).await;
         }
         if stop.load(Ordering::Relaxed) {
-            let result = Err("the shop closed before".to_owned());
+            let result = Err("the demo ended before the fault was due".to_owned());
             outcomes.push(FaultOutcome {
                 name: fault.name,
                 at_second: fault.at_second,

@@ -269,10 +269,10 @@ impl fmt::Display for Alert {
         write!(f, "{} paid {:.2}:", self.customer, self.amount)?;
         for (place, trace) in self.traces.iter().enumerate() {
             let words = match trace {
-                Trace::LargeAmount => "far above habit",
+                Trace::LargeAmount => "unusually large amount",
                 Trace::NewDevice => "new device",
                 Trace::NewCountry => "new country",
-                Trace::Burst => "many in minutes",
+                Trace::Burst => "burst of purchases",
                 Trace::SmallAmounts => "small amounts",
                 Trace::Night => "at night",
             };

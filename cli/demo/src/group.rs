@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use ::client::words::plural;
 use anyhow::Context;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{BorrowedMessage, Message};
@@ -97,7 +98,7 @@ impl<C: Send + 'static> Group<C> {
                     .set("auto.offset.reset", "earliest")
                     .set("auto.commit.interval.ms", "1000")
                     .create()
-                    .context("cannot make a Kafka consumer")?;
+                    .context("cannot create a Kafka consumer")?;
                 let names: Vec<&str> = topics.iter().map(|topic| topic.name()).collect();
                 consumer.subscribe(&names).with_context(|| format!("{name} cannot subscribe"))?;
                 let state = Arc::clone(&state);
@@ -151,7 +152,7 @@ impl<C: Send + 'static> Group<C> {
         let missing = ledger.acknowledged_in(self.topics).saturating_sub(state.consumed);
         let behind = beyond.max(missing);
         let unreadable = (state.unreadable > 0)
-            .then(|| format!("{} records are no events of the shop", state.unreadable));
+            .then(|| format!("skipped {}", plural(state.unreadable, "malformed record")));
         GroupReport {
             group: self.name,
             consumed: state.consumed,

@@ -43,7 +43,8 @@ pub enum InputError {
     },
     /// A column is missing: name it with `--map`.
     #[error(
-        "{path}: no column for the {role}; the file has: {found}. Name it with --map {role}=COLUMN"
+        "{path}: no column found for the {role}; available columns: {found}. Specify one with \
+         --map {role}=COLUMN"
     )]
     NoColumn {
         /// The file.
@@ -141,9 +142,9 @@ pub fn inspect(path: &Path, map: Option<&str>) -> Result<Plan, InputError> {
     if summary.purchases == 0 {
         let left_out = summary.returns + summary.without_product;
         let why = if left_out > 0 {
-            format!("all {left_out} rows are returns or have no product")
+            format!("every row ({left_out} in total) is a return or has no product")
         } else {
-            "there is no row below the header".to_owned()
+            "there are no rows after the header".to_owned()
         };
         return Err(InputError::Empty { path: path.to_owned(), why });
     }
@@ -201,17 +202,16 @@ impl Plan {
         let amount = match (amount, price) {
             (Some(amount), _) => amount,
             (None, Some(price)) => price * quantity,
-            (None, None) => return Err(bad("there is neither an amount nor a price".to_owned())),
+            (None, None) => {
+                return Err(bad("the row has neither an amount nor a price".to_owned()));
+            }
         };
         if quantity <= 0.0 || amount <= 0.0 {
             summary.returns += 1;
             return Ok(None);
         }
         let Some(time) = text(Role::Time) else {
-            return Err(bad(format!(
-                "there is no time in the column {}",
-                columns.name(Role::Time)
-            )));
+            return Err(bad(format!("missing time in column {}", columns.name(Role::Time))));
         };
         let order = text(Role::Order);
         let customer = text(Role::Customer).unwrap_or_else(|| {

@@ -181,14 +181,14 @@ impl Ledger {
                 }
             };
             if entry.duplicated {
-                note("stands in the log twice");
+                note("is duplicated in the log");
                 balance.duplicated += 1;
             }
             match (entry.fate, found) {
                 (Fate::Acknowledged, false)
                     if self.unread.contains(&(entry.topic, i32::from(entry.partition))) => {}
                 (Fate::Acknowledged, false) => {
-                    note("was acknowledged and is not in the log");
+                    note("was acknowledged but is missing from the log");
                     balance.lost += 1;
                 }
                 (Fate::Acknowledged, true) => {
@@ -196,7 +196,7 @@ impl Ledger {
                     let is_elsewhere =
                         ![-1, entry.found_offset].contains(&entry.acknowledged_offset);
                     if is_elsewhere && !entry.duplicated {
-                        note("is not where its acknowledgement said");
+                        note("is not at its acknowledged offset");
                         balance.misplaced += 1;
                     }
                 }

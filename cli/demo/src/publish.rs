@@ -30,7 +30,7 @@ impl Source {
         match self {
             Source::Shoppers(shoppers) => shoppers.next().map(Ok),
             Source::File(replay) => replay.next().map(|event| {
-                let event = event.context("the file changed after it was checked")?;
+                let event = event.context("the input file changed after it was validated")?;
                 Ok(Planned { event, label: None })
             }),
         }
@@ -154,7 +154,7 @@ impl Publishing {
             lock(&self.labels).insert(sequence, pattern);
         }
         let published = Published { run: self.run.clone(), sequence, event: planned.event };
-        let value = serde_json::to_vec(&published).context("an event could not be written")?;
+        let value = serde_json::to_vec(&published).context("cannot serialize an event")?;
         let outgoing = Outgoing {
             topic: topic.name(),
             partition,
@@ -165,7 +165,7 @@ impl Publishing {
         let ticket = Ticket { tag: sequence, slot, intended_us };
         if let Err(error) = publishers[topic.index()].send(outgoing, ticket).await {
             lock(&self.ledger).leave_unsent(sequence);
-            return Err(error).with_context(|| format!("the producer of {} gave up", topic.name()));
+            return Err(error).with_context(|| format!("the producer for {} failed", topic.name()));
         }
         Ok(())
     }

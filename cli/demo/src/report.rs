@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use client::words::{count, plural};
 use serde::Serialize;
 
 use crate::analytics::AnalyticsReport;
@@ -124,14 +125,14 @@ impl Report {
         if self.faults.is_empty() {
             return Ok(());
         }
-        writeln!(f, "What happened to the cluster")?;
+        writeln!(f, "Injected faults")?;
         for fault in &self.faults {
             let end = match (&fault.partition, fault.recovered) {
                 (Some(partition), true) => {
-                    format!("longest wait for a write {} ms, on {partition}", fault.write_gap_ms)
+                    format!("longest write gap {} ms, on {partition}", fault.write_gap_ms)
                 }
-                (Some(partition), false) => format!("{partition} took no writes any more"),
-                (None, _) => "no writes waited".to_owned(),
+                (Some(partition), false) => format!("writes to {partition} did not resume"),
+                (None, _) => "no writes were delayed".to_owned(),
             };
             writeln!(f, "  at {:>5.1} s  {}: {end}", fault.at_second, fault.fault)?;
             writeln!(f, "              {}", fault.outcome)?;
@@ -144,16 +145,16 @@ impl Report {
         writeln!(f, "Live analytics")?;
         writeln!(
             f,
-            "  {} events, {} a second: {} clicks, {} cart additions, {} purchases",
-            thousands(analytics.events as f64, 0),
+            "  {} ({}/s): {}, {}, {}",
+            count(analytics.events, "event"),
             thousands(analytics.events_per_second, 0),
-            thousands(analytics.clicks as f64, 0),
-            thousands(analytics.cart_additions as f64, 0),
-            thousands(analytics.transactions as f64, 0)
+            count(analytics.clicks, "click"),
+            count(analytics.cart_additions, "cart addition"),
+            count(analytics.transactions, "purchase")
         )?;
         writeln!(
             f,
-            "  revenue {}, {} a minute, {} a purchase",
+            "  revenue {}, {} per minute, {} per purchase",
             thousands(analytics.revenue, 2),
             thousands(analytics.revenue_per_minute, 2),
             thousands(analytics.average_purchase, 2)
@@ -161,7 +162,8 @@ impl Report {
         if let Some(funnel) = &analytics.funnel {
             writeln!(
                 f,
-                "  visits {} -> with a cart {} -> with a purchase {}; carts left: {}, worth {}",
+                "  visits {} -> with a cart {} -> with a purchase {}; abandoned carts: {}, worth \
+                 {}",
                 thousands(funnel.visits as f64, 0),
                 thousands(funnel.with_cart as f64, 0),
                 thousands(funnel.with_purchase as f64, 0),
@@ -177,14 +179,18 @@ impl Report {
     }
 
     fn write_recommendations(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "Bought together")?;
+        writeln!(f, "Frequently bought together")?;
         if self.recommendations.top.is_empty() {
-            writeln!(f, "  no pair stands out in {} purchases", self.recommendations.purchases)?;
+            writeln!(
+                f,
+                "  no significant pairs in {}",
+                count(self.recommendations.purchases, "purchase")
+            )?;
         }
         for pair in self.recommendations.top.iter().take(5) {
             writeln!(
                 f,
-                "  {} + {}: {} times, {:.1} times more often than chance",
+                "  {} + {}: {} purchases, lift {:.1}",
                 pair.product, pair.with, pair.together, pair.lift
             )?;
         }
@@ -194,15 +200,15 @@ impl Report {
     fn write_fraud(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let fraud = &self.fraud;
         writeln!(f, "Fraud detection")?;
-        write!(f, "  {} of {} purchases flagged", fraud.flagged, fraud.judged)?;
+        write!(f, "  {} of {} flagged", fraud.flagged, plural(fraud.judged, "purchase"))?;
         match fraud.frauds {
             Some(frauds) => writeln!(
                 f,
-                "; {frauds} were fraud: precision {}, recall {}",
+                "; {frauds} fraudulent: precision {}, recall {}",
                 percent(fraud.precision),
                 percent(fraud.recall)
             )?,
-            None => writeln!(f, "; nobody knows which were fraud")?,
+            None => writeln!(f, "; the input has no fraud labels")?,
         }
         writeln!(f)
     }
@@ -211,7 +217,7 @@ impl Report {
         for group in &self.groups {
             writeln!(
                 f,
-                "Group {}: {} events, {} given again, {} behind",
+                "Group {}: {} consumed, {} redelivered, lag {}",
                 group.group,
                 thousands(group.consumed as f64, 0),
                 group.redelivered,
@@ -223,9 +229,9 @@ impl Report {
         }
         writeln!(
             f,
-            "\n{}: {} events acknowledged, {} read back, {} lost, {} duplicated",
+            "\n{}: {} acknowledged, {} read back, {} lost, {} duplicated",
             self.verdict,
-            thousands(self.acknowledged as f64, 0),
+            count(self.acknowledged, "event"),
             thousands(self.consumed as f64, 0),
             self.lost,
             self.duplicated
@@ -238,22 +244,13 @@ impl Report {
 }
 
 fn percent(share: Option<f64>) -> String {
-    share.map_or("not known".to_owned(), |share| format!("{:.0} %", share * 100.0))
+    share.map_or("unknown".to_owned(), |share| format!("{:.0} %", share * 100.0))
 }
 
 /// A number with commas between the thousands.
 pub(crate) fn thousands(number: f64, decimals: usize) -> String {
-    let text = format!("{:.decimals$}", number.abs());
-    let (whole, fraction) = text.split_once('.').map_or((text.as_str(), ""), |parts| parts);
-    let mut out = String::new();
-    for (place, digit) in whole.chars().enumerate() {
-        if place > 0 && (whole.len() - place) % 3 == 0 {
-            out.push(',');
-        }
-        out.push(digit);
-    }
-    let sign = if number < 0.0 { "-" } else { "" };
-    if fraction.is_empty() { format!("{sign}{out}") } else { format!("{sign}{out}.{fraction}") }
+    // Adding zero turns the negative zero of an empty sum into zero.
+    client::words::thousands(format!("{:.decimals$}", number + 0.0))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use ::client::words::plural;
 use anyhow::{Context, ensure};
 use rdkafka::Message;
 use tokio::sync::mpsc;
@@ -81,7 +82,7 @@ pub async fn run(
     faults: Vec<FaultAction>,
     mut progress: impl FnMut(&Moment) + Send,
 ) -> anyhow::Result<Report> {
-    ensure!(options.rate > 0, "the rate must be at least 1 event a second");
+    ensure!(options.rate > 0, "the rate must be at least 1 event per second");
     let shop = Shop::open(&options).await?;
     let rate = pace(&options, &faults);
     let source = match &options.input {
@@ -122,11 +123,11 @@ fn pace(options: &Options, faults: &[FaultAction]) -> f64 {
 fn describe(options: &Options, rate: f64) -> String {
     match &options.input {
         Some(plan) => format!(
-            "{} purchases of a file at {} a second (no clicks or carts: the file has none)",
-            plan.summary.purchases,
+            "replaying {} from a file at {} per second (no click or cart events)",
+            plural(plan.summary.purchases, "purchase"),
             (rate * 10.0).round() / 10.0
         ),
-        None => format!("shoppers of seed {} at {rate} events a second", options.seed),
+        None => format!("simulated shoppers (seed {}) at {rate} events/s", options.seed),
     }
 }
 
@@ -298,8 +299,12 @@ impl Shop {
         while let Some(news) = news.recv().await {
             progress(&moment_of(news));
         }
-        let faults = breaking.join_next().await.expect("one task").context("the faults crashed")?;
-        let published = published.context("the publishing side crashed")?;
+        let faults = breaking
+            .join_next()
+            .await
+            .expect("one task")
+            .context("the fault injection task panicked")?;
+        let published = published.context("the producer task panicked")?;
         let stopped = published.err().map(|error| format!("{error:#}"));
         let labels = std::mem::take(&mut *lock(&self.labels));
         Ok(Day { seconds, labels, faults, gaps, stopped, cancelled: closing })
@@ -341,12 +346,12 @@ impl Shop {
                 })
             })
             .await
-            .context("the verifying read crashed")??;
+            .context("the verification task panicked")??;
             if let ReadEnd::Partial { partitions, last_error } = end {
                 lock(&self.ledger).leave_unread(topic, &partitions);
                 let why = last_error.map(|error| format!(": {error}")).unwrap_or_default();
                 unread.push(format!(
-                    "the partitions {partitions:?} of {} could not be read to their ends{why}",
+                    "cannot read partitions {partitions:?} of {} to the end{why}",
                     topic.name()
                 ));
             }
@@ -392,26 +397,29 @@ impl Shop {
 fn input_remarks(plan: &input::Plan) -> Vec<String> {
     let summary = &plan.summary;
     let mut remarks = vec![format!(
-        "{} rows make {} purchases; columns: {}",
-        summary.rows, summary.purchases, summary.columns
+        "read {} as {}; columns: {}",
+        plural(summary.rows, "row"),
+        plural(summary.purchases, "purchase"),
+        summary.columns
     )];
     for (count, words) in [
-        (summary.returns, "rows take something back and were left out"),
-        (summary.without_product, "rows name no product and were left out"),
-        (summary.guests, "rows name no customer; each such order became a guest"),
+        (summary.returns, "skipped (returned items)"),
+        (summary.without_product, "skipped (no product)"),
+        (summary.guests, "treated as guest orders (no customer)"),
     ] {
         if count > 0 {
-            remarks.push(format!("{count} {words}"));
+            remarks.push(format!("{} {words}", plural(count, "row")));
         }
     }
     if summary.no_products {
-        let remark =
-            "no column names products: nothing is said about what sold and what goes together";
-        remarks.push(format!("{remark} (--map product=COLUMN names one)"));
+        let remark = "no product column found, so best sellers and recommendations are unavailable";
+        remarks.push(format!("{remark} (specify one with --map product=COLUMN)"));
     }
     if summary.days_only {
         remarks.push(
-            "times are days without hours: nothing is said about nights and bursts".to_owned(),
+            "timestamps have no time of day, so fraud detection ignores night-time purchases and \
+             bursts"
+                .to_owned(),
         );
     }
     remarks.extend(summary.time_remark.clone());

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::io::Write;
 
+use client::words::plural;
+
 use crate::report::thousands;
 
 /// Something to tell while a run goes on. Its text is one line.
@@ -72,7 +74,7 @@ impl fmt::Display for Moment {
         match self {
             Moment::Opens { bootstrap, partitions, source } => write!(
                 f,
-                "The shop opens on {bootstrap}: 3 topics, {partitions} partitions, 3 consumer \
+                "Starting the shop on {bootstrap}: 3 topics, {partitions} partitions, 3 consumer \
                  groups; {source}"
             ),
             Moment::Second(snapshot) => snapshot.fmt(f),
@@ -83,13 +85,13 @@ impl fmt::Display for Moment {
                 write!(f, "         {name}: {words}")
             }
             Moment::FaultEnds { name, outcome: Err(problem) } => {
-                write!(f, "         {name} could not be done: {problem}")
+                write!(f, "         fault '{name}' failed: {problem}")
             }
             Moment::Settling => {
-                f.write_str("The shop closes; waiting for the last acknowledgements")
+                f.write_str("Stopping the shop; waiting for outstanding acknowledgements")
             }
-            Moment::CatchingUp => f.write_str("The consumer groups read what is left"),
-            Moment::Verifying => f.write_str("Reading every partition to its end, to verify"),
+            Moment::CatchingUp => f.write_str("Waiting for the consumer groups to catch up"),
+            Moment::Verifying => f.write_str("Verifying all partitions"),
         }
     }
 }
@@ -98,7 +100,7 @@ impl fmt::Display for Snapshot {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "[{:>4} s] {:>6} events/s, {:>6} analysed | revenue {}, {} a minute",
+            "[{:>4} s] {:>6} events/s, {:>6} processed | revenue {}, {} per minute",
             self.second,
             thousands(self.acknowledged_per_second as f64, 0),
             thousands(self.analysed_per_second as f64, 0),
@@ -106,14 +108,14 @@ impl fmt::Display for Snapshot {
             thousands(self.revenue_per_minute, 0)
         )?;
         if let Some(share) = self.abandonment {
-            write!(f, " | carts left {:.0} %", share * 100.0)?;
+            write!(f, " | abandoned carts {:.0} %", share * 100.0)?;
         }
-        write!(f, " | {} alerts", self.flagged)?;
+        write!(f, " | {}", plural(self.flagged, "alert"))?;
         if let Some(alert) = &self.last_alert {
             write!(f, ", last: {alert}")?;
         }
         if self.waiting_ms >= WAITING_WORTH_TELLING_MS {
-            write!(f, " | writes wait since {} ms", thousands(self.waiting_ms as f64, 0))?;
+            write!(f, " | writes stalled for {} ms", thousands(self.waiting_ms as f64, 0))?;
         }
         Ok(())
     }
@@ -180,8 +182,8 @@ mod tests {
     fn a_second_says_what_matters() {
         assert_eq!(
             second(3).to_string(),
-            "[   3 s]  1,000 events/s,    990 analysed | revenue 1,234, 60 a minute | carts left \
-             60 % | 2 alerts, last: customer-1 paid 5.00: at night | writes wait since 700 ms"
+            "[   3 s]  1,000 events/s,    990 processed | revenue 1,234, 60 per minute | abandoned carts \
+             60 % | 2 alerts, last: customer-1 paid 5.00: at night | writes stalled for 700 ms"
         );
     }
 

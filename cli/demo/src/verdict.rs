@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use client::words::plural;
 use lab::gap::PhaseGap;
 
 use crate::analytics::AnalyticsReport;
@@ -58,8 +59,9 @@ impl Evidence<'_> {
         };
         if self.balance.unknown > 0 {
             self.remarks.push(format!(
-                "{} events were not acknowledged in time; the log has {} of them",
-                self.balance.unknown, self.balance.unknown_found
+                "{} timed out without an acknowledgement; {} found in the log",
+                plural(self.balance.unknown, "event"),
+                self.balance.unknown_found
             ));
         }
         let fraud = self.fraud_report();
@@ -100,7 +102,7 @@ impl Evidence<'_> {
                     recovered: gap.is_none_or(|gap| gap.recovered),
                     outcome: match &fault.result {
                         Ok(words) => words.clone(),
-                        Err(problem) => format!("could not be done: {problem}"),
+                        Err(problem) => format!("failed: {problem}"),
                     },
                     done: fault.result.is_ok(),
                 }
@@ -113,24 +115,27 @@ impl Evidence<'_> {
         let balance = &self.balance;
         let mut broken = Vec::new();
         for (count, words) in [
-            (balance.lost, "acknowledged events were lost"),
-            (balance.duplicated, "events stand in the log twice"),
-            (balance.misplaced, "events are not at the offsets that their acknowledgements named"),
-            (balance.foreign, "records are in the log that the shop never wrote"),
+            (balance.lost, "lost after acknowledgement"),
+            (balance.duplicated, "duplicated in the log"),
+            (balance.misplaced, "not found at the acknowledged offset"),
+            (balance.foreign, "found in the log but never produced"),
         ] {
             if count > 0 {
-                broken.push(format!("{count} {words}"));
+                broken.push(format!("{} {words}", plural(count, "event")));
             }
         }
         broken.extend(balance.examples.iter().cloned());
         for fault in faults.iter().filter(|fault| !fault.recovered) {
-            broken.push(format!("after '{}' some partition took no writes any more", fault.fault));
+            broken.push(format!(
+                "writes to at least one partition did not resume after '{}'",
+                fault.fault
+            ));
         }
         // Where partitions could not be read, the groups could not read them either.
         if self.unread.is_empty() {
             broken.extend(self.groups_behind());
         }
-        broken.extend(self.stopped.iter().map(|why| format!("publishing stopped early: {why}")));
+        broken.extend(self.stopped.iter().map(|why| format!("the producer stopped early: {why}")));
         broken
     }
 
@@ -138,9 +143,9 @@ impl Evidence<'_> {
         self.groups.iter().filter(|group| group.behind > 0).map(|group| {
             let error = group.last_error.as_ref().map(|error| format!(": {error}"));
             format!(
-                "the group {} did not consume {} acknowledged events{}",
+                "group {} did not consume {}{}",
                 group.group,
-                group.behind,
+                plural(group.behind, "acknowledged event"),
                 error.unwrap_or_default()
             )
         })
@@ -153,12 +158,12 @@ impl Evidence<'_> {
             unsure.extend(self.groups_behind());
         }
         if self.balance.acknowledged == 0 {
-            unsure.push("nothing was acknowledged".to_owned());
+            unsure.push("no events were acknowledged".to_owned());
         }
         for (fault, report) in self.faults.iter().zip(faults) {
             let excused = self.cancelled && !fault.begun;
             if !report.done && !excused {
-                unsure.push(format!("the fault '{}' {}", report.fault, report.outcome));
+                unsure.push(format!("fault '{}' {}", report.fault, report.outcome));
             }
         }
         unsure
@@ -317,7 +322,7 @@ mod tests {
     #[test]
     fn faults_that_were_not_to_be_are_no_reason_to_doubt() {
         let report = judge(|evidence| {
-            let mut later = fault("second kill", Err("the shop closed before"));
+            let mut later = fault("second kill", Err("the demo ended before the fault was due"));
             later.begun = false;
             evidence.faults.push(later);
             evidence.cancelled = true;

@@ -109,8 +109,8 @@ fn a_mistake_is_named_with_its_line_and_column() {
         ("rui,2024-05-02,mug,two,5\n", ["line 3", "'two'", "quantity"]),
         ("rui,2024-05-02,mug,1,free\n", ["line 3", "'free'", "amount"]),
         ("rui,tomorrow,mug,1,5\n", ["line 3", "'tomorrow'", "time"]),
-        ("rui,,mug,1,5\n", ["line 3", "no time", "time"]),
-        ("rui,2024-05-02,mug\n", ["line 3", "3 cells", "5"]),
+        ("rui,,mug,1,5\n", ["line 3", "missing time", "time"]),
+        ("rui,2024-05-02,mug\n", ["line 3", "3 fields", "5"]),
     ] {
         let error = error(&format!("{head}{row}"), None);
         assert!(expected.iter().all(|part| error.contains(part)), "{error}");
@@ -134,7 +134,9 @@ fn missing_columns_and_files_are_named_with_the_remedy() {
 fn files_without_purchases_are_refused() {
     assert!(error("", None).contains("empty"));
     assert!(error("customer,time,product,amount\n", None).contains("no row"));
-    assert!(error("customer,time,product,amount\na,2024-05-01,x,-1\n", None).contains("returns"));
+    assert!(
+        error("customer,time,product,amount\na,2024-05-01,x,-1\n", None).contains("is a return")
+    );
 }
 
 #[test]

@@ -15,7 +15,7 @@ async fn main() -> anyhow::Result<()> {
     let [bootstrap, topic, seconds] = arguments.as_slice() else {
         anyhow::bail!("usage: load HOST:PORT TOPIC SECONDS");
     };
-    let seconds = Duration::from_secs(seconds.parse().context("SECONDS is no number")?);
+    let seconds = Duration::from_secs(seconds.parse().context("SECONDS must be a number")?);
     let mut options = LoadOptions::new(bootstrap, topic);
     // Settings of librdkafka beside the load's own: `CLIENT="debug=topic;linger.ms=0"`.
     let more = std::env::var("CLIENT").unwrap_or_default();

@@ -75,20 +75,20 @@ pub struct Topic {
 /// A topic that exists is taken as it is.
 pub async fn ensure_topics(bootstrap: &str, topics: &[Topic]) -> anyhow::Result<Vec<i32>> {
     let admin: Admin =
-        config(bootstrap, &Settings::new()).create().context("cannot make a Kafka client")?;
+        config(bootstrap, &Settings::new()).create().context("cannot create a Kafka client")?;
     let admin = Arc::new(admin);
     let deadline = Instant::now() + ADMIN_TIMEOUT;
     while !create_topics(&admin, bootstrap, topics).await? {
         if Instant::now() >= deadline {
             let seconds = ADMIN_TIMEOUT.as_secs();
-            bail!("cannot create topics: for {seconds} s, whoever was asked was not controller");
+            bail!("cannot create topics: no active controller found within {seconds} s");
         }
         tokio::time::sleep(RETRY_PAUSE).await;
     }
     let names: Vec<String> = topics.iter().map(|topic| topic.name.clone()).collect();
     tokio::task::spawn_blocking(move || wait_for_leaders(&admin, &names))
         .await
-        .context("the wait for leaders was cut off")?
+        .context("interrupted while waiting for partition leaders")?
 }
 
 /// Creates the topics that are missing. False: Apache Kafka's controller is another broker by now,
@@ -102,7 +102,7 @@ async fn create_topics(
         let admin = Arc::clone(admin);
         move || admin.inner().fetch_metadata(None, ADMIN_TIMEOUT)
     });
-    let metadata = metadata.await.context("the metadata request was cut off")?;
+    let metadata = metadata.await.context("the metadata request was interrupted")?;
     let brokers = metadata
         .with_context(|| format!("cannot reach a Kafka cluster at {bootstrap}; is it running?"))?
         .brokers()
@@ -176,17 +176,18 @@ pub async fn log_ends(
     let config = config(bootstrap, settings);
     let topic = topic.to_owned();
     tokio::task::spawn_blocking(move || {
-        let consumer: BaseConsumer = config.create().context("cannot make a Kafka consumer")?;
+        let consumer: BaseConsumer = config.create().context("cannot create a Kafka consumer")?;
         (0..partitions)
             .map(|partition| {
-                let end = log_end(&consumer, &topic, partition)
-                    .with_context(|| format!("cannot find the end of {topic}-{partition}"))?;
+                let end = log_end(&consumer, &topic, partition).with_context(|| {
+                    format!("cannot fetch the end offset of {topic}-{partition}")
+                })?;
                 Ok((partition, end))
             })
             .collect()
     })
     .await
-    .context("the look at the topic's ends crashed")?
+    .context("the end offset lookup panicked")?
 }
 
 /// Asks until the leader answers: a broker may not know yet that it leads a new topic.

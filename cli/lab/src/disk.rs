@@ -61,8 +61,8 @@ pub(crate) fn lose_unsynced(disk: &BadDisk) -> io::Result<Option<u64>> {
         let mut text = [0u8; 20];
         let Ok(read) = rustix::fs::fgetxattr(&file, SYNCED, &mut text) else { continue };
         let synced = std::str::from_utf8(&text[..read]).ok().and_then(|text| text.parse().ok());
-        let synced: u64 =
-            synced.ok_or_else(|| io::Error::other(format!("{SYNCED} of {path:?}")))?;
+        let synced: u64 = synced
+            .ok_or_else(|| io::Error::other(format!("invalid {SYNCED} attribute on {path:?}")))?;
         let length = file.metadata()?.len();
         if length > synced {
             file.set_len(synced)?;

@@ -65,7 +65,7 @@ pub fn read_topic(
         .set("enable.partition.eof", "true")
         .set("auto.offset.reset", "earliest")
         .create()
-        .context("cannot make a Kafka consumer")?;
+        .context("cannot create a Kafka consumer")?;
     let mut assignment = TopicPartitionList::new();
     let mut readings = BTreeMap::new();
     for (partition, extent) in extents {

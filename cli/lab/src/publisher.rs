@@ -204,7 +204,7 @@ impl Publisher {
             on_delivery: Box::new(on_delivery),
         };
         let producer =
-            config.create_with_context(context).context("cannot make a Kafka producer")?;
+            config.create_with_context(context).context("cannot create a Kafka producer")?;
         Ok(Publisher { producer })
     }
 

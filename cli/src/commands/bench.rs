@@ -19,7 +19,7 @@ const WARM_UP_DEFAULT_S: u64 = 300;
 /// Janus is warmed for this part of Kafka's time: nothing is compiled while it runs.
 const JANUS_WARM_UP_PART: u64 = 10;
 
-/// Measure Janus beside Apache Kafka on this machine
+/// Benchmark Janus against Apache Kafka on this machine
 #[derive(Debug, Subcommand)]
 pub(crate) enum Bench {
     List(List),
@@ -27,59 +27,60 @@ pub(crate) enum Bench {
     Scale(Scale),
 }
 
-/// What can be measured
+/// List benchmark scenarios
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus bench list")]
 pub(crate) struct List {}
 
-/// Measure two clusters turn by turn, with the same client and the same settings
+/// Benchmark two clusters in alternating rounds with the same client and settings
 ///
-/// A full run against Apache Kafka takes about 40 minutes and wants the machine for itself. Data goes
-/// to the folder for temporary files (TMPDIR): about 15 GB.
+/// A full run against Apache Kafka takes about 40 minutes and needs an otherwise idle machine. It
+/// writes about 15 GB to the temporary directory (TMPDIR).
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus bench run\n  \
     janus bench run throughput latency-5000 --turns 2 --warm-up 60\n  \
     janus bench run --mode zookeeper --peer kafka-3.9 --out docs/benchmarks/zookeeper.md\n  \
     janus bench run --quick --peer none -o json")]
 pub(crate) struct Run {
-    /// What to measure: names of `janus bench list`, or their first words [default: all]
+    /// Scenarios to run: names or name prefixes from `janus bench list` [default: all]
     #[arg(value_name = "SCENARIO")]
     scenarios: Vec<String>,
-    /// How the controllers of Janus coordinate
+    /// Coordination mode of the Janus cluster
     #[arg(long, value_enum, default_value = "raft")]
     mode: Mode,
-    /// What to measure it against [default: kafka-4.3, in ZooKeeper mode kafka-3.9]
+    /// System to compare with [default: kafka-4.3, or kafka-3.9 in ZooKeeper mode]
     #[arg(long, value_enum)]
     peer: Option<Peer>,
-    /// Folder with the libs/ of the Apache Kafka [default: KAFKA_HOME, or
-    /// KAFKA_ZOOKEEPER_HOME for 3.9, else ~/.cache/janus/kafka-VERSION]
+    /// Apache Kafka installation directory, containing libs/ [default: KAFKA_HOME
+    /// (KAFKA_ZOOKEEPER_HOME for 3.9) or ~/.cache/janus/kafka-VERSION]
     #[arg(long, value_name = "DIR")]
     kafka_home: Option<PathBuf>,
-    /// How often each cluster is measured, in the order A B B A A B ... [default: 3]
+    /// Number of rounds per cluster, run in the order A B B A A B ... [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     turns: Option<u32>,
-    /// How long Apache Kafka works before anything counts; a Janus a tenth of it [default: 300]
+    /// Warm-up time for Apache Kafka; Janus warms up for one tenth of it [default: 300]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=3600))]
     warm_up: Option<u64>,
-    /// One short turn of everything, to test the harness; judges nothing
+    /// Run one short round to test the harness, without checking performance targets
     #[arg(long)]
     quick: bool,
-    /// A setting for both clusters; may be repeated
+    /// Configuration override for both clusters (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
-    /// Write the table to a file too, as Markdown
+    /// Also write the results to this Markdown file
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
 
-/// Measure what very many partitions cost, and how long a cluster that has them goes without leaders
+/// Measure resource usage and failover time at high partition counts
 ///
-/// Each cluster is made for it and thrown away. 100,000 partitions take a few minutes in each mode and 2 GB of disk.
+/// Each measurement uses a temporary cluster. A run with 100,000 partitions takes a few minutes per
+/// mode and 2 GB of disk space.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus bench scale\n  \
     janus bench scale --partitions 1000,10000 --mode raft --out docs/benchmarks/scale.md")]
 pub(crate) struct Scale {
-    /// How the controllers coordinate
+    /// Coordination modes to measure
     #[arg(
         long,
         value_enum,
@@ -88,11 +89,11 @@ pub(crate) struct Scale {
         default_value = "raft,zookeeper"
     )]
     mode: Vec<Mode>,
-    /// How many partitions there are in 100 topics, with two replicas each
+    /// Total partition counts to measure, spread over 100 topics with replication factor 2
     #[arg(long, value_name = "N,...", value_delimiter = ',', default_value = "1000,10000,100000",
         value_parser = clap::value_parser!(i32).range(100..=1_000_000))]
     partitions: Vec<i32>,
-    /// Write the table to a file too, as Markdown
+    /// Also write the results to this Markdown file
     #[arg(long, value_name = "FILE")]
     out: Option<PathBuf>,
 }
@@ -100,10 +101,10 @@ pub(crate) struct Scale {
 /// The other cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Peer {
-    /// Apache Kafka 4.3 with its own quorum
+    /// Apache Kafka 4.3 in KRaft mode
     #[value(name = "kafka-4.3")]
     Kafka43,
-    /// Apache Kafka 3.9 with ZooKeeper
+    /// Apache Kafka 3.9 in ZooKeeper mode
     #[value(name = "kafka-3.9")]
     Kafka39,
     /// Janus in raft mode
@@ -111,7 +112,7 @@ enum Peer {
     /// Janus in ZooKeeper mode
     #[value(name = "zookeeper")]
     ZooKeeper,
-    /// Nothing: Janus alone
+    /// Measure Janus only
     None,
 }
 
@@ -134,7 +135,7 @@ impl List {
             .map(|(name, description)| json!({"scenario": name, "description": description}))
             .collect();
         Ok(common.output().show(&document, || {
-            let mut table = Table::new(["scenario", "what it measures"]);
+            let mut table = Table::new(["scenario", "description"]);
             for (name, description) in all {
                 table.row([name, description]);
             }
@@ -192,7 +193,7 @@ impl Run {
         stopped.0.and(stopped.1)?;
         if let Some(path) = &self.out {
             write(path, &report)?;
-            output.note(format!("the table stands in {}", path.display()));
+            output.note(format!("results written to {}", path.display()));
         }
         match output.format {
             Format::Json => output.show(&report, Table::default)?,
@@ -200,7 +201,9 @@ impl Run {
         }
         match report.verdict {
             Verdict::Pass | Verdict::None => Ok(()),
-            Verdict::Fail => Err(anyhow!("the verdict is fail")),
+            Verdict::Fail => {
+                Err(anyhow!("the benchmark failed: a target was missed or a measurement failed"))
+            }
         }
     }
 
@@ -210,7 +213,7 @@ impl Run {
             let named = Scenario::named(name);
             if named.is_empty() {
                 let all = Scenario::ALL.map(|it| it.to_string()).join(", ");
-                let reason = format!("there is no scenario '{name}'; choose from {all}");
+                let reason = format!("unknown scenario '{name}'; available scenarios: {all}");
                 return Err(Usage::new(reason).into());
             }
             scenarios.extend(named);
@@ -247,13 +250,18 @@ impl Run {
                 options.home = home.clone();
             }
             let kafka = Kafka::new(options).map_err(|error| {
-                Usage::new(format!("{error}; name its folder with --kafka-home"))
+                Usage::new(format!(
+                    "{error}; or specify the installation directory with --kafka-home"
+                ))
             })?;
             Ok(Some(Box::new(kafka)))
         };
         let janus = |mode| -> Result<Option<Box<dyn Cluster>>> {
             if mode == self.mode {
-                return Err(Usage::new(format!("--mode and --peer are both {mode}")).into());
+                return Err(Usage::new(format!(
+                    "--mode and --peer must differ, but both are {mode}"
+                ))
+                .into());
             }
             Ok(Some(Box::new(Janus::new(mode, &self.set)?)))
         };
@@ -277,9 +285,10 @@ fn as_cluster(peer: &mut Option<Box<dyn Cluster>>) -> Option<&mut dyn Cluster> {
 fn write(path: &Path, report: &impl std::fmt::Display) -> Result<()> {
     if let Some(folder) = path.parent() {
         std::fs::create_dir_all(folder)
-            .with_context(|| format!("create the folder {}", folder.display()))?;
+            .with_context(|| format!("cannot create directory {}", folder.display()))?;
     }
-    std::fs::write(path, report.to_string()).with_context(|| format!("write {}", path.display()))
+    std::fs::write(path, report.to_string())
+        .with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
+use client::words::plural;
 use indicatif::HumanBytes;
 use serde_json::json;
 
@@ -10,7 +11,7 @@ use crate::arguments::Common;
 use crate::output::Table;
 use cluster::{BrokerState, ServerId};
 
-/// List brokers, add one to a local cluster, empty one, remove one
+/// List, add, drain and remove brokers
 #[derive(Debug, Subcommand)]
 pub(crate) enum Brokers {
     List(List),
@@ -19,34 +20,32 @@ pub(crate) enum Brokers {
     Remove(Remove),
 }
 
-/// Show every registered broker, what it holds and how much room it has
+/// List registered brokers with their replica counts and disk usage
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus brokers list")]
 pub(crate) struct List {}
 
-/// Start a further broker in the local cluster, with the settings of the others
+/// Add a broker to the local cluster, using the configuration of the existing brokers
 #[derive(Debug, Args)]
-#[command(
-    after_help = "It holds nothing at first; `janus topics move --balance` gives it its share.\n\n\
-    Example:\n  janus brokers add"
-)]
+#[command(after_help = "The new broker has no replicas until you run `janus topics move \
+                  --balance`.\n\nExample:\n  janus brokers add")]
 pub(crate) struct Add {}
 
-/// Move every partition of a broker to the others, and wait until they are there
+/// Reassign all replicas of a broker to other brokers and wait for completion
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus brokers drain 1")]
 pub(crate) struct Drain {
-    /// Its node.id
+    /// Node ID of the broker
     id: i32,
 }
 
-/// Forget a broker that holds nothing; a local one is stopped and its folder removed
+/// Unregister a drained broker; in a local cluster, also stop it and delete its directory
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus brokers drain 1 && janus brokers remove 1")]
 pub(crate) struct Remove {
-    /// Its node.id
+    /// Node ID of the broker
     id: i32,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
@@ -97,8 +96,11 @@ impl Add {
         let broker = cluster.add_broker(&registered).await?;
         progress.finish_and_clear();
         let document = json!({ "id": broker.id.id, "host": "127.0.0.1", "port": broker.port });
-        output.say(&document, || format!("{} serves at {}", broker.id, broker.endpoint()))?;
-        output.note("it holds nothing yet; `janus topics move --balance` gives it its share");
+        output.say(&document, || format!("{} listening on {}", broker.id, broker.endpoint()))?;
+        output.note(
+            "the broker has no replicas yet; run `janus topics move --balance` to \
+                     rebalance the cluster",
+        );
         Ok(())
     }
 }
@@ -107,14 +109,15 @@ impl Drain {
     async fn run(self, common: &Common) -> Result<()> {
         let output = common.output();
         let mut client = common.client().await?;
-        let progress = output.progress(format!("emptying broker {}", self.id));
+        let progress = output.progress(format!("draining broker {}", self.id));
         client.patience = common.patience(&progress);
-        let tell = |left| progress.set_message(format!("{left} partitions to move"));
+        let tell =
+            |left| progress.set_message(format!("reassigning {}", plural(left, "partition")));
         let moved = client.drain_broker(self.id, tell).await?;
         progress.finish_and_clear();
         let document = json!({ "id": self.id, "moved": moved });
         Ok(output.say(&document, || {
-            format!("broker {} holds nothing any more; {moved} partitions have moved", self.id)
+            format!("drained broker {}; moved {}", self.id, plural(moved, "partition"))
         })?)
     }
 }
@@ -124,12 +127,13 @@ impl Remove {
         let id = self.id;
         let status = status::fetch(common).await?;
         let Some(broker) = status.brokers.iter().find(|broker| broker.id == id) else {
-            bail!("there is no broker {id}; `janus brokers list` shows those there are");
+            bail!("broker {id} does not exist; run `janus brokers list` to list brokers");
         };
         if broker.replicas > 0 {
             let replicas = broker.replicas;
             bail!(
-                "broker {id} holds {replicas} partitions; `janus brokers drain {id}` moves them first"
+                "broker {id} still hosts {}; run `janus brokers drain {id}` first",
+                plural(replicas, "replica")
             );
         }
         common.agree_to_delete(&format!("broker {id}"), self.yes)?;
@@ -139,7 +143,7 @@ impl Remove {
         match broker.state {
             BrokerState::Down | BrokerState::Fenced => {}
             _ if is_ours => drop(cluster.stop(server).await?),
-            _ => bail!("broker {id} runs, and would register again; stop it first"),
+            _ => bail!("broker {id} is running and would register again; stop it first"),
         }
         // Not through the one that has just gone.
         let others =

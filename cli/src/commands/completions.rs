@@ -9,12 +9,13 @@ use clap_complete::Shell;
 use crate::arguments::Arguments;
 use crate::output::print;
 
-/// Print the completion script of a shell
+/// Generate a shell completion script
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  janus completions bash > ~/.local/share/bash-completion/completions/janus"
 )]
 pub(crate) struct Completions {
+    /// Shell to generate the script for
     shell: Shell,
 }
 
@@ -26,11 +27,11 @@ impl Completions {
     }
 }
 
-/// Write the manual pages, one for each command
+/// Generate a man page for each command
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus man /usr/local/share/man/man1")]
 pub(crate) struct Man {
-    /// The folder to write them to
+    /// Output directory
     directory: PathBuf,
 }
 
@@ -38,6 +39,6 @@ impl Man {
     pub(crate) fn run(&self) -> Result<()> {
         std::fs::create_dir_all(&self.directory)
             .and_then(|()| clap_mangen::generate_to(Arguments::command(), &self.directory))
-            .with_context(|| format!("write manual pages to {}", self.directory.display()))
+            .with_context(|| format!("cannot write manual pages to {}", self.directory.display()))
     }
 }

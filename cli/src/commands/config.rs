@@ -12,7 +12,7 @@ use crate::arguments::{Common, key_value};
 use crate::output::{Format, Table, print};
 use client::{Change, Resource};
 
-/// Read and change configuration while the cluster runs; explain keys
+/// View, update and explain configuration
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
     Get(Get),
@@ -21,7 +21,7 @@ pub(crate) enum Config {
     Explain(Explain),
 }
 
-/// Show what is set for a topic, a broker, or all brokers
+/// Show the configuration of a topic, a broker or a group
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  janus config get topic orders\n  janus config get broker 1 --all\n  \
@@ -30,45 +30,49 @@ pub(crate) enum Config {
 pub(crate) struct Get {
     #[command(flatten)]
     entity: Entity,
-    /// Only this key
+    /// Show only this key
     key: Option<String>,
-    /// Show defaults too
+    /// Include keys that have their default value
     #[arg(short, long)]
     all: bool,
 }
 
-/// Set keys; takes effect at once and survives restarts
+/// Set dynamic configuration; changes apply immediately and persist across restarts
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus config set topic orders retention.ms=3600000")]
 pub(crate) struct Set {
     #[command(flatten)]
     entity: Entity,
+    /// Configuration entries to set
     #[arg(value_name = "KEY=VALUE", required = true, value_parser = key_value)]
     settings: Vec<(String, String)>,
 }
 
-/// Return keys to their defaults
+/// Reset configuration keys to their defaults
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus config unset topic orders retention.ms")]
 pub(crate) struct Unset {
     #[command(flatten)]
     entity: Entity,
+    /// Configuration keys to reset
     #[arg(value_name = "KEY", required = true)]
     keys: Vec<String>,
 }
 
-/// Explain a key: what it is for, its type, its default; without a key, list all
+/// Show the description, type and default of a key, or list all keys
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus config explain min.insync.replicas")]
 pub(crate) struct Explain {
+    /// Configuration key to describe
     key: Option<String>,
 }
 
 /// What has a configuration.
 #[derive(Debug, Args)]
 struct Entity {
+    /// Resource type
     kind: EntityKind,
-    /// A topic's name, a broker's id or `default`, a group's id
+    /// Topic name, group ID, broker ID, or `default` for all brokers
     name: String,
 }
 
@@ -108,7 +112,9 @@ impl Entity {
             (EntityKind::Broker, id) => match id.parse() {
                 Ok(id) => Ok(Resource::broker(id)),
                 Err(_) => {
-                    let reason = format!("'{id}' is no broker; give its id, or 'default' for all");
+                    let reason = format!(
+                        "invalid broker '{id}'; specify a node ID, or 'default' for all brokers"
+                    );
                     Err(Usage::new(reason).into())
                 }
             },
@@ -125,7 +131,9 @@ impl Get {
             Some(key) => {
                 settings.retain(|setting| setting.key == *key);
                 if settings.is_empty() {
-                    anyhow::bail!("{resource} has no key '{key}'; `--all` shows those it has");
+                    anyhow::bail!(
+                        "key '{key}' not found for {resource}; use `--all` to list all keys"
+                    );
                 }
             }
             None if !self.all => settings.retain(|setting| setting.source != "default"),
@@ -187,7 +195,7 @@ async fn alter(common: &Common, entity: &Entity, changes: Vec<Change>) -> Result
     let output = common.output();
     output.say(&document, || format!("changed {} of {resource}", keys.join(", ")))?;
     for key in ignored {
-        output.note(format!("{key} is stored, but Janus does nothing with it"));
+        output.note(format!("{key} was saved but has no effect in Janus"));
     }
     Ok(())
 }
@@ -224,7 +232,7 @@ impl Explain {
         let Some(name) = self.key else {
             let all: Vec<Explanation> = all_keys().filter(visible).map(explain).collect();
             return Ok(output.show(&all, || {
-                let mut table = Table::new(["key", "of", "default", "what it is for"]);
+                let mut table = Table::new(["key", "scope", "default", "description"]);
                 for it in &all {
                     let default = it.default.unwrap_or("-").to_owned();
                     table.row([it.key.into(), it.of.into(), default, it.doc.into()]);
@@ -238,7 +246,7 @@ impl Explain {
         if found.is_empty() {
             let hint = match config::nearest(&name, all_keys()) {
                 Some(nearest) => format!("did you mean {nearest}?"),
-                None => "`janus config explain` lists all keys".to_owned(),
+                None => "run `janus config explain` to list all keys".to_owned(),
             };
             return Err(Usage::new(format!("unknown key '{name}'; {hint}")).into());
         }
@@ -283,7 +291,7 @@ fn explain(key: &'static Key) -> Explanation {
 }
 
 fn paragraph(it: &Explanation) -> String {
-    let mut text = format!("{} (of {})\n  {}\n", it.key, it.of, it.doc);
+    let mut text = format!("{} ({})\n  {}\n", it.key, it.of, it.doc);
     let default = it.default.unwrap_or("none");
     text += &format!("  type     {}\n  default  {default}\n", it.kind);
     if !it.valid.is_empty() {
@@ -292,9 +300,11 @@ fn paragraph(it: &Explanation) -> String {
     if !it.defaults_from.is_empty() {
         text += &format!("  defaults to the broker's {}\n", it.defaults_from.join(", "));
     }
-    text += &format!("  change   {}\n", it.update);
+    // The values of `update` are part of the JSON output and cannot change.
+    let update = it.update.replace("while it runs", "dynamic");
+    text += &format!("  update   {update}\n");
     if !it.used {
-        text += "  Kafka knows this key; Janus does nothing with it.\n";
+        text += "  This key is accepted for Kafka compatibility and has no effect in Janus.\n";
     }
     text
 }
@@ -307,7 +317,7 @@ mod tests {
     fn an_explanation_says_what_a_key_is_and_where_its_default_comes_from() {
         let key = config::topic_key("retention.ms").unwrap();
         let text = paragraph(&explain(key));
-        assert!(text.contains("retention.ms (of topic)"), "{text}");
+        assert!(text.contains("retention.ms (topic)"), "{text}");
         assert!(text.contains("defaults to the broker's log.retention.ms"), "{text}");
         assert!(text.contains("type     long"), "{text}");
     }

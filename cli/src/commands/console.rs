@@ -22,26 +22,26 @@ const RATES_MIN: usize = 2;
 /// Columns and rows of a terminal that does not tell its size.
 const SCREEN_DEFAULT: (usize, usize) = (120, 1000);
 
-/// Show a cluster in the browser, as it happens
+/// Start the web console for a cluster
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus console --open\n  \
     janus console --bootstrap kafka1:9092 --port 8081")]
 pub(crate) struct Console {
-    /// Port of the page; 0: any
+    /// Port to listen on; 0 selects a free port
     #[arg(long, default_value_t = PORT_DEFAULT)]
     port: u16,
-    /// Address to listen at. Visitors from other machines need the token in the address that is printed
+    /// Address to listen on. Remote access requires the token in the printed URL
     #[arg(long, value_name = "IP", default_value_t = HERE)]
     listen: IpAddr,
-    /// Open it in the browser
+    /// Open the console in a browser
     #[arg(long)]
     open: bool,
-    /// Let visitors change the cluster, and break it where it is a local one
+    /// Allow console users to modify the cluster and, for a local cluster, inject faults
     #[arg(long)]
     allow_changes: bool,
 }
 
-/// Show a cluster in the terminal, as it happens; elsewhere than in a terminal, one look at it
+/// Monitor a cluster in the terminal; prints one snapshot if stdout is not a terminal
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus top\n  janus top -o json | jq .headlines")]
 pub(crate) struct Top {}
@@ -55,7 +55,7 @@ impl Console {
         if self.open {
             open(&address.url, &common.output());
         }
-        common.output().note("Ctrl-C ends it");
+        common.output().note("Press Ctrl-C to stop");
         tokio::select! {
             () = observer.run() => {}
             () = console::serve(address, observer.clone(), self.allow_changes) => {}
@@ -104,7 +104,7 @@ fn open(url: &str, output: &Output) {
     let started =
         Command::new(program).arg(url).stdout(Stdio::null()).stderr(Stdio::null()).spawn();
     if started.is_err() {
-        output.note(format!("there is no {program} here: open the address yourself"));
+        output.note(format!("cannot run {program}; open the URL in a browser"));
     }
 }
 
@@ -142,7 +142,7 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
         let picture = picture.replace('\n', "\x1b[K\n");
         print(&format!("\x1b[H{picture}\x1b[J"))?;
         if views.changed().await.is_err() {
-            bail!("nobody watches the cluster any more");
+            bail!("cluster monitoring stopped unexpectedly");
         }
     }
 }

@@ -23,6 +23,7 @@ use crate::arguments::Common;
 use crate::commands::up::Interrupts;
 use crate::output::{Format, Output};
 use crate::{Usage, escapes};
+use client::words::plural;
 use client::{Client, EARLIEST, LATEST, PartitionName, Position, Work, check};
 
 /// Before a partition is asked again that has no leader.
@@ -30,35 +31,36 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How many records are printed before anything else gets a turn.
 const RECORDS_IN_A_ROW: u64 = 1000;
 
-/// Print the records of a topic
+/// Consume records from a topic and print them
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus consume orders --from-beginning --max 10\n  \
     janus consume orders --partition 0 --offset 100 --format '%o %k=%v'\n  \
     janus consume orders --offset -1h --until-end\n  \
     janus consume orders --group billing -o json")]
 pub(crate) struct Consume {
+    /// Topic name
     topic: String,
-    /// Start with the oldest record (with --group: where the group has no offset yet)
+    /// Start from the earliest offset (with --group, only if there is no committed offset)
     #[arg(long, conflicts_with = "offset")]
     from_beginning: bool,
-    /// Only this partition
+    /// Consume only this partition
     #[arg(long, value_name = "P", conflicts_with = "group")]
     partition: Option<i32>,
-    /// Start there: earliest, latest, an offset, -N before the end, a time ago (-1h, -90s, -2d), or a time
-    /// (@2026-12-17T08:00, @MILLISECONDS)
+    /// Start position: earliest, latest, an offset, -N records before the end, a relative time
+    /// (-1h, -90s, -2d), or a timestamp (@2026-12-17T08:00, @MILLISECONDS)
     #[arg(long, value_name = "WHERE", conflicts_with = "group", allow_hyphen_values = true)]
     offset: Option<Position>,
-    /// Stop after so many records
+    /// Exit after this number of records
     #[arg(long, value_name = "N")]
     max: Option<u64>,
-    /// Stop at the end of the partitions instead of waiting for more
+    /// Exit at the end of the partitions instead of waiting for new records
     #[arg(long)]
     until_end: bool,
-    /// Read as a member of this consumer group, and commit what was read
+    /// Join this consumer group and commit offsets
     #[arg(long, value_name = "G")]
     group: Option<String>,
-    /// What a record looks like: %k key, %v value, %p partition, %o offset, %t timestamp in ms,
-    /// %h headers, %T topic, %% a percent sign, \n, \t
+    /// Output template for each record: %k key, %v value, %p partition, %o offset, %t timestamp in
+    /// ms, %h headers, %T topic, %% a percent sign, \n, \t
     #[arg(long, default_value = "%v", value_parser = Template::parse)]
     format: Template,
 }
@@ -81,15 +83,15 @@ impl Consume {
                     coordinator = client.coordinator(group) => drop(coordinator?),
                     () = interrupts.next() => return Ok(()),
                 }
-                consumer.subscribe(&[&self.topic]).context("join the group")?;
+                consumer.subscribe(&[&self.topic]).context("cannot join the group")?;
             }
             None => {
                 let mut list = TopicPartitionList::new();
                 for (partition, start) in &starts {
                     list.add_partition_offset(&self.topic, *partition, *start)
-                        .context("choose the first offset")?;
+                        .context("cannot set the start offset")?;
                 }
-                consumer.assign(&list).context("assign the partitions")?;
+                consumer.assign(&list).context("cannot assign the partitions")?;
             }
         }
         let read = AtomicU64::new(0);
@@ -103,7 +105,7 @@ impl Consume {
             // Nothing was read: there is nothing to commit.
             match consumer.commit_consumer_state(CommitMode::Sync) {
                 Err(error) if error.rdkafka_error_code() != Some(RDKafkaErrorCode::NoOffset) => {
-                    return Err(error).context("commit the offsets of the group");
+                    return Err(error).context("cannot commit the offsets of the group");
                 }
                 _ => {}
             }
@@ -127,8 +129,9 @@ impl Consume {
                 let outside = ranges.values().filter(|range| !range.contains(&offset)).count();
                 if outside > 0 {
                     output.note(format!(
-                        "{outside} of {} partitions have no offset {offset}: they are read from the nearest that they have",
-                        ranges.len()
+                        "offset {offset} is out of range for {outside} of {}; starting from the \
+                         nearest valid offset",
+                        plural(ranges.len(), "partition")
                     ));
                 }
                 let start = |(partition, range): (i32, RangeInclusive<i64>)| {
@@ -145,7 +148,7 @@ impl Consume {
             }
             Some(Position::Shift(_)) => {
                 return Err(
-                    Usage::new("--offset +N has no place to count from; give N or -N").into()
+                    Usage::new("--offset +N is not supported when consuming; use N or -N").into()
                 );
             }
             Some(Position::TimestampMs(time_ms)) => {
@@ -154,7 +157,9 @@ impl Consume {
                     Ok(offset @ 0..) => Ok((partition, Offset::Offset(offset))),
                     // No record is that young.
                     Ok(_) => Ok((partition, Offset::End)),
-                    Err(error) => bail!("find the offsets of partition {partition}: {error}"),
+                    Err(error) => {
+                        bail!("cannot find the offsets of partition {partition}: {error}")
+                    }
                 };
                 return found.into_iter().map(start).collect();
             }
@@ -167,14 +172,18 @@ impl Consume {
     /// The partitions that are to be read; an error where there is no such topic.
     async fn metadata(&self, client: &mut Client) -> Result<MetadataResponse> {
         let mut metadata = client.metadata(Some(std::slice::from_ref(&self.topic))).await?;
-        let topic = metadata.topics.first_mut().context("the answer names no topic")?;
-        check(format!("read topic '{}'", self.topic), topic.error_code, None)?;
+        let topic =
+            metadata.topics.first_mut().context("the response does not include the topic")?;
+        check(format!("cannot read topic '{}'", self.topic), topic.error_code, None)?;
         if let Some(partition) = self.partition {
             let all = topic.partitions.len();
             topic.partitions.retain(|it| it.partition_index == partition);
             if topic.partitions.is_empty() {
                 let last = all.saturating_sub(1);
-                bail!("topic '{}' has no partition {partition}, only 0 to {last}", self.topic);
+                bail!(
+                    "topic '{}' has no partition {partition}; valid partitions are 0 to {last}",
+                    self.topic
+                );
             }
         }
         Ok(metadata)
@@ -197,12 +206,12 @@ impl Consume {
                 Ok(ranges) => return Ok(ranges),
                 Err((partition, error)) if error.retriable() => {
                     wait.goes_on(&format!(
-                        "partition {partition} does not tell its offsets: {error}"
+                        "offsets of partition {partition} are unavailable: {error}"
                     ))?;
                     tokio::time::sleep(RETRY_INTERVAL).await;
                 }
                 Err((partition, error)) => {
-                    bail!("find the offsets of partition {partition}: {error}")
+                    bail!("cannot find the offsets of partition {partition}: {error}")
                 }
             }
         }
@@ -223,7 +232,7 @@ impl Consume {
             .set("fetch.wait.max.ms", "100")
             .set_log_level(RDKafkaLogLevel::Critical)
             .create()
-            .context("make a consumer")
+            .context("cannot create the consumer")
     }
 
     /// Prints until enough is read, or the end is reached. `read` counts the records.
@@ -249,7 +258,9 @@ impl Consume {
             match next {
                 Some(Ok(record)) => {
                     self.print_one(&record, output.format, &mut out)?;
-                    consumer.store_offset_from_message(&record).context("remember the offset")?;
+                    consumer
+                        .store_offset_from_message(&record)
+                        .context("cannot store the offset")?;
                     left -= 1;
                     if read.fetch_add(1, Ordering::Relaxed).is_multiple_of(RECORDS_IN_A_ROW) {
                         // Ctrl-C is heard even if there are always more.
@@ -259,7 +270,8 @@ impl Consume {
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
                     ended.insert(partition);
                     // Other members of the group may read the other partitions.
-                    let own = consumer.assignment().context("ask for the own partitions")?;
+                    let own =
+                        consumer.assignment().context("cannot get the partition assignment")?;
                     let has_ended =
                         |it: &TopicPartitionListElem<'_>| ended.contains(&it.partition());
                     if self.until_end && own.elements().iter().all(has_ended) {
@@ -268,7 +280,9 @@ impl Consume {
                 }
                 // The client goes on by itself after these.
                 Some(Err(error)) if is_temporary(&error) => output.note(error.to_string()),
-                Some(Err(error)) => return Err(error).context(format!("read '{}'", self.topic)),
+                Some(Err(error)) => {
+                    return Err(error).context(format!("cannot read '{}'", self.topic));
+                }
                 None => break,
             }
         }
@@ -375,7 +389,7 @@ impl Template {
                     other => {
                         let word: String = other.into_iter().collect();
                         return Err(Usage::new(format!(
-                            "'%{word}' means nothing; use %k %v %p %o %t %h %T or %%"
+                            "unknown placeholder '%{word}'; use %k %v %p %o %t %h %T or %%"
                         )));
                     }
                 },

@@ -9,7 +9,7 @@ use crate::arguments::Common;
 use crate::contexts::{Context, Contexts};
 use crate::output::Table;
 
-/// Save clusters under names, for --context
+/// Manage named cluster connections for use with --context
 #[derive(Debug, Subcommand)]
 pub(crate) enum ContextCommand {
     Add(Add),
@@ -18,34 +18,37 @@ pub(crate) enum ContextCommand {
     Remove(Remove),
 }
 
-/// Save the cluster that --bootstrap names, with its --secret-file if there is one
+/// Save --bootstrap and, if given, --secret-file as a named context
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  janus context add shop --bootstrap kafka1:9092,kafka2:9092 --ask"
 )]
 pub(crate) struct Add {
+    /// Context name
     name: String,
-    /// A person must agree before anything is deleted there
+    /// Require confirmation before deleting anything in this cluster
     #[arg(long)]
     ask: bool,
 }
 
-/// List the clusters that are saved
+/// List saved contexts
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus context list")]
 pub(crate) struct List {}
 
-/// Talk to a saved cluster from now on, where no other is named and none is in the folder
+/// Set the default context, used when no cluster is specified and no local cluster exists
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus context use shop")]
 pub(crate) struct Use {
+    /// Context name
     name: String,
 }
 
-/// Forget a saved cluster; the cluster itself stays as it is
+/// Remove a saved context without affecting the cluster
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus context remove shop")]
 pub(crate) struct Remove {
+    /// Context name
     name: String,
 }
 
@@ -57,7 +60,7 @@ impl ContextCommand {
             Self::Add(Add { name, ask }) => {
                 let Some(bootstrap) = common.named_bootstrap() else {
                     return Err(
-                        Usage::new("name the cluster with --bootstrap HOST:PORT,...").into()
+                        Usage::new("specify the cluster with --bootstrap HOST:PORT,...").into()
                     );
                 };
                 let secret_file = common.named_secret_file()?;
@@ -95,7 +98,7 @@ fn list(contexts: &Contexts, common: &Common) -> Result<()> {
         })
     });
     Ok(common.output().show(&document.collect::<Vec<_>>(), || {
-        let mut table = Table::new(["context", "bootstrap", "asks before deletion", "in use"]);
+        let mut table = Table::new(["context", "bootstrap", "confirm deletes", "current"]);
         let yes = |it: bool| if it { "yes" } else { "no" }.to_owned();
         for (name, context) in &contexts.contexts {
             let bootstrap = context.bootstrap.clone();

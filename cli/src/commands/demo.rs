@@ -26,7 +26,7 @@ const LOCAL_SESSION_TIMEOUT_MS: u32 = 3_000;
 const OTHER_SESSION_TIMEOUT_MS: u32 = 9_000;
 const SWITCHED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Run an online shop on a cluster, break the cluster, switch its mode, and prove that nothing was lost
+/// Run an online shop workload, inject faults, switch modes, and verify that no data is lost
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  janus demo\n  janus demo --page\n  janus demo --seconds 60 -o json\n  \
@@ -34,29 +34,30 @@ const SWITCHED_WITHIN: Duration = Duration::from_secs(30);
     janus demo --input sales.csv --map customer=CustomerID,time=InvoiceDate,product=Description"
 )]
 pub(crate) struct Demo {
-    /// How the controllers of the cluster coordinate
+    /// Initial coordination mode of the cluster
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// How long the shop is open; longer if its faults take longer [default: 30, or to the end of the file]
+    /// Duration of the workload, extended until all faults finish [default: 30, or until the end of
+    /// the input file]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     seconds: Option<u64>,
-    /// Events a second
+    /// Events per second
     #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..))]
     rate: u32,
-    /// What the shoppers are made from: the same seed makes the same shoppers
+    /// Random seed for the simulated shoppers
     #[arg(long, value_name = "S", default_value_t = 7)]
     seed: u64,
-    /// Sales of your own, as CSV or NDJSON, instead of made-up shoppers
+    /// Replay sales from a CSV or NDJSON file instead of simulating shoppers
     #[arg(long, value_name = "FILE")]
     input: Option<PathBuf>,
-    /// Which column is what: customer=COL,time=COL,product=COL,quantity=COL,amount=COL
+    /// Column mapping for the input file: customer=COL,time=COL,product=COL,quantity=COL,amount=COL
     #[arg(long, value_name = "MAP", requires = "input")]
     map: Option<String>,
-    /// Leave the cluster running at the end
+    /// Keep the cluster running after the demo
     #[arg(long)]
     keep: bool,
-    /// Show the shop in the browser, with buttons to break its cluster. On a terminal both go on after the
-    /// verdict, until Ctrl-C
+    /// Show the demo in a browser, with fault injection controls. On a terminal, the demo keeps
+    /// running after verification until you press Ctrl-C
     #[arg(long)]
     page: bool,
 }
@@ -82,7 +83,7 @@ impl Demo {
             let page = address.map(|it| Page::open(it, &bootstrap, None));
             // Fails now, and clearly, where nobody answers.
             drop(common.client().await?);
-            output.note("nothing is broken on purpose: this cluster is not ours");
+            output.note("fault injection is disabled because the demo did not create this cluster");
             let mut options = self.options(bootstrap, plan, OTHER_SESSION_TIMEOUT_MS, interrupts);
             options.onlooker = page.as_ref().map(Page::onlooker);
             let report = open_shop(options, Vec::new(), &output).await?;
@@ -91,7 +92,7 @@ impl Demo {
         let folder = tempfile::Builder::new()
             .prefix("janus-demo-")
             .tempdir()
-            .context("make a temporary folder")?;
+            .context("cannot create a temporary directory")?;
         let mut cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
         if self.page && !self.keep {
             cluster = cluster.with_links();
@@ -129,13 +130,13 @@ impl Demo {
             let kept = folder.keep();
             let data = kept.join("cluster");
             output.note(format!(
-                "the cluster goes on; `janus down --wipe --data {}` ends it",
+                "the cluster is still running; remove it with `janus down --wipe --data {}`",
                 data.display()
             ));
         } else {
             cluster.down().await?;
         }
-        judge(&report.map_err(|_| anyhow!("the shop crashed"))??, &output)
+        judge(&report.map_err(|_| anyhow!("the demo task panicked"))??, &output)
     }
 
     /// The shop goes on without an end, and without faults but those that people make on its page. What is
@@ -151,7 +152,7 @@ impl Demo {
             return Ok(report);
         }
         print(&report.to_string())?;
-        output.note(format!("\nThe shop stays open: {}\nCtrl-C closes it.", page.url));
+        output.note(format!("\nThe demo is still running at {}\nPress Ctrl-C to stop.", page.url));
         let bootstrap = cluster.bootstrap()?;
         let mut options =
             self.options(bootstrap, None, LOCAL_SESSION_TIMEOUT_MS, Interrupts::new()?);
@@ -193,7 +194,7 @@ fn insist(output: &Output) -> Result<impl Future<Output = ()>> {
     let mut interrupts = Interrupts::new()?;
     Ok(async move {
         interrupts.next().await;
-        output.note("counting what was sold; Ctrl-C again ends it without");
+        output.note("verifying the results; press Ctrl-C again to exit immediately");
         interrupts.next().await;
     })
 }
@@ -232,7 +233,10 @@ fn faults(cluster: &LocalCluster, seconds: u64, output: &Output) -> Result<Vec<F
     let (mended, here) = (cluster.clone(), cluster.state()?.mode);
     faults.push(fault("both back", at(0.45), move || Box::pin(revive(mended, dead))));
     if !cluster::can_start_zookeeper() {
-        output.note("the mode is not switched: install ZooKeeper with `apt-get install zookeeper`");
+        output.note(
+            "skipping the mode switch because ZooKeeper is not installed; install it with \
+                     `apt-get install zookeeper`",
+        );
         return Ok(faults);
     }
     for (share, to) in [(0.6, here.other()), (0.8, here)] {
@@ -272,7 +276,7 @@ async fn revive(cluster: LocalCluster, dead: Arc<Mutex<Vec<ServerId>>>) -> Resul
     }
     cluster.wait_until_serving(&ids).await?;
     let names: Vec<String> = ids.iter().map(ServerId::to_string).collect();
-    Ok(format!("{} serve again", names.join(" and ")))
+    Ok(format!("restarted {}", names.join(" and ")))
 }
 
 /// Moves the metadata to the other mode. No server is restarted.
@@ -303,9 +307,10 @@ fn judge(report: &Report, output: &Output) -> Result<()> {
     }
     match report.verdict {
         Verdict::Pass => Ok(()),
-        Verdict::Fail => Err(anyhow!("the verdict is fail: {}", report.reasons.join("; "))),
+        Verdict::Fail => Err(anyhow!("verification failed: {}", report.reasons.join("; "))),
         Verdict::Unknown => {
-            Err(Unknown(format!("the verdict is unknown: {}", report.reasons.join("; "))).into())
+            Err(Unknown(format!("verification was inconclusive: {}", report.reasons.join("; ")))
+                .into())
         }
     }
 }

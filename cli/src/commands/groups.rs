@@ -10,6 +10,7 @@ use crate::arguments::Common;
 use crate::output::{Output, Table};
 use client::Position;
 use client::groups::{Group, Reset, names};
+use client::words::plural;
 
 /// List, describe and delete consumer groups; reset their offsets
 #[derive(Debug, Subcommand)]
@@ -25,29 +26,31 @@ pub(crate) enum Groups {
 #[command(after_help = "Example:\n  janus groups list")]
 pub(crate) struct List {}
 
-/// Show what a group has read, how far it lags, and who its members are
+/// Show the committed offsets, lag and members of a consumer group
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus groups describe billing\n  \
     janus groups describe billing --members")]
 pub(crate) struct Describe {
+    /// Consumer group ID
     group: String,
     /// Show members instead of offsets
     #[arg(long)]
     members: bool,
 }
 
-/// Delete groups that have no members
+/// Delete consumer groups that have no active members
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus groups delete billing")]
 pub(crate) struct Delete {
+    /// IDs of the groups to delete
     #[arg(required = true)]
     groups: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
 
-/// Show where a group without members would go on, and with --execute let it
+/// Reset the offsets of an inactive consumer group (a dry run unless --execute is given)
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  janus groups reset-offsets billing --topic orders --to earliest\n  \
@@ -55,20 +58,22 @@ pub(crate) struct Delete {
     janus groups reset-offsets billing --topic orders --partition 0 --to @2026-12-17T08:00 --execute"
 )]
 pub(crate) struct ResetOffsets {
+    /// Consumer group ID
     group: String,
+    /// Topic name
     #[arg(long)]
     topic: String,
-    /// Only this partition
+    /// Reset only this partition
     #[arg(long, value_name = "P")]
     partition: Option<i32>,
-    /// earliest, latest, an offset, +N or -N from where the group is, a time ago (-1h, -90s, -2d), or a time
-    /// (@2026-12-17T08:00, @MILLISECONDS)
+    /// New position: earliest, latest, an offset, +N or -N from the committed offset, a relative
+    /// time (-1h, -90s, -2d), or a timestamp (@2026-12-17T08:00, @MILLISECONDS)
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     to: Position,
-    /// Do it; without this it is only shown
+    /// Commit the new offsets
     #[arg(long)]
     execute: bool,
-    /// Only show it, as without --execute
+    /// Show the new offsets without committing them (default)
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
 }
@@ -161,13 +166,13 @@ fn member_table(group: &Group) -> Table {
 
 fn caption(table: &mut Table, group: &Group) {
     table.title(format!(
-        "group {}, {}, {} members, coordinator {}",
+        "group {}, {}, {}, coordinator {}",
         group.group,
         group.state,
-        group.members.len(),
+        plural(group.members.len(), "member"),
         group.coordinator
     ));
-    table.footer(format!("{} records behind", group.lag));
+    table.footer(format!("total lag: {}", group.lag));
 }
 
 impl Delete {
@@ -191,7 +196,9 @@ impl ResetOffsets {
         }
         show_reset(&common.output(), &reset)?;
         if !self.execute {
-            common.output().note("nothing was changed; --execute does it");
+            common
+                .output()
+                .note("dry run: no offsets were changed; add --execute to apply the reset");
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use clap::{Args, Subcommand, ValueEnum};
+use client::words::plural;
 use indicatif::ProgressBar;
 use lab::experiment::{BuiltIn, Experiment, FileError, TEMPLATE, Timeouts, built_in};
 use lab::history::{Judgement, check};
@@ -22,7 +23,7 @@ use cluster::{KafkaRelease, Mode};
 
 mod sets;
 
-/// Break a cluster on purpose, and read what happened
+/// Run fault injection experiments and report the results
 #[derive(Debug, Subcommand)]
 pub(crate) enum Lab {
     List(List),
@@ -32,104 +33,105 @@ pub(crate) enum Lab {
     Compare(Compare),
 }
 
-/// The experiments that are built in
+/// List built-in experiments
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus lab list")]
 pub(crate) struct List {}
 
-/// Write an experiment of your own, with every setting explained
+/// Create an experiment file from a commented template
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus lab new mine.toml && janus lab run mine.toml")]
 pub(crate) struct New {
-    /// Where to write it
+    /// Path of the file to create
     #[arg(value_name = "FILE")]
     file: PathBuf,
 }
 
-/// Make clusters, break them, judge what clients saw, and write a report
+/// Run an experiment, verify the client history and write a report
 ///
-/// Every repeat sends records on a schedule, breaks something, waits until all is well again, reads
-/// everything back and judges. Clusters are made in the folder for temporary files and removed.
+/// Each repeat produces records at a fixed rate, injects faults, waits for the cluster to recover,
+/// and then reads back and verifies all records. Clusters are created in the temporary directory
+/// and deleted afterwards.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus lab run leader-kill\n  \
     janus lab run leader-kill --mode both --repeats 20\n  \
     janus lab run mine.toml --out results --resume\n  janus lab run suite\n  \
     janus lab run campaigns --out results/campaigns --resume")]
 pub(crate) struct Run {
-    /// A name of `janus lab list`, a file, `suite` for the standard set with both modes, or `campaigns` for
-    /// hundreds of faults of every kind
+    /// A name from `janus lab list`, an experiment file, `suite` for the standard set in both
+    /// modes, or `campaigns` for hundreds of faults of all types
     #[arg(value_name = "NAME_OR_FILE")]
     experiment: String,
-    /// How the controllers of Janus coordinate [default: raft; suite: both]
+    /// Coordination mode of the Janus cluster [default: raft, or both for the suite]
     #[arg(long, value_enum)]
     mode: Option<Modes>,
-    /// What else to break in the same way: kafka-4.3, kafka-3.9, or files that describe other clusters
+    /// Additional systems to test: kafka-4.3, kafka-3.9, or cluster description files
     #[arg(long, value_name = "SYSTEM,...", value_delimiter = ',')]
     beside: Vec<String>,
-    /// How often each system is broken [default: what the experiment says]
+    /// Number of repeats per system [default: from the experiment]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     repeats: Option<u32>,
-    /// Only this repeat, as it was with the same seed
+    /// Run only this repeat; use the same seed to reproduce it
     #[arg(long, value_name = "REPEAT", value_parser = clap::value_parser!(u32).range(1..))]
     only: Option<u32>,
-    /// From which everything left to chance follows [default: what the experiment says]
+    /// Random seed [default: from the experiment]
     #[arg(long, value_name = "S")]
     seed: Option<u64>,
-    /// When a silent server counts as dead [default: what the experiment says]
+    /// Failure detection timeouts [default: from the experiment]
     #[arg(long, value_enum)]
     timeouts: Option<Timeouts>,
-    /// Partitions of the topic [default: what the experiment says]
+    /// Number of partitions in the test topic [default: from the experiment]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     partitions: Option<u32>,
-    /// Folder for the report, results and histories [default: NAME-SEED]
+    /// Output directory for the report, results and histories [default: NAME-SEED]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
-    /// Where the table of `campaigns` goes [default: campaigns.md in that folder]
+    /// Path of the `campaigns` summary table [default: campaigns.md in the output directory]
     #[arg(long, value_name = "FILE")]
     table: Option<PathBuf>,
-    /// Go on with the run in that folder where it was cut off
+    /// Resume an interrupted run in the output directory
     #[arg(long)]
     resume: bool,
-    /// Break clusters that run already without asking
+    /// Inject faults into existing clusters without asking for confirmation
     #[arg(long)]
     yes: bool,
 }
 
-/// Judge stored histories once more
+/// Verify saved client histories
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus lab check leader-kill-7/histories\n  \
     janus lab check leader-kill-7/histories/raft-003.jsonl.zst -o json")]
 pub(crate) struct Check {
-    /// A history, or a folder of them
+    /// History file, or a directory of history files
     #[arg(value_name = "HISTORY")]
     path: PathBuf,
 }
 
-/// Put the reports of two runs into one page
+/// Compare two runs in one report
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus lab compare leader-kill-7 leader-kill-8")]
 pub(crate) struct Compare {
-    /// The folder of a run
+    /// Output directory of the first run
     #[arg(value_name = "A")]
     one: PathBuf,
-    /// The folder of another run
+    /// Output directory of the second run
     #[arg(value_name = "B")]
     other: PathBuf,
-    /// Where to write the page
+    /// Path of the HTML report to write
     #[arg(long, value_name = "FILE", default_value = "compare.html")]
     out: PathBuf,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Modes {
-    /// A quorum of their own
+    /// Built-in Raft quorum
     Raft,
-    /// A ZooKeeper ensemble
+    /// ZooKeeper ensemble
     #[value(name = "zookeeper")]
     ZooKeeper,
-    /// One after the other, in turns
+    /// Alternate between both modes
     Both,
-    /// No Janus, only what --beside names
+    /// Skip Janus and test only the systems given with --beside
     None,
 }
 
@@ -173,7 +175,7 @@ fn list(output: &Output) -> Result<()> {
         })
         .collect();
     output.show(&listed, || {
-        let mut table = Table::new(["experiment", "what happens", "repeats"]);
+        let mut table = Table::new(["experiment", "description", "repeats"]);
         for it in &listed {
             table.row([it.name.into(), it.about.clone(), it.repeats.to_string()]);
         }
@@ -186,11 +188,10 @@ fn new(file: &Path, output: &Output) -> Result<()> {
     let shown = file.display();
     let mut options = std::fs::File::options();
     let made = options.write(true).create_new(true).open(file);
-    let mut made = made.with_context(|| format!("write {shown}"))?;
+    let mut made = made.with_context(|| format!("cannot write {shown}"))?;
     std::io::Write::write_all(&mut made, TEMPLATE.as_bytes())?;
     let said = serde_json::json!({ "file": file });
-    output
-        .say(&said, || format!("{shown} is an experiment; edit it, then: janus lab run {shown}"))?;
+    output.say(&said, || format!("created {shown}; edit it, then run: janus lab run {shown}"))?;
     Ok(())
 }
 
@@ -216,8 +217,8 @@ fn read(name_or_file: &str) -> Result<(Experiment, String)> {
             let meant = meant.map(|name| format!("; did you mean '{name}'?"));
             let meant = meant.unwrap_or_else(|| ";".to_owned());
             let reason = format!(
-                "there is no experiment '{name_or_file}'{meant} `janus lab list` shows all, `janus lab \
-                 new FILE` writes one"
+                "unknown experiment '{name_or_file}'{meant} Run `janus lab list` to list \
+                 experiments, or `janus lab new FILE` to create one"
             );
             Usage::new(reason).into()
         }
@@ -262,14 +263,14 @@ impl Run {
             systems.push(other(name, &experiment, self.yes)?);
         }
         if systems.is_empty() {
-            return Err(Usage::new("--mode none needs --beside: there is nothing to break").into());
+            return Err(Usage::new("--mode none requires --beside").into());
         }
         let session_ms = systems.iter().map(|it| it.session_ms()).max().unwrap_or(0);
         let records = experiment.records(session_ms);
         if records > RECORDS_MAX {
             let reason = format!(
-                "clients would send {records} records until the last fault is over, {RECORDS_MAX} are possible: lower \
-                 rate, partitions or at_s"
+                "the experiment would produce {records} records, but the limit is {RECORDS_MAX}; \
+                 reduce rate, partitions or at_s"
             );
             return Err(Usage::new(reason).into());
         }
@@ -314,7 +315,8 @@ fn other(name: &str, experiment: &Experiment, yes: bool) -> Result<Arc<dyn Syste
     let described =
         Described::read(Path::new(name)).map_err(|error| Usage::new(format!("{error:#}")))?;
     if described.is_somebodys() && !yes {
-        let question = format!("{} runs already. Break its servers on purpose?", described.name());
+        let question =
+            format!("{} is an existing cluster. Inject faults into its servers?", described.name());
         confirm(&question)?;
     }
     Ok(Arc::new(described))
@@ -330,7 +332,8 @@ async fn run(plan: &Plan, output: &Output) -> Result<Report> {
     bar.finish_and_clear();
     let results = results?;
     if results.interrupted {
-        output.note("interrupted: every server is stopped, the report holds what there is");
+        output
+            .note("interrupted; all servers were stopped, and the report contains partial results");
     }
     lab::report::write(plan, &results)
 }
@@ -345,8 +348,9 @@ fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Moment<'_>) {
         Moment::Ends(cycle) => {
             let what = match cycle.reasons.as_slice() {
                 [] => format!(
-                    "writes stood still for {:.0} ms, {} records acknowledged",
-                    cycle.gaps.write_ms, cycle.acknowledged
+                    "write gap {:.0} ms, {} acknowledged",
+                    cycle.gaps.write_ms,
+                    plural(cycle.acknowledged, "record")
                 ),
                 reasons => reasons.join("; "),
             };
@@ -360,21 +364,21 @@ fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Moment<'_>) {
 /// Prints the report and turns the verdict into the exit status.
 fn show(report: &Report, output: &Output) -> Result<()> {
     output.show(report, || table(report))?;
-    output.note(format!("the report: {}", report.report.display()));
+    output.note(format!("report written to {}", report.report.display()));
     let reasons: Vec<String> = report.runs.iter().flat_map(|run| run.reasons.clone()).collect();
     conclude(report.verdict, &reasons)
 }
 
 fn conclude(verdict: Judgement, reasons: &[String]) -> Result<()> {
     let why = match reasons {
-        [] => "nothing was judged".to_owned(),
+        [] => "no history was checked".to_owned(),
         [first] => first.clone(),
         [first, rest @ ..] => format!("{first}; and {} more", rest.len()),
     };
     match verdict {
         Judgement::Pass => Ok(()),
-        Judgement::Fail => Err(anyhow!("the verdict is fail: {why}")),
-        Judgement::Unknown => Err(Unknown(format!("the verdict is unknown: {why}")).into()),
+        Judgement::Fail => Err(anyhow!("verification failed: {why}")),
+        Judgement::Unknown => Err(Unknown(format!("verification was inconclusive: {why}")).into()),
     }
 }
 
@@ -433,7 +437,7 @@ fn judge_again(path: &Path, output: &Output) -> Result<()> {
     let mut paths = vec![path.to_owned()];
     if path.is_dir() {
         let entries =
-            std::fs::read_dir(path).with_context(|| format!("read {}", path.display()))?;
+            std::fs::read_dir(path).with_context(|| format!("cannot read {}", path.display()))?;
         paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
         paths.sort();
     }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::{Args, Subcommand};
+use client::words::plural;
 use futures::future::join_all;
 use grpc::client::ControllerClient;
 use grpc::{ChangeModeReply, ChangeModeRequest, DescribeModeReply, DescribeModeRequest};
@@ -23,12 +24,12 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 /// Checks reach every controller and the ensemble.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
-const NAME_ENSEMBLE: &str = "name the ensemble with --zookeeper HOST:PORT,...";
+const NAME_ENSEMBLE: &str = "specify the ensemble with --zookeeper HOST:PORT,...";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Brokers find the new side by then. Only the report waits for it.
 const FIRST_ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
-/// See in which mode a cluster coordinates, and switch it while it runs
+/// Show or switch the coordination mode of a running cluster
 #[derive(Debug, Subcommand)]
 pub(crate) enum Mode {
     Status(ModeStatusCommand),
@@ -38,16 +39,16 @@ pub(crate) enum Mode {
     Recover(ModeRecoverCommand),
 }
 
-/// Show where the metadata is, and how far a switch is
+/// Show the current mode and the progress of a switch
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus mode status")]
 pub(crate) struct ModeStatusCommand {
-    /// Bring the files of a local cluster's controllers up to date after a switch
+    /// Update the controller configuration files of a local cluster after a switch
     #[arg(long)]
     write: bool,
 }
 
-/// Check whether the cluster could switch now; changes nothing
+/// Check the preconditions for a mode switch without changing anything
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus mode plan --to zookeeper --zookeeper zk1:2181,zk2:2181")]
 pub(crate) struct ModePlanCommand {
@@ -55,30 +56,31 @@ pub(crate) struct ModePlanCommand {
     target: Target,
 }
 
-/// Move the metadata to the other mode while the cluster serves
+/// Migrate the cluster to the other coordination mode without downtime
 #[derive(Debug, Args)]
-#[command(
-    after_help = "No server is restarted. A local cluster gets an ensemble of its own where it needs one.\n\n\
-                  Examples:\n  janus mode switch --to zookeeper\n  janus mode switch --to raft"
-)]
+#[command(after_help = "Servers are not restarted. For a local cluster, a ZooKeeper ensemble is \
+                  started if needed.\n\nExamples:\n  janus mode switch --to zookeeper\n  janus \
+                  mode switch --to raft")]
 pub(crate) struct ModeSwitchCommand {
     #[command(flatten)]
     target: Target,
-    /// Give up after so many seconds; the switch itself goes on, or is cancelled with `janus mode abort`
+    /// Maximum time to wait, in seconds. After a timeout the switch continues unless you run `janus
+    /// mode abort`
     #[arg(long, default_value_t = 60, value_name = "SECONDS")]
     timeout: u64,
 }
 
-/// Cancel a switch that has not happened yet
+/// Abort a mode switch that has not been committed
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus mode abort")]
 pub(crate) struct ModeAbortCommand {}
 
-/// Go on without the store of the metadata, when it is lost for good
+/// Recover a cluster whose metadata store is permanently lost
 #[derive(Debug, Args)]
 #[command(
-    after_help = "The controllers that run form a new quorum, which begins with the newest copy that any server \
-                  has. The cluster is in raft mode then.\n\nExample:\n  janus mode recover"
+    after_help = "The running controllers form a new quorum from the most recent copy of the \
+                  metadata on any server. The recovered cluster runs in raft mode.\n\nExample:\n  \
+                  janus mode recover"
 )]
 pub(crate) struct ModeRecoverCommand {
     #[command(flatten)]
@@ -87,10 +89,10 @@ pub(crate) struct ModeRecoverCommand {
 
 #[derive(Debug, Args)]
 struct Target {
-    /// The mode to switch to
+    /// Target mode
     #[arg(long, value_enum)]
     to: To,
-    /// The ensemble, for `--to zookeeper`
+    /// ZooKeeper connection string, for `--to zookeeper`
     #[arg(long, value_name = "HOST:PORT,...")]
     zookeeper: Option<String>,
 }
@@ -171,14 +173,14 @@ impl Mode {
                 let after = Seen::ask(&controllers).await?.hint;
                 if after.generation > before.hint.generation {
                     bail!(
-                        "too late: the cluster has switched, and is in {} mode now",
+                        "cannot abort: the cluster has already switched to {} mode",
                         after.home.mode()
                     );
                 }
                 let document = serde_json::json!({ "aborted": before.hint.target.is_some() });
                 Ok(common.output().say(&document, || match before.hint.target {
-                    Some(target) => format!("the switch to {} is cancelled", target.mode()),
-                    None => "there was no switch to cancel".into(),
+                    Some(target) => format!("cancelled the switch to {}", target.mode()),
+                    None => "no switch is in progress".into(),
                 })?)
             }
         }
@@ -189,8 +191,8 @@ impl ModeStatusCommand {
     async fn run(self, common: &Common) -> Result<()> {
         let local = common.local()?;
         if self.write && local.is_none() {
-            let reason = "--write changes the files of a cluster on this machine; elsewhere set \
-                          zookeeper.connect or controller.quorum.voters by hand";
+            let reason = "--write requires a local cluster; for a remote cluster, update \
+                          zookeeper.connect or controller.quorum.voters manually";
             return Err(crate::Usage::new(reason).into());
         }
         let mut status = Seen::ask(&Controllers::find(common).await?).await?.status();
@@ -199,7 +201,7 @@ impl ModeStatusCommand {
         }
         common.output().show(&status, || table(&status))?;
         if self.write && !status.outdated.is_empty() {
-            common.output().note("these lines have been replaced");
+            common.output().note("the outdated settings were replaced");
         }
         Ok(())
     }
@@ -213,12 +215,12 @@ impl ModePlanCommand {
             if common.local()?.is_none() {
                 return Err(crate::Usage::new(NAME_ENSEMBLE).into());
             }
-            common.output().note("the switch itself starts an ensemble on this machine");
+            common.output().note("the switch will start a ZooKeeper ensemble on this machine");
         }
         let reply = change(&controllers, &self.target.to.to_string(), &connect, true).await?;
         let plan = Plan::new(self.target.to, reply);
         common.output().show(&plan, || plan.table())?;
-        if plan.possible { Ok(()) } else { bail!("the cluster cannot switch yet") }
+        if plan.possible { Ok(()) } else { bail!("the preconditions for the switch are not met") }
     }
 }
 
@@ -251,7 +253,7 @@ impl ModeSwitchCommand {
         let connect = match self.target.zookeeper {
             Some(connect) => connect,
             None if to == To::ZooKeeper && from != Coordination::ZooKeeper => {
-                progress.set_message("starting an ensemble");
+                progress.set_message("starting a ZooKeeper ensemble");
                 own_ensemble(common).await?
             }
             None => String::new(),
@@ -286,10 +288,10 @@ pub(super) async fn switch(
         }
         seen.step().into_iter().for_each(&say);
         if Instant::now() >= deadline {
-            let why = seen.problem().unwrap_or_else(|| "the copy is not complete".into());
+            let why = seen.problem().unwrap_or_else(|| "the metadata copy is not complete".into());
             bail!(
-                "not switched after {} s: {why}; it goes on by itself, `janus mode status` shows how far, \
-                 `janus mode abort` cancels it",
+                "the switch did not complete within {} s: {why}; it continues in the background; \
+                 monitor it with `janus mode status`, or cancel it with `janus mode abort`",
                 limit.as_secs()
             );
         }
@@ -300,12 +302,16 @@ pub(super) async fn switch(
 
 impl fmt::Display for Switched {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let freeze = self.freeze_ms.map_or("a moment".into(), |it| format!("{it} ms"));
+        let freeze = self.freeze_ms.map_or("an unknown time".into(), |it| format!("{it} ms"));
         write!(
             f,
-            "switched from {} to {}, generation {}: nobody decided for {freeze}, {} commands waited, {} \
-             partitions without a leader",
-            self.from, self.to, self.generation, self.queued, self.leaderless_partitions
+            "switched from {} to {}, generation {}: metadata writes paused for {freeze}, {} \
+             queued, {} without a leader",
+            self.from,
+            self.to,
+            self.generation,
+            plural(self.queued, "command"),
+            plural(self.leaderless_partitions, "partition")
         )
     }
 }
@@ -332,7 +338,7 @@ impl Seen {
         loop {
             match Self::ask_once(controllers).await {
                 None if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
-                seen => return seen.context("no controller says where the metadata is"),
+                seen => return seen.context("no controller reported the current metadata store"),
             }
         }
     }
@@ -369,9 +375,9 @@ impl Seen {
     fn step(&self) -> Option<String> {
         let (active, target) = (self.active.as_ref()?, self.hint.target.as_ref()?);
         Some(format!(
-            "copying to {}: {} records, up to {} of {}",
+            "copying metadata to {}: {}, offset {} of {}",
             target.mode(),
-            active.records_copied,
+            plural(active.records_copied, "record"),
             active.copied_offset,
             active.decided_offset
         ))
@@ -479,7 +485,7 @@ async fn change(
             }
         }
         if Instant::now() >= deadline {
-            bail!("no controller is active; look with `janus status`");
+            bail!("no controller is active; run `janus status` for details");
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
@@ -504,15 +510,18 @@ fn table(status: &Status) -> Table {
     table.title(format!("mode {}{connect}, generation {}", status.mode, status.generation));
     let mut footer = Vec::new();
     if !status.outdated.is_empty() {
-        footer
-            .push("from before the switch (`janus mode status --write` replaces them):".to_owned());
+        footer.push(
+            "outdated settings from before the switch (update them with `janus mode status \
+                   --write`):"
+                .to_owned(),
+        );
         let lines = status.outdated.iter();
         footer.extend(lines.map(|it| format!("{}:{}: {}", it.file, it.line, it.found)));
     }
     if let Some(switch) = &status.switch {
-        let waits = switch.waits_for.as_ref().map(|it| format!("; waits: {it}"));
+        let waits = switch.waits_for.as_ref().map(|it| format!("; waiting: {it}"));
         footer.push(format!(
-            "a switch to {} is under way: copied up to {} of {}{}",
+            "a switch to {} is in progress: copied up to offset {} of {}{}",
             switch.to,
             switch.copied_offset,
             switch.decided_offset,

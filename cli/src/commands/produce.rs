@@ -20,6 +20,7 @@ use serde_json::json;
 use crate::arguments::{Common, key_value};
 use crate::escapes::unescape;
 use client::Work;
+use client::words::plural;
 
 /// A line longer than this is no record: brokers take 1 MiB by default.
 const LINE_BYTES_MAX: u64 = 64 << 20;
@@ -30,28 +31,30 @@ const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(5);
 /// The client that watches the producer gives up first, because it knows the reason.
 const GRACE: Duration = Duration::from_secs(5);
 
-/// Write lines to a topic, one record each
+/// Produce records to a topic, one per input line
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  echo hello | janus produce orders\n  \
     printf 'k1:a\\nk2:b\\n' | janus produce orders --key-separator : --header source=shell")]
 pub(crate) struct Produce {
+    /// Topic name
     topic: String,
     /// Read lines from a file instead of stdin
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
-    /// What stands before the first C of a line is the record's key; \\t is a tab
+    /// Split each line into key and value at the first occurrence of C; use \t for a tab
     #[arg(long, value_name = "C", value_parser = |text: &str| Ok::<_, Infallible>(unescape(text)))]
     key_separator: Option<String>,
-    /// A header of every record; may be repeated
+    /// Header to add to every record (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     header: Vec<(String, String)>,
-    /// Only to this partition [default: by key]
+    /// Partition to produce to [default: chosen by key]
     #[arg(long, value_name = "P")]
     partition: Option<i32>,
-    /// How many replicas must have a record before it counts: all, 1 or 0
+    /// Acknowledgements required for each write: all in-sync replicas (all), the leader (1) or none
+    /// (0)
     #[arg(long, default_value = "all", value_parser = ["all", "-1", "0", "1"])]
     acks: String,
-    /// none, gzip, snappy, lz4 or zstd
+    /// Compression codec
     #[arg(long, default_value = "none", value_parser = ["none", "gzip", "snappy", "lz4", "zstd"])]
     compression: String,
 }
@@ -112,11 +115,17 @@ impl Produce {
         let sent = counts.sent.load(Ordering::Relaxed);
         let acknowledged = counts.acknowledged.load(Ordering::Relaxed);
         let document = json!({ "topic": topic, "sent": sent, "acknowledged": acknowledged });
-        common.output().say(&document, || format!("{acknowledged} records acknowledged"))?;
+        common
+            .output()
+            .say(&document, || format!("{} acknowledged", plural(acknowledged, "record")))?;
         let failure = || counts.failure.get().map(|it| anyhow!("{it}"));
         match gave_up.or_else(failure) {
             Some(reason) if acknowledged < sent => {
-                bail!("{} of {sent} records were not acknowledged: {reason:#}", sent - acknowledged)
+                bail!(
+                    "{} of {} not acknowledged: {reason:#}",
+                    sent - acknowledged,
+                    plural(sent, "record")
+                )
             }
             Some(reason) => Err(reason),
             None => Ok(()),
@@ -141,7 +150,7 @@ impl Produce {
             .set("allow.auto.create.topics", "true")
             .set_log_level(rdkafka::config::RDKafkaLogLevel::Critical)
             .create_with_context(deliveries.clone())
-            .context("make a producer")?;
+            .context("cannot create the producer")?;
         let counts = &deliveries.0;
         let mut lines = self.lines()?;
         let mut line = Vec::new();
@@ -150,13 +159,14 @@ impl Produce {
             counts.sent.fetch_add(1, Ordering::Relaxed);
         }
         // Each record has its own limit.
-        producer.flush(limit + GRACE).context("wait for the acknowledgements")
+        producer.flush(limit + GRACE).context("cannot flush the producer")
     }
 
     fn lines(&self) -> Result<Box<dyn BufRead>> {
         Ok(match &self.file {
             Some(path) => {
-                let file = File::open(path).with_context(|| format!("read {}", path.display()))?;
+                let file =
+                    File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
                 Box::new(BufReader::new(file))
             }
             None => Box::new(BufReader::new(std::io::stdin())),
@@ -186,7 +196,8 @@ impl Produce {
                     std::thread::sleep(QUEUE_FULL_PAUSE);
                 }
                 Err((error, _)) => {
-                    return Err(error).with_context(|| format!("write to topic '{}'", self.topic));
+                    return Err(error)
+                        .with_context(|| format!("cannot write to topic '{}'", self.topic));
                 }
             }
         }
@@ -196,11 +207,15 @@ impl Produce {
 /// Reads one line without its end; false at the end of the input.
 fn read_line(lines: &mut dyn BufRead, line: &mut Vec<u8>) -> Result<bool> {
     line.clear();
-    let read = lines.take(LINE_BYTES_MAX).read_until(b'\n', line).context("read a line")?;
+    let read =
+        lines.take(LINE_BYTES_MAX).read_until(b'\n', line).context("cannot read the input")?;
     if line.last() == Some(&b'\n') {
         line.pop();
     } else if read as u64 == LINE_BYTES_MAX {
-        bail!("a line is longer than {LINE_BYTES_MAX} bytes; records are lines of text");
+        bail!(
+            "an input line is longer than {LINE_BYTES_MAX} bytes; the input must have one record \
+             per line"
+        );
     }
     Ok(read > 0)
 }

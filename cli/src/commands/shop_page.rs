@@ -27,7 +27,7 @@ pub(crate) struct Page {
 /// Says where the page will be.
 pub(crate) async fn announce(output: &Output) -> Result<Address> {
     let address = bind_beside().await?;
-    output.note(format!("The shop and its cluster: {}#shop", address.url));
+    output.note(format!("Demo console: {}#shop", address.url));
     Ok(address)
 }
 

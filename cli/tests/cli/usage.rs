@@ -23,7 +23,7 @@ fn a_mistyped_word_exits_with_2_and_a_suggestion() {
     assert!(fails("config explain min.insync.replica", 2).contains("min.insync.replicas"));
     assert!(fails("up --set log.segment.byte=1", 2).contains("log.segment.bytes"));
     let error = fails("up --set log.segment.bytes=1GB", 2);
-    assert!(error.contains("; write log.segment.bytes=1073741824"), "{error}");
+    assert!(error.contains("; use log.segment.bytes=1073741824"), "{error}");
     assert!(fails("kill brokr 1", 2).contains("broker"));
     assert!(fails("consume orders --format %x", 2).contains("%x"));
 }
@@ -42,7 +42,7 @@ fn a_cluster_that_nobody_named_is_named_before_it_is_talked_to() {
     let mut command = janus("topics list");
     let command = command.current_dir(folder.path()).env("XDG_CONFIG_HOME", folder.path());
     let error = String::from_utf8(command.output().unwrap().stderr).unwrap();
-    assert!(error.contains("janus-data: talking to localhost:9092"), "{error}");
+    assert!(error.contains("janus-data; connecting to localhost:9092"), "{error}");
 }
 
 #[test]
@@ -58,14 +58,14 @@ fn saved_clusters_have_names_and_ask_before_they_lose_anything() {
     assert!(run("topics list --context shop", 2).contains("janus context add shop"));
     assert!(run("context add shop", 2).contains("--bootstrap"));
     run("context add shop --bootstrap 127.0.0.1:1 --ask", 0);
-    assert!(run("topics list --context shap", 2).contains("only shop"));
-    assert!(run("topics list --context shop", 1).contains("no answer from 127.0.0.1:1"));
+    assert!(run("topics list --context shap", 2).contains("available contexts: shop"));
+    assert!(run("topics list --context shop", 1).contains("no response from 127.0.0.1:1"));
     assert!(
         run("topics delete orders --context shop", 2).contains("Delete orders on 127.0.0.1:1?")
     );
-    assert!(run("topics delete orders --context shop --yes", 1).contains("no answer from"));
+    assert!(run("topics delete orders --context shop --yes", 1).contains("no response from"));
     run("context use shop", 0);
-    assert!(run("topics list", 1).contains("no answer from 127.0.0.1:1"));
+    assert!(run("topics list", 1).contains("no response from 127.0.0.1:1"));
     assert!(run("context list -o plain", 0).contains("shop\t127.0.0.1:1\tyes\tyes"));
     run("context remove shop", 0);
     assert_eq!(run("context list -o json", 0).lines().last(), Some("[]"));
@@ -116,7 +116,7 @@ fn a_directory_is_formatted_once() {
     assert_eq!(formatted[0]["cluster_id"], id.trim());
     assert_eq!(formatted[0]["node_id"], 7);
     assert!(data.join("meta.properties").exists());
-    assert!(fails(&line, 1).contains("formatted already"));
+    assert!(fails(&line, 1).contains("already formatted"));
     assert_eq!(prints(&format!("{line} --ignore-formatted -o json")).trim(), "[]");
     let wrong = format!("format --config {} --cluster-id short", config.display());
     assert!(fails(&wrong, 2).contains("22"));
@@ -167,6 +167,6 @@ fn a_typo_in_an_experiment_is_refused_with_its_line_and_what_was_meant() {
     let error = fails(&format!("lab run {shown}"), 2);
     assert!(error.contains(&format!("line {line}: unknown key 'log.segment.byte'")), "{error}");
     std::fs::write(&file, text.replace("at_s = 1\n", "at_s = 6000\n")).unwrap();
-    assert!(fails(&format!("lab run {shown}"), 2).contains("lower rate"));
+    assert!(fails(&format!("lab run {shown}"), 2).contains("reduce rate"));
     assert!(fails("lab run leader-kil", 2).contains("did you mean 'leader-kill'?"));
 }

@@ -1,4 +1,4 @@
-# One server, written for the image `apache/kafka`.
+# A single server, configured as for the `apache/kafka` image.
 
 services:
   broker:

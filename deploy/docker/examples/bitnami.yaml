@@ -1,4 +1,4 @@
-# Three servers and a job that makes a topic, written for the image `bitnami/kafka`.
+# Three servers and a job that creates a topic, configured as for the `bitnami/kafka` image.
 
 services:
   kafka-0:

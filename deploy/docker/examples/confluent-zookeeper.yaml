@@ -1,4 +1,4 @@
-# Three brokers on ZooKeeper, written for the image `confluentinc/cp-kafka` of version 7.
+# Three brokers with ZooKeeper, configured as for version 7 of the `confluentinc/cp-kafka` image.
 
 services:
   zookeeper:

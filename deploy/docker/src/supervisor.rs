@@ -17,11 +17,14 @@ const PATIENCE: Duration = Duration::from_secs(7);
 /// Runs both until they have ended, and returns the status to exit with. A broker leaves its cluster
 /// in order only while there are controllers, so it is stopped first.
 pub async fn run(mut controller: Command, mut broker: Command) -> Result<u8> {
-    let mut terminate = signal(SignalKind::terminate()).context("wait for SIGTERM")?;
-    let mut interrupt = signal(SignalKind::interrupt()).context("wait for SIGINT")?;
+    let mut terminate =
+        signal(SignalKind::terminate()).context("cannot install the SIGTERM handler")?;
+    let mut interrupt =
+        signal(SignalKind::interrupt()).context("cannot install the SIGINT handler")?;
     // A terminal sends Ctrl-C to its whole process group, and the broker has to be stopped first.
-    let mut controller = controller.process_group(0).spawn().context("start janus-controller")?;
-    let mut broker = broker.process_group(0).spawn().context("start janus-broker")?;
+    let mut controller =
+        controller.process_group(0).spawn().context("cannot start janus-controller")?;
+    let mut broker = broker.process_group(0).spawn().context("cannot start janus-broker")?;
     let failed = tokio::select! {
         _ = terminate.recv() => None,
         _ = interrupt.recv() => None,
@@ -32,9 +35,10 @@ pub async fn run(mut controller: Command, mut broker: Command) -> Result<u8> {
         Ok(status) => code(status?),
         Err(_) => {
             eprintln!(
-                "janus-server: the broker gets no leave to stop; its next start looks through its logs"
+                "janus-server: controlled shutdown timed out; killing the broker, which will \
+                 recover its logs at the next startup"
             );
-            broker.kill().await.context("stop the broker")?;
+            broker.kill().await.context("cannot stop the broker")?;
             0
         }
     };
@@ -46,9 +50,9 @@ pub async fn run(mut controller: Command, mut broker: Command) -> Result<u8> {
 async fn stop(child: &mut Child) -> Result<ExitStatus> {
     // One that has ended has no id any more.
     if let Some(id) = child.id().and_then(|id| Pid::from_raw(id.cast_signed())) {
-        kill_process(id, Signal::TERM).context("stop a program")?;
+        kill_process(id, Signal::TERM).context("cannot stop the server process")?;
     }
-    child.wait().await.context("wait for a program")
+    child.wait().await.context("cannot wait for the server process")
 }
 
 /// As shells say it: 128 and the signal that ended a program.

@@ -40,29 +40,29 @@ pub fn prepare(
     let text = match fs::read_to_string(&meta) {
         Ok(text) => text,
         Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
-        Err(error) => return Err(error).with_context(|| format!("read {}", meta.display())),
+        Err(error) => return Err(error).with_context(|| format!("cannot read {}", meta.display())),
     };
     if text.lines().any(|line| line.trim() == "version=0") {
         bail!(
-            "{} holds the data of an Apache Kafka broker (ZooKeeper mode); give this container an \
-             empty volume, and copy the records with clients, such as MirrorMaker",
+            "{} contains the data of an Apache Kafka broker (ZooKeeper mode); use an empty volume \
+             and migrate the records with a tool such as MirrorMaker",
             base.display()
         );
     }
     let folder = match (text.is_empty(), both, role) {
         (false, false, _) => base.to_owned(),
         (false, true, _) => bail!(
-            "{} belongs to a container with one role; set process.roles to that role, or use another \
-             volume",
+            "{} was formatted by a single-role container; set process.roles to that role, or use \
+             a different volume",
             base.display()
         ),
         (true, _, Role::Broker) => base.join("broker"),
         (true, _, Role::Controller) => base.join("controller"),
     };
     if let Err(error) = fs::create_dir_all(&folder) {
-        let advice = "let the user that this container runs as write there, or name that folder's \
-                      owner as the container's user";
-        return Err(error).with_context(|| format!("make {}; {advice}", folder.display()));
+        let advice = "make the volume writable by the container's user, or run the container as \
+                      the volume's owner";
+        return Err(error).with_context(|| format!("cannot create {}; {advice}", folder.display()));
     }
     match directory::format(&folder, cluster_id, node_id, Uuid::new_v4()) {
         // Whether it is the right cluster and node is what the program itself looks at.
@@ -141,7 +141,7 @@ mod tests {
         let found = prepare(volume.path(), Role::Broker, false, cluster(), 1).unwrap();
         assert_eq!(found, volume.path());
         let error = prepare(volume.path(), Role::Broker, true, cluster(), 1).unwrap_err();
-        assert!(error.to_string().contains("a container with one role"), "{error}");
+        assert!(error.to_string().contains("a single-role container"), "{error}");
     }
 
     #[test]

@@ -55,7 +55,7 @@ fn the_page_shows_a_cluster_of_apache_kafka() {
     let address: Value = serde_json::from_str(&line).unwrap();
     let url = address["url"].as_str().unwrap();
     let browser = Browser::open(url);
-    browser.wait_for("everything is well", &contains("Every replica is in sync"));
+    browser.wait_for("everything is well", &contains("All replicas are in sync"));
     let pictures = std::env::var_os("JANUS_PICTURES").map(PathBuf::from);
     for view in ["", "topics", "groups", "group/readers", "mode", "topic/orders"] {
         look_at(&browser, url, view, pictures.as_deref());

@@ -34,30 +34,35 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
     );
     for (role, text, overrides, expected) in [
         (Role::Broker, "listner=x\n", "", ":5: unknown key 'listner'; did you mean 'listeners'?"),
-        (Role::Broker, "log.segment.bytes=1GB\n", "", "; write log.segment.bytes=1073741824"),
-        (Role::Broker, "process.roles=controller\n", "", "; start this file with janus-controller"),
+        (Role::Broker, "log.segment.bytes=1GB\n", "", "; use log.segment.bytes=1073741824"),
+        (Role::Broker, "process.roles=controller\n", "", "; run janus-controller with this file"),
         (
             Role::Broker,
             "advertised.listeners=PLAINTEXT://0.0.0.0:1\n",
             "",
-            ":5: advertised.listeners: 0.0.0.0 of listener PLAINTEXT can be reached by nobody; set",
+            ":5: advertised.listeners: listener PLAINTEXT cannot advertise the non-routable address 0.0.0.0; set",
         ),
         (
             Role::Broker,
             "",
             "--override num.partitions=0",
             "--override num.partitions=0: Invalid value 0 for configuration num.partitions: Value \
-             must be at least 1; choose a number: at least 1; the default is 1",
+             must be at least 1; valid range: at least 1; the default is 1",
         ),
         (Role::Controller, "num.partitions=x\nnum.partition=1\n", "", ":6: unknown key"),
-        (Role::Controller, "broker.session.timeout.ms=1\n", "", ":5: broker.session.timeout.ms is"),
+        (
+            Role::Controller,
+            "broker.session.timeout.ms=1\n",
+            "",
+            ":5: broker.session.timeout.ms (1) must",
+        ),
         (
             Role::Controller,
             "zookeeper.connect=zk:1\n",
             "",
-            "are both set: these are two modes; keep",
+            "are both set, but they select different modes; keep",
         ),
-        (Role::Controller, "process.roles=broker\n", "", "; start this file with janus-broker"),
+        (Role::Controller, "process.roles=broker\n", "", "; run janus-broker with this file"),
         (
             Role::Controller,
             "janus.cluster.secret.file=/nonexistent\n",
@@ -89,12 +94,12 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
         format.success();
         let stderr = server(role).argument(&file).run().failure(2);
         assert!(stderr.contains(":5: janus.cluster.secret.file: "), "{stderr}");
-        assert!(stderr.contains("; write one with"), "{stderr}");
+        assert!(stderr.contains("; generate a secret with"), "{stderr}");
         std::fs::remove_dir_all(&data).unwrap();
     }
     for role in [Role::Broker, Role::Controller] {
         let stderr = server(role).argument(folder.path()).run().failure(2);
-        assert!(stderr.contains("this is a directory, not a file; name the"), "{stderr}");
+        assert!(stderr.contains("the path is a directory, not a file; specify the"), "{stderr}");
         let missing = folder.path().join("missing");
         let stderr = server(role).argument(missing).run().failure(2);
         assert!(stderr.contains("missing: cannot read the file"), "{stderr}");

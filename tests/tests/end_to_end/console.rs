@@ -43,7 +43,7 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
         let leader = cluster.leader("orders", 0);
         let (_console, url) = console(cluster, "--port 0 --allow-changes");
         let browser = Browser::open(&url);
-        browser.wait_for("everything is well", &contains("Every replica is in sync"));
+        browser.wait_for("everything is well", &contains("All replicas are in sync"));
         // A page that loads again forgets this.
         browser.evaluate("(window.isTheSame = true)");
         let killed = Instant::now();
@@ -57,7 +57,7 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
         ));
         assert_ne!(cluster.leader("orders", 0), leader);
         browser.click(&format!("[aria-label='Start broker {leader}']"));
-        browser.wait_for("it is back", &contains("All is well"));
+        browser.wait_for("it is back", &contains("Healthy"));
         assert_eq!(browser.evaluate("window.isTheSame"), true);
     });
 }
@@ -115,24 +115,24 @@ fn a_page_goes_on_when_its_command_or_its_cluster_was_restarted() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         let (first, url) = console(cluster, "--port 0");
         let browser = Browser::open(&format!("{url}#shop"));
-        browser.wait_for("there is no shop here", &contains("No shop is open"));
+        browser.wait_for("there is no shop here", &contains("The demo is not running"));
         browser.click("#path a");
-        browser.wait_for("the first view", &contains("All is well"));
+        browser.wait_for("the first view", &contains("Healthy"));
         let is_live = "document.getElementById('live').textContent.startsWith('live')";
         browser.wait_for("the page is live", is_live);
         first.interrupt();
         first.finish();
         browser.wait_for(
             "it says so",
-            "document.getElementById('live').textContent.includes('no connection')",
+            "document.getElementById('live').textContent.includes('disconnected')",
         );
         let port = host(&url).rsplit(':').next().unwrap();
         let (_second, _) = console(cluster, &format!("--port {port}"));
         browser.wait_for("it is live again", is_live);
         cluster.json("down");
-        browser.wait_for("it says so", &contains("No broker answers"));
+        browser.wait_for("it says so", &contains("No broker is reachable"));
         cluster.json("up --detach");
-        browser.wait_for("the cluster is back", &contains("All is well"));
+        browser.wait_for("the cluster is back", &contains("Healthy"));
     });
 }
 
@@ -165,11 +165,11 @@ fn top_says_the_same_in_a_terminal() {
         cluster.create_topic("orders", 3, &[]);
         eventually("all is well", || {
             let text = cluster.janus("top").success();
-            (text.contains("All is well") && text.contains("orders")).then_some(())
+            (text.contains("Healthy") && text.contains("orders")).then_some(())
         });
         let view = cluster.json("top");
         assert_eq!((&view["coordination"]["mode"], &view["offline"]), (&"raft".into(), &0.into()));
         let nobody = janus("top --bootstrap 127.0.0.1:1").run().failure(1);
-        assert!(nobody.contains("no broker answers"), "{nobody}");
+        assert!(nobody.contains("no broker is reachable"), "{nobody}");
     });
 }

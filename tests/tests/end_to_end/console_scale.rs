@@ -85,12 +85,12 @@ fn soak_a_cluster_with_ten_thousand_partitions_is_shown_at_once() {
         let began = Instant::now();
         let browser = Browser::open(&url);
         let opened = began.elapsed();
-        browser.wait_for("the first view", &contains("Every replica is in sync"));
+        browser.wait_for("the first view", &contains("All replicas are in sync"));
         let shown = began.elapsed();
         browser.go("about:blank");
         let again = Instant::now();
         browser.go(&url);
-        browser.wait_for("the first view", &contains("Every replica is in sync"));
+        browser.wait_for("the first view", &contains("All replicas are in sync"));
         report(format!(
             "  first view after {} ms (the browser itself: {} ms), again after {} ms",
             shown.as_millis(),
@@ -123,7 +123,7 @@ fn pictures_of_every_view() {
         }
         let (_page, url) = console(cluster, "--port 0 --allow-changes");
         let browser = Browser::open(&url);
-        browser.wait_for("the first view", &contains("Every replica is in sync"));
+        browser.wait_for("the first view", &contains("All replicas are in sync"));
         for view in ["", "topics", "topic/orders", "groups", "group/readers", "mode", "shop"] {
             look_at(&browser, &url, view, Some(&folder));
         }

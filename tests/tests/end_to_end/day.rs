@@ -68,7 +68,10 @@ fn a_day_with_it() {
         let status = problem(cluster, "54 partitions have fewer in-sync replicas");
         assert_eq!(status["health"], "failing");
         let refused = cluster.janus("produce orders --timeout 4").input("d\n").run().failure(1);
-        assert!(refused.contains("has 1 in-sync replica, 2 are needed"), "{refused}");
+        assert!(
+            refused.contains("has 1 in-sync replica, but min.insync.replicas is 2"),
+            "{refused}"
+        );
         cluster.json("start all");
         healthy(cluster);
 

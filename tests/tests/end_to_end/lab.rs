@@ -122,7 +122,10 @@ fn an_interrupted_run_gives_somebodys_cluster_back_whole() {
             run.argument("--out").argument(folder.path().join("out"))
         };
         let refused = run().run().failure(2);
-        assert!(refused.contains("Ours runs already. Break its servers on purpose?"), "{refused}");
+        assert!(
+            refused.contains("Ours is an existing cluster. Inject faults into its servers?"),
+            "{refused}"
+        );
         let run = run().words("--yes").start();
         let brokers = || cluster.status()["brokers"].as_array().unwrap().clone();
         eventually("a broker is paused", || {

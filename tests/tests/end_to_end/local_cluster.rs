@@ -206,13 +206,13 @@ fn a_wait_says_what_for_and_ends() {
     folder.run(
         "up --detach --port 0 --brokers 1 --controllers 1 --set offsets.topic.replication.factor=3",
     );
-    let reason = "offsets.topic.replication.factor is 3, but only 1 brokers run";
+    let reason = "offsets.topic.replication.factor is 3, but the cluster has only 1 live broker";
     let error = folder.fail("groups describe billing --timeout 15", 1);
     assert!(
         error.contains(&format!("waiting: group 'billing' has no coordinator: {reason}")),
         "{error}"
     );
-    assert!(error.contains("nothing changed for 15 s (--timeout)"), "{error}");
+    assert!(error.contains("timed out after 15 s without progress (--timeout)"), "{error}");
 
     folder.run("topics create orders");
     folder.run("kill controller 101");

@@ -32,16 +32,16 @@ fn a_visitor_cuts_the_network_and_nothing_is_lost() {
     let browser = Browser::open(url);
     let says =
         |text: &str| format!("document.getElementById('main').textContent.includes('{text}')");
-    browser.click("[aria-label='Cut the network']");
-    browser.wait_for("it is cut", &says("is cut off"));
+    browser.click("[aria-label='Partition the network']");
+    browser.wait_for("it is cut", &says("is isolated"));
     // The others take over what it led.
-    browser.wait_for("it leads nothing", &says("takes 0 parts"));
-    browser.click("[aria-label='Mend the network']");
+    browser.wait_for("it leads nothing", &says("leads 0 partitions"));
+    browser.click("[aria-label='Restore the network']");
     browser.wait_for(
         "it is whole",
-        "document.querySelector(\"[aria-label='Cut the network']\") != null",
+        "document.querySelector(\"[aria-label='Partition the network']\") != null",
     );
-    browser.wait_for("nothing is lost", &says("Nothing lost"));
+    browser.wait_for("nothing is lost", &says("No data lost"));
     shop.interrupt();
     let (_, said) = shop.finish();
     assert!(said.iter().any(|line| line.contains("\"lost\":0,")), "{said:#?}");

@@ -78,7 +78,7 @@ pub(crate) fn assigned(bootstrap: &str, topic: &str, partitions: i32) -> Result<
     let mut config = client::config(bootstrap, &settings());
     // Nobody joins a group, but librdkafka wants to know one.
     config.set("group.id", "bench");
-    let consumer: BaseConsumer = config.create().context("cannot make a Kafka consumer")?;
+    let consumer: BaseConsumer = config.create().context("cannot create a Kafka consumer")?;
     let mut list = TopicPartitionList::new();
     for partition in 0..partitions {
         list.add_partition_offset(topic, partition, Offset::Beginning)?;
@@ -124,7 +124,9 @@ pub(crate) fn consume(
     }
     match trouble {
         // It came to an end all the same: librdkafka has tried again.
-        Some(error) if guard.received() == 0 => Err(error).context("the consumer got nothing"),
+        Some(error) if guard.received() == 0 => {
+            Err(error).context("the consumer received no records")
+        }
         _ => Ok(Received { guard, latency_us }),
     }
 }

@@ -45,7 +45,10 @@ impl Guard {
                 self.stepped_back += 1;
             }
             self.example.get_or_insert_with(|| {
-                format!("partition {partition} gave {} where {next} was due", header.sequence)
+                format!(
+                    "partition {partition} returned sequence {}, expected {next}",
+                    header.sequence
+                )
             });
         }
         *next = (*next).max(header.sequence + 1);
@@ -61,16 +64,20 @@ impl Guard {
     pub(crate) fn complaint(&self, acknowledged: u64) -> Option<String> {
         let missing = acknowledged.saturating_sub(self.received);
         let wrong = [
-            (missing, "did not come"),
-            (self.skipped, "were skipped"),
-            (self.stepped_back, "came again or late"),
-            (self.foreign, "were nobody's"),
+            (missing, "missing"),
+            (self.skipped, "skipped"),
+            (self.stepped_back, "duplicated or reordered"),
+            (self.foreign, "unrecognized"),
         ];
         let wrong = wrong.iter().filter(|(count, _)| *count > 0);
         let wrong: Vec<String> = wrong.map(|(count, what)| format!("{count} {what}")).collect();
         let example = self.example.iter().map(|example| format!(" ({example})"));
         (!wrong.is_empty()).then(|| {
-            format!("of {acknowledged} records {}{}", wrong.join(", "), example.collect::<String>())
+            format!(
+                "{acknowledged} acknowledged, {}{}",
+                wrong.join(", "),
+                example.collect::<String>()
+            )
         })
     }
 }
@@ -97,13 +104,13 @@ mod tests {
 
     #[test]
     fn loss_repetition_and_order_are_seen() {
-        assert_eq!(after(&[(0, 0), (0, 1)]).unwrap(), "of 3 records 1 did not come");
+        assert_eq!(after(&[(0, 0), (0, 1)]).unwrap(), "3 acknowledged, 1 missing");
         let gap = after(&[(0, 0), (0, 2), (1, 0)]).unwrap();
-        assert_eq!(gap, "of 3 records 1 were skipped (partition 0 gave 2 where 1 was due)");
+        assert_eq!(gap, "3 acknowledged, 1 skipped (partition 0 returned sequence 2, expected 1)");
         let again = after(&[(0, 0), (0, 0), (0, 1)]).unwrap();
-        assert!(again.contains("1 came again or late"), "{again}");
+        assert!(again.contains("1 duplicated or reordered"), "{again}");
         let swapped = after(&[(0, 1), (0, 0), (0, 2)]).unwrap();
-        assert!(swapped.contains("1 were skipped, 1 came again or late"), "{swapped}");
+        assert!(swapped.contains("1 skipped, 1 duplicated or reordered"), "{swapped}");
     }
 
     #[test]
@@ -112,6 +119,6 @@ mod tests {
         let other = Header { run: 2, sequence: 0, intended_us: 0 };
         assert_eq!(guard.take(0, Values::new(32).value(0, other)), None);
         assert_eq!(guard.take(0, b"short"), None);
-        assert_eq!(guard.complaint(0).unwrap(), "of 0 records 2 were nobody's");
+        assert_eq!(guard.complaint(0).unwrap(), "0 acknowledged, 2 unrecognized");
     }
 }

@@ -197,7 +197,7 @@ impl Reader {
                 // Whoever asked may have given up.
                 let _ = sender.send(received);
             })
-            .context("start the consumer's thread")?;
+            .context("cannot start the consumer's thread")?;
         Ok(Self { result })
     }
 
@@ -211,7 +211,7 @@ impl Reader {
             match self.result.recv_timeout(Duration::from_millis(5)) {
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 Ok(Err(error)) => return Err(error),
-                Ok(Ok(_)) | Err(_) => bail!("the consumer ended before the load began"),
+                Ok(Ok(_)) | Err(_) => bail!("the consumer exited before the workload started"),
             }
         }
         Ok(())
@@ -225,7 +225,7 @@ impl Reader {
             bail!("interrupted");
         }
         match received.guard.complaint(records) {
-            Some(complaint) => bail!("void: {complaint}"),
+            Some(complaint) => bail!("record verification failed: {complaint}"),
             None => Ok(received),
         }
     }

@@ -97,7 +97,7 @@ impl Producer {
         let deliveries = Deliveries::default();
         let producer = client::config(bootstrap, &settings(load))
             .create_with_context(deliveries.clone())
-            .context("cannot make a Kafka producer")?;
+            .context("cannot create a Kafka producer")?;
         Ok(Self {
             producer,
             deliveries,
@@ -190,7 +190,7 @@ impl Producer {
                     self.deliveries.check(self.sent, shared)?;
                     self.producer.poll(Duration::from_millis(1));
                 }
-                Err((error, _)) => return Err(error).context("cannot send"),
+                Err((error, _)) => return Err(error).context("cannot send a record"),
             }
         }
         self.sent += 1;

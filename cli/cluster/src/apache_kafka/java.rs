@@ -129,7 +129,7 @@ mod tests {
         assert_eq!(options.version().unwrap(), "4.3.0");
         options.release = KafkaRelease::Kafka39;
         let error = options.version().unwrap_err().to_string();
-        assert!(error.contains("holds Apache Kafka 4.3.0, not 3.9"), "{error}");
+        assert!(error.contains("contains Apache Kafka 4.3.0, expected 3.9"), "{error}");
     }
 
     #[test]

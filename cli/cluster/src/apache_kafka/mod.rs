@@ -118,12 +118,12 @@ impl KafkaOptions {
         let libs = self.home.join("libs");
         let version = java::version_of(&libs).with_context(|| {
             format!(
-                "Apache Kafka {number} is not in {}; `make tools-test` fetches it",
+                "Apache Kafka {number} not found in {}; run `make tools-test` to download it",
                 self.home.display()
             )
         })?;
         if !version.starts_with(&format!("{number}.")) {
-            bail!("{} holds Apache Kafka {version}, not {number}", self.home.display());
+            bail!("{} contains Apache Kafka {version}, expected {number}", self.home.display());
         }
         Ok(version)
     }
@@ -140,7 +140,8 @@ impl KafkaCluster {
         let sizes = Sizes { brokers: options.brokers, controllers, zookeepers };
         let (servers, claims) =
             ports::choose(0, sizes).context("no free ports for Apache Kafka")?;
-        let folder = std::path::absolute(folder).context("find the current folder")?;
+        let folder =
+            std::path::absolute(folder).context("cannot determine the current directory")?;
         let cluster = Self { options, version, folder, servers, _claims: claims };
         for server in &cluster.servers {
             cluster.write_files(server)?;
@@ -196,7 +197,7 @@ impl KafkaCluster {
         let variables = variables.map(|(disk, library)| disk.variables(library));
         let process =
             Process::spawn(&program, arguments, variables.unwrap_or_default(), &self.log(id));
-        let process = process.with_context(|| format!("start {}", program.display()))?;
+        let process = process.with_context(|| format!("cannot start {}", program.display()))?;
         let server = self.servers.iter_mut().find(|server| server.id == id);
         server.expect("it was there a moment ago").process = Some(process);
         Ok(())
@@ -222,13 +223,13 @@ impl KafkaCluster {
                     // A broker of Kafka 3 does not start while ZooKeeper takes the one that was killed for
                     // alive. It has to be started again.
                     if !told.contains("NodeExistsException") {
-                        bail!("{id} of Apache Kafka ended before it served\n{told}");
+                        bail!("Apache Kafka {id} exited during startup\n{told}");
                     }
                     self.start(id)?;
                 }
                 if Instant::now() >= deadline {
                     let seconds = READY_TIMEOUT.as_secs();
-                    bail!("{id} of Apache Kafka does not serve after {seconds} s\n{told}");
+                    bail!("Apache Kafka {id} is not ready after {seconds} s\n{told}");
                 }
                 tokio::time::sleep(READY_POLL).await;
             }
@@ -248,25 +249,25 @@ impl KafkaCluster {
 
     /// SIGSTOP: the process is there and does nothing.
     pub async fn pause(&self, id: ServerId) -> Result<()> {
-        self.running(id)?.pause().await.with_context(|| format!("pause {id}"))
+        self.running(id)?.pause().await.with_context(|| format!("cannot pause {id}"))
     }
 
     /// SIGCONT.
     pub async fn resume(&self, id: ServerId) -> Result<()> {
-        self.running(id)?.resume().await.with_context(|| format!("resume {id}"))
+        self.running(id)?.resume().await.with_context(|| format!("cannot resume {id}"))
     }
 
     /// The process of a server that runs or is paused.
     pub fn running(&self, id: ServerId) -> Result<&Process> {
         let process = self.server(id)?.process.as_ref().filter(|process| process.is_alive());
         process.with_context(|| {
-            format!("{id} of Apache Kafka does not run\n{}", tail::of_log(&self.log(id)))
+            format!("Apache Kafka {id} is not running\n{}", tail::of_log(&self.log(id)))
         })
     }
 
     fn server(&self, id: ServerId) -> Result<&Server> {
         let server = self.servers.iter().find(|server| server.id == id);
-        server.with_context(|| format!("Apache Kafka has no {id} here"))
+        server.with_context(|| format!("the Apache Kafka cluster has no {id}"))
     }
 
     fn of_role(&self, role: Role) -> impl Iterator<Item = &Server> {
@@ -276,7 +277,7 @@ impl KafkaCluster {
     fn write_files(&self, server: &Server) -> Result<()> {
         let folder = server.id.folder(&self.folder);
         let data = folder.join("data");
-        fs::create_dir_all(&data).with_context(|| format!("create {}", data.display()))?;
+        fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
         let settings = properties::of_server(server, self);
         let settings = settings.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         let mut files = vec![(server.id.properties(&self.folder), settings)];
@@ -285,7 +286,7 @@ impl KafkaCluster {
             files.push((data.join("myid"), format!("{}\n", server.id.id)));
         }
         for (path, text) in files {
-            fs::write(&path, text).with_context(|| format!("write {}", path.display()))?;
+            fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
         }
         Ok(())
     }
@@ -299,12 +300,17 @@ impl KafkaCluster {
                 let (program, arguments) = line;
                 let mut process = tokio::process::Command::new(&program);
                 let output = process.args(arguments).kill_on_drop(true).output().await;
-                let output = output.with_context(|| format!("start {}", program.display()))?;
+                let output =
+                    output.with_context(|| format!("cannot start {}", program.display()))?;
                 let told = [output.stdout, output.stderr].concat();
                 match output.status.success() {
                     true => Ok(()),
                     false => {
-                        bail!("format {}: {}", server.id, String::from_utf8_lossy(&told).trim())
+                        bail!(
+                            "cannot format {}: {}",
+                            server.id,
+                            String::from_utf8_lossy(&told).trim()
+                        )
                     }
                 }
             }

@@ -152,17 +152,17 @@ impl Mapping {
         let mut mapping = BTreeMap::new();
         for part in given.split(',').filter(|part| !part.trim().is_empty()) {
             let Some((word, column)) = part.split_once('=') else {
-                return Err(wrong(format!("'{part}' is not of the form WORD=COLUMN")));
+                return Err(wrong(format!("'{part}' is not in the form FIELD=COLUMN")));
             };
             let (word, column) = (word.trim(), column.trim());
             let Some(role) = Role::ALL.into_iter().find(|role| role.word() == word) else {
-                return Err(wrong(format!("'{word}' is none of: {words}")));
+                return Err(wrong(format!("unknown field '{word}'; expected one of: {words}")));
             };
             if column.is_empty() {
-                return Err(wrong(format!("no column is named for the {role}")));
+                return Err(wrong(format!("missing column name for the {role}")));
             }
             if mapping.insert(role, column.to_owned()).is_some() {
-                return Err(wrong(format!("the {role} is given twice")));
+                return Err(wrong(format!("the {role} is mapped more than once")));
             }
         }
         Ok(Mapping(mapping))
@@ -193,7 +193,7 @@ impl Columns {
                     let Some(index) = exact.or_else(loose) else {
                         let given = format!("{role}={wanted}");
                         let problem = format!(
-                            "{} has no such column; it has: {}",
+                            "{} has no such column; available columns: {}",
                             path.display(),
                             names.join(", ")
                         );
@@ -260,7 +260,7 @@ impl Columns {
         match number(&text) {
             Some(number) => Ok(Some(number)),
             None => Err(format!(
-                "the {role} '{text}' in the column {} is no number; correct or remove the row",
+                "the {role} '{text}' in column {} is not a number; correct or remove the row",
                 self.name(role)
             )),
         }
@@ -328,10 +328,10 @@ mod tests {
     #[test]
     fn a_malformed_map_says_what_is_wrong() {
         for (given, expected) in [
-            ("customer", "WORD=COLUMN"),
-            ("costumer=a", "none of: customer"),
-            ("time=", "no column"),
-            ("time=a,time=b", "twice"),
+            ("customer", "FIELD=COLUMN"),
+            ("costumer=a", "expected one of: customer"),
+            ("time=", "missing column"),
+            ("time=a,time=b", "more than once"),
         ] {
             let error = Mapping::parse(given).unwrap_err().to_string();
             assert!(error.contains(expected), "{error}");

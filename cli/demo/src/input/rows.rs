@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use client::words::plural;
 use serde_json::Value;
 
 use super::InputError;
@@ -31,7 +32,7 @@ impl Format {
         first.push_str(&decode(&bytes));
         let first = first.trim_start_matches('\u{feff}').trim();
         if first.is_empty() {
-            let why = "its first line is empty".to_owned();
+            let why = "the first line is empty".to_owned();
             return Err(InputError::Empty { path: path.to_owned(), why });
         }
         if first.starts_with('{') {
@@ -172,7 +173,7 @@ fn next_object(
         }
         *line += 1;
         if read as u64 == LINE_BYTES_MAX {
-            return Err(bad(*line, format!("longer than {LINE_BYTES_MAX} bytes")));
+            return Err(bad(*line, format!("the line is longer than {LINE_BYTES_MAX} bytes")));
         }
         let text = decode(&bytes);
         let text = text.trim_start_matches('\u{feff}').trim();
@@ -200,7 +201,10 @@ fn csv_error(path: &Path, error: &csv::Error) -> InputError {
     let line = error.position().map_or(0, csv::Position::line);
     let problem = match error.kind() {
         csv::ErrorKind::UnequalLengths { expected_len, len, .. } => {
-            format!("{len} cells, but the header has {expected_len}; is a quote missing?")
+            format!(
+                "found {}, but the header has {expected_len}; check for a missing quote",
+                plural(len, "field")
+            )
         }
         _ => error.to_string(),
     };

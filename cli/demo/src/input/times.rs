@@ -92,11 +92,11 @@ impl TimeFormats {
         if !self.fitting.iter().any(fits) {
             return Err(if self.fitting.len() == FORMATS.len() {
                 format!(
-                    "the time '{text}' is in no known form; use 2024-12-31 23:59:59, RFC 3339 or \
-                     seconds since 1970"
+                    "unrecognized time format '{text}'; use 2024-12-31 23:59:59, RFC 3339 or Unix \
+                     time in seconds"
                 )
             } else {
-                format!("the time '{text}' is not in the form of the rows before it")
+                format!("the time '{text}' does not match the format of the preceding rows")
             });
         }
         self.fitting.retain(fits);
@@ -108,7 +108,7 @@ impl TimeFormats {
         self.fitting
             .iter()
             .find_map(|way| way.parse(text))
-            .ok_or_else(|| format!("the time '{text}' is not in the form of the other rows"))
+            .ok_or_else(|| format!("the time '{text}' does not match the format of the other rows"))
     }
 
     /// Whether all rows name days without hours.
@@ -122,9 +122,8 @@ impl TimeFormats {
             |way: &Way| matches!(way, Way::DateTime(f) | Way::Date(f) if f.starts_with("%m"));
         let days_first =
             |way: &Way| matches!(way, Way::DateTime(f) | Way::Date(f) if f.starts_with("%d/"));
-        (self.fitting.iter().any(months_first) && self.fitting.iter().any(days_first)).then(|| {
-            "times are read as month/day/year; no row tells whether day/month is meant".to_owned()
-        })
+        (self.fitting.iter().any(months_first) && self.fitting.iter().any(days_first))
+            .then(|| "the date format is ambiguous; assuming month/day/year".to_owned())
     }
 }
 
@@ -176,6 +175,6 @@ mod tests {
         for text in ["yesterday", "2010-13-01 08:26", "12", "2010-12-01 25:00"] {
             assert!(read(&[text]).is_err(), "{text}");
         }
-        assert!(read(&["2010-12-01", "12/1/2010 8:26"]).unwrap_err().contains("before it"));
+        assert!(read(&["2010-12-01", "12/1/2010 8:26"]).unwrap_err().contains("preceding rows"));
     }
 }

@@ -83,7 +83,7 @@ impl Disk {
                 0
             }
             (Some(word), _) => {
-                panic!("{}: there is no disk that is {word}", self.trouble.display())
+                panic!("{}: unknown disk fault '{word}'", self.trouble.display())
             }
         };
         // Who broke the disk wants to know that somebody noticed. It may be gone by now.

@@ -152,7 +152,7 @@ mod tests {
             if !written.starts_with(&format!("{act} = ")) {
                 written += &format!("{act} = \"leader 0\"\n");
             }
-            let rest = if line.contains("needs no for_s") {
+            let rest = if line.contains("omit for_s") {
                 fault.replace("\nfor_s = 2", "")
             } else {
                 fault.to_owned()
@@ -162,7 +162,7 @@ mod tests {
         }
         assert!(count > 11, "{count} acts");
         // Everybody who is named between quotes behind them.
-        let (_, whom) = before.rsplit_once("and of whom").unwrap();
+        let (_, whom) = before.rsplit_once("Targets are resolved").unwrap();
         let whom: Vec<&str> = whom.split('"').skip(1).step_by(2).collect();
         assert!(whom.len() > 9, "{whom:?}");
         for name in whom {
@@ -193,6 +193,6 @@ mod tests {
         }
         let error = refused("for_s = 2", "");
         assert!(error.starts_with(&line_of("[[fault]]")), "{error}");
-        assert!(error.contains("say how long"), "{error}");
+        assert!(error.contains("missing duration"), "{error}");
     }
 }

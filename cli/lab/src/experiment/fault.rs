@@ -212,7 +212,7 @@ impl Form {
         Ok(match (self.is, self.delay_ms) {
             (None, _) => {
                 return Err(
-                    "say what the disk is: is = \"full\", \"read-only\", \"failing\" or \"slow\""
+                    "a disk fault requires is = \"full\", \"read-only\", \"failing\" or \"slow\""
                         .into(),
                 );
             }
@@ -220,7 +220,7 @@ impl Form {
             (Some(DiskIs::ReadOnly), _) => Disk::ReadOnly,
             (Some(DiskIs::Failing), _) => Disk::Failing,
             (Some(DiskIs::Slow), Some(delay_ms @ 1..)) => Disk::Slow { delay_ms },
-            (Some(DiskIs::Slow), _) => return Err("a slow disk needs delay_ms".into()),
+            (Some(DiskIs::Slow), _) => return Err("a slow disk requires delay_ms".into()),
         })
     }
 
@@ -249,9 +249,11 @@ impl Form {
         let mut given = given.into_iter().filter_map(|(whom, act)| Some((whom?.0, act)));
         let one = given
             .next()
-            .ok_or_else(|| format!("this fault does nothing; give it one of {ACTS}"))?;
+            .ok_or_else(|| format!("the fault has no action; specify one of {ACTS}"))?;
         match given.next() {
-            Some(_) => Err(format!("a fault does one thing; make two faults of it ({ACTS})")),
+            Some(_) => Err(format!(
+                "a fault can have only one action; use a separate [[fault]] for each ({ACTS})"
+            )),
             None => Ok(one),
         }
     }
@@ -261,21 +263,21 @@ impl Form {
         let slow = act == Act::Disk(Disk::Slow { delay_ms: self.delay_ms.unwrap_or(0) });
         let delay = matches!(act, Act::Delay { .. });
         let strays = [
-            (self.way.is_some() && !matches!(act, Act::Cut(_)), "way belongs to cut"),
+            (self.way.is_some() && !matches!(act, Act::Cut(_)), "`way` is only valid with cut"),
             (
                 self.from.is_some() && !act.is_of_the_network(),
-                "from belongs to cut, delay and throttle",
+                "`from` is only valid with cut, delay and throttle",
             ),
             (
                 self.delay_ms.is_some() && !delay && !slow,
-                "delay_ms belongs to delay or a slow disk",
+                "`delay_ms` is only valid with delay or a slow disk",
             ),
-            (self.jitter_ms.is_some() && !delay, "jitter_ms belongs to delay"),
+            (self.jitter_ms.is_some() && !delay, "`jitter_ms` is only valid with delay"),
             (
                 self.kb_per_s.is_some() && !matches!(act, Act::Throttle { .. }),
-                "kb_per_s belongs to throttle",
+                "`kb_per_s` is only valid with throttle",
             ),
-            (self.is.is_some() && !matches!(act, Act::Disk(_)), "is belongs to disk"),
+            (self.is.is_some() && !matches!(act, Act::Disk(_)), "`is` is only valid with disk"),
         ];
         strays.into_iter().find(|(stray, _)| *stray).map(|(_, reason)| reason)
     }
@@ -288,36 +290,40 @@ impl TryFrom<Form> for Fault {
         let (whom, act) = form.act()?;
         match act {
             Act::Delay { delay_ms: 0, jitter_ms: 0 } => {
-                return Err("a delay needs delay_ms or jitter_ms".into());
+                return Err("delay requires delay_ms or jitter_ms".into());
             }
-            Act::Throttle { kb_per_s: 0 } => return Err("a throttle needs kb_per_s".into()),
+            Act::Throttle { kb_per_s: 0 } => return Err("throttle requires kb_per_s".into()),
             _ => {}
         }
         if let Some(reason) = form.stray(act) {
             return Err(reason.into());
         }
         if form.during.is_none() && whom.iter().any(|whom| whom.is_of_a_switch()) {
-            let reason =
-                "controller old, controller new and command need during = a step of a switch";
+            let reason = "the targets 'controller old', 'controller new' and 'command' require \
+                          `during` to be set to a mode switch step";
             return Err(reason.into());
         }
         if whom.contains(&Whom::Command) && act != Act::Kill {
-            return Err("a command is killed, nothing else".into());
+            return Err("the target 'command' only supports kill".into());
         }
         let lasts = match (act.ends_by_itself(), form.for_s, form.for_sessions) {
-            (_, Some(_), Some(_)) => return Err("give for_s or for_sessions, not both".into()),
+            (_, Some(_), Some(_)) => return Err("specify for_s or for_sessions, not both".into()),
             (true, None, None) => Lasting::Once,
-            (true, ..) => return Err("this is over when it is done: no for_s".into()),
+            (true, ..) => {
+                return Err("this action runs to completion; remove for_s or for_sessions".into());
+            }
             (false, Some(seconds), None) => Lasting::Seconds(seconds),
             (false, None, Some(sessions)) => Lasting::Sessions(sessions),
             (false, None, None) => {
-                return Err("say how long: for_s = 2, or for_sessions = 1.5".into());
+                return Err(
+                    "missing duration; specify for_s = 2 or for_sessions = 1.5, for example".into(),
+                );
             }
         };
         let (for_s, for_sessions) = (form.for_s.unwrap_or(0.0), form.for_sessions.unwrap_or(0.0));
         let numbers = [form.at_s, form.spread_s, for_s, for_sessions];
         if !numbers.iter().all(|number| (0.0..=SECONDS_MAX).contains(number)) {
-            return Err("times are seconds from 0 to a day".into());
+            return Err("times must be between 0 and 86400 seconds".into());
         }
         let from = form.from.take().map(|from| from.0).unwrap_or_default();
         let Form { at_s, spread_s, during, .. } = form;

@@ -10,7 +10,7 @@ use super::Experiment;
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
     /// The file is not there, or not readable.
-    #[error("cannot read {path}: {source}; `janus lab list` shows what is built in")]
+    #[error("cannot read {path}: {source}; run `janus lab list` to list built-in experiments")]
     Io {
         /// As it was given.
         path: String,
@@ -98,7 +98,7 @@ pub(super) fn at_least_one<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
 ) -> Result<Vec<T>, D::Error> {
     let list = Vec::deserialize(deserializer)?;
     match list.is_empty() {
-        true => Err(de::Error::custom("an experiment breaks something: add a [[fault]]")),
+        true => Err(de::Error::custom("an experiment requires at least one [[fault]]")),
         false => Ok(list),
     }
 }

@@ -73,16 +73,16 @@ pub enum Measure {
     Admin,
 }
 
-/// When a silent server counts as dead.
+/// The failure detection timeouts of an experiment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub enum Timeouts {
-    /// As each system is delivered: 9 s with raft, 18 s with ZooKeeper.
+    /// Each system's defaults: 9 s with raft, 18 s with ZooKeeper.
     Default,
-    /// Those of `janus up`; other systems keep their own.
+    /// The timeouts of `janus up` for Janus; defaults for other systems.
     #[default]
     Responsive,
-    /// 3 s for brokers and controllers of every system.
+    /// 3 s for brokers and controllers in all systems.
     Equal,
 }
 
@@ -160,8 +160,8 @@ impl Experiment {
     pub fn differs_from(&self, other: &Self) -> Option<String> {
         let parts = [
             ("their timeouts", self.timeouts != other.timeouts),
-            ("their clusters", self.cluster != other.cluster),
-            ("their load", self.load != other.load),
+            ("their cluster configuration", self.cluster != other.cluster),
+            ("their workload", self.load != other.load),
         ];
         let parts: Vec<&str> =
             parts.into_iter().filter_map(|(what, differs)| differs.then_some(what)).collect();

@@ -66,7 +66,7 @@ impl FromStr for Whom {
         let (word, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
         let number = || {
             let number = rest.trim().parse().ok().filter(|number| *number >= 0);
-            number.ok_or_else(|| format!("'{text}' needs a number, as in '{word} 0'"))
+            number.ok_or_else(|| format!("'{text}' requires a number, for example '{word} 0'"))
         };
         Ok(match (word, rest.trim()) {
             ("leader", _) => Self::Leader(number()?),
@@ -89,9 +89,9 @@ impl FromStr for Whom {
                 return Err(
                     match nearest(text.trim_end_matches(|it: char| !it.is_alphabetic()), known) {
                         Some(meant) => {
-                            format!("nobody is called '{text}'; did you mean '{meant}'?")
+                            format!("unknown target '{text}'; did you mean '{meant}'?")
                         }
-                        None => format!("nobody is called '{text}'; one of: {WORDS}"),
+                        None => format!("unknown target '{text}'; expected one of: {WORDS}"),
                     },
                 );
             }
@@ -107,16 +107,16 @@ impl fmt::Display for Whom {
             Self::Broker(id) => write!(f, "broker {id}"),
             Self::ActiveController => f.write_str("the active controller"),
             Self::StandbyController => f.write_str("a standby controller"),
-            Self::ZooKeeperLeader => f.write_str("the leader of the ensemble"),
-            Self::ZooKeeperFollower => f.write_str("a follower of the ensemble"),
-            Self::Majority => f.write_str("most of those who coordinate"),
+            Self::ZooKeeperLeader => f.write_str("the ZooKeeper leader"),
+            Self::ZooKeeperFollower => f.write_str("a ZooKeeper follower"),
+            Self::Majority => f.write_str("a majority of the metadata quorum"),
             Self::Brokers => f.write_str("all brokers"),
             Self::Controllers => f.write_str("all controllers"),
-            Self::ZooKeepers => f.write_str("the ensemble"),
-            Self::All => f.write_str("every server"),
+            Self::ZooKeepers => f.write_str("all ZooKeeper servers"),
+            Self::All => f.write_str("all servers"),
             Self::OldController => f.write_str("the active controller from before the switch"),
             Self::NewController => f.write_str("the active controller after the switch"),
-            Self::Command => f.write_str("the command that switches"),
+            Self::Command => f.write_str("the switch command"),
         }
     }
 }
@@ -131,7 +131,7 @@ impl<'de> Deserialize<'de> for Servers {
             type Value = Servers;
 
             fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                write!(f, "a text or a list of texts, each one of: {WORDS}")
+                write!(f, "a string or a list of strings, each one of: {WORDS}")
             }
 
             fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Servers, E> {
@@ -143,7 +143,7 @@ impl<'de> Deserialize<'de> for Servers {
                 let whom = texts.iter().map(|text| text.parse().map_err(serde::de::Error::custom));
                 let whom: Vec<Whom> = whom.collect::<Result<_, A::Error>>()?;
                 match whom.is_empty() {
-                    true => Err(serde::de::Error::custom("an empty list hits nobody")),
+                    true => Err(serde::de::Error::custom("the list of targets is empty")),
                     false => Ok(Servers(whom)),
                 }
             }

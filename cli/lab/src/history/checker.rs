@@ -77,9 +77,10 @@ fn find_lost(
             let wording = || {
                 let what = match send.offset {
                     Some(offset) => format!("acknowledged at offset {offset}"),
-                    None => "must be there and".into(),
+                    None => "expected in the log".into(),
                 };
-                let fate = if version.read { "was read, and is gone" } else { "was never read" };
+                let fate =
+                    if version.read { "was read but later disappeared" } else { "was never read" };
                 format!("{name}: value {} {what} {fate}", send.value)
             };
             if operation.outcome == Outcome::Ok && !version.read {
@@ -115,7 +116,7 @@ fn find_impossible_reads(history: &History, keys: &[KeyVersions], verdict: &mut 
         impossible.sort_unstable_by_key(|(value, version)| (version.reader, *value));
         for (value, version) in impossible {
             let (finding, why) = match version.writer {
-                None => (&mut verdict.phantom, "which nobody sent"),
+                None => (&mut verdict.phantom, "which was never sent"),
                 Some(_) => (&mut verdict.aborted_read, "whose send failed"),
             };
             finding.add(|| {
@@ -250,8 +251,8 @@ fn follow_sends(
         {
             verdict.reordered.add(|| {
                 format!(
-                    "{}: process {} sent value {} after value {before}, but it stands before it \
-                     (offsets {} and {})",
+                    "{}: process {} sent value {} after value {before}, but the log has them in \
+                     reverse order (offsets {} and {})",
                     history.name(send.key),
                     operation.process,
                     send.value,
@@ -299,7 +300,7 @@ fn find_circles(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) 
     let describe = |circle: &[u32]| {
         let processes: Vec<_> =
             circle.iter().map(|index| operations[*index as usize].process).collect();
-        format!("{} transactions depend on each other, of processes {processes:?}", circle.len())
+        format!("dependency cycle between {} transactions of processes {processes:?}", circle.len())
     };
     for circle in circles(&reads_from) {
         verdict.circular.add(|| describe(&circle));

@@ -22,7 +22,7 @@ pub enum HistoryFileError {
     #[error("cannot read or write the history: {0}")]
     Io(#[from] std::io::Error),
     /// A line is not an operation: fix or remove it.
-    #[error("line {line} of the history is not an operation: {reason}")]
+    #[error("line {line} of the history is not a valid operation: {reason}")]
     Malformed {
         /// Counted from 1.
         line: usize,

@@ -177,7 +177,7 @@ impl fmt::Display for Verdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,
-            "{}: {} acknowledged, {} unknown, {} failed; {} read, {} different",
+            "{}: {} acknowledged, {} unknown, {} failed; {} read, {} distinct",
             self.verdict,
             self.acknowledged,
             self.unknown,

@@ -71,7 +71,7 @@ impl KeyVersions {
             if claims.len() > 1 {
                 verdict.inconsistent.add(|| {
                     let values: Vec<_> = claims.iter().map(|(_, value)| value).collect();
-                    format!("{name}: offset {offset} held the values {values:?}")
+                    format!("{name}: offset {offset} has conflicting values {values:?}")
                 });
             }
             for (offset, value) in claims {
@@ -81,7 +81,7 @@ impl KeyVersions {
                     if version.last == first {
                         let one = version.first_offset;
                         verdict.duplicated.add(|| {
-                            format!("{name}: value {value} stands at offset {one} and at {offset}")
+                            format!("{name}: value {value} appears at offsets {one} and {offset}")
                         });
                     }
                 }

@@ -175,11 +175,11 @@ impl Load {
     /// Creates the topic if need be, starts readers and producers, and returns while they run, once
     /// every partition has acknowledged a record.
     pub async fn start(options: LoadOptions) -> anyhow::Result<Load> {
-        ensure!(options.rate > 0, "the rate of the load must be at least 1 record a second");
-        ensure!(options.producers > 0, "the load needs at least 1 producer");
+        ensure!(options.rate > 0, "the workload rate must be at least 1 record per second");
+        ensure!(options.producers > 0, "the workload requires at least 1 producer");
         ensure!(
             options.value_bytes >= HEADER_BYTES,
-            "records of the load need at least {HEADER_BYTES} bytes, not {}",
+            "the record size must be at least {HEADER_BYTES} bytes, but is {}",
             options.value_bytes
         );
         let topic = Topic {
@@ -237,8 +237,8 @@ impl Load {
         }
         if !answered() {
             bail!(
-                "some partition of {} acknowledged nothing in {} s; are all brokers up, and does \
-                 every partition have a leader?",
+                "a partition of {} acknowledged no records in {} s; check that all brokers are \
+                 running and that every partition has a leader",
                 self.options.topic,
                 limit_us / 1_000_000
             );
@@ -285,7 +285,7 @@ impl Load {
         let (mut stopped, mut remarks) = (Vec::new(), Vec::new());
         run.stop_sending.store(true, Ordering::Relaxed);
         for producer in producers {
-            if let Err(error) = producer.await.context("a producer of the load crashed")? {
+            if let Err(error) = producer.await.context("a workload producer panicked")? {
                 stopped.push(format!("{error:#}"));
             }
         }
@@ -298,7 +298,7 @@ impl Load {
         run.stop_reading.store(true, Ordering::Relaxed);
         let mut logs = Vec::new();
         for reader in readers {
-            logs.push(reader.await.context("a reader of the load crashed")??);
+            logs.push(reader.await.context("a workload consumer panicked")??);
         }
         let read_gaps = finish(&run.read_gaps);
 
@@ -307,7 +307,7 @@ impl Load {
             ReadEnd::Complete => FinalRead::Complete,
             ReadEnd::Partial { partitions, last_error } => {
                 remarks.push(format!(
-                    "the final read did not reach the end of the partitions {partitions:?}{}",
+                    "the final read did not reach the end of partitions {partitions:?}{}",
                     last_error.as_ref().map(|error| format!(": {error}")).unwrap_or_default()
                 ));
                 FinalRead::Partial

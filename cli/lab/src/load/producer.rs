@@ -105,7 +105,7 @@ impl ProducerTask {
             lock(&self.run.sends[self.index]).outcomes[sequence as usize] = SendOutcome::NOT_SENT;
             lock(&self.run.read_gaps).withdrawn(partition as usize, intended_us);
             let why = self.publisher.fatal_error().unwrap_or_else(|| error.to_string());
-            bail!("producer {} of the load had to stop: {why}", self.index);
+            bail!("workload producer {} failed: {why}", self.index);
         }
         Ok(())
     }

@@ -155,7 +155,7 @@ impl ReaderTask {
         let assignments = Assignments::default();
         let consumer: BaseConsumer<Assignments> = config
             .create_with_context(assignments.clone())
-            .context("cannot make a Kafka consumer")?;
+            .context("cannot create a Kafka consumer")?;
         let mut log = ReadLog::new(role, run.id);
         match log.role.clone() {
             Role::Reader { first_offsets, .. } => {
@@ -192,7 +192,7 @@ impl ReaderTask {
                 if Instant::now() >= *deadline {
                     let last_error: Option<String> = last_error;
                     self.log.remarks.push(format!(
-                        "reader {} did not reach the end{}",
+                        "consumer {} did not reach the end of the log{}",
                         self.log.process(),
                         last_error.map(|error| format!(": {error}")).unwrap_or_default()
                     ));

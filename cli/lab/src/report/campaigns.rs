@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use client::words::plural;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
@@ -33,11 +34,11 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
     let passed = runs().filter(|run| run.verdict == Judgement::Pass).count();
     let acknowledged: u64 = runs().map(|run| run.acknowledged).sum();
     let mut text = format!(
-        "# Campaigns\n\n\
-         Faults on purpose, one cycle after the other in one life of a cluster: load, fault, health, everything read \
-         back, judged. `janus lab run campaigns --resume` goes on; `docs/lab/experiments.md` explains.\n\n\
-         {} cycles, {passed} passed, {acknowledged} records acknowledged. ",
-        runs().count()
+        "# Campaigns\n\nA campaign runs consecutive fault injection cycles on one cluster. Each \
+         cycle applies a workload, injects a fault, waits for recovery and verifies all records. \
+         Continue a run with `janus lab run campaigns --resume`. See `docs/lab/experiments.md` \
+         for details.\n\n{}, {passed} passed, {acknowledged} records acknowledged. ",
+        plural(runs().count(), "cycle")
     );
     if let Some(Campaign { report, .. }) = campaigns.iter().max_by_key(|it| it.report.ended_ms) {
         let ended = Timestamp::from_millisecond(report.ended_ms).unwrap_or_default();
@@ -47,13 +48,13 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
         let earlier = runs().filter(of_janus).filter(|run| Some(&run.build) != last).count();
         let _ = writeln!(
             text,
-            "Last cycle: {ended}, on {}; {earlier} were run with earlier builds.",
+            "Last cycle: {ended}, on {}. Cycles run with earlier builds: {earlier}.",
             report.host
         );
     }
-    text += "\n| what happens | system | cycles | passed | acknowledged | lost | duplicated | reordered | replicas \
-             differ | write gap, median | worst | admin gap, median | worst |\n\
-             |---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n";
+    text += "\n| experiment | system | cycles | passed | acknowledged | lost | duplicated | \
+             reordered | divergent replicas | write gap, median | worst | admin gap, median | \
+             worst |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n";
     for Campaign { report, planned } in campaigns {
         for system in &report.systems {
             let runs = || report.runs.iter().filter(|run| run.is_of(system));
@@ -78,7 +79,7 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
     let open: Vec<(&Report, &Run)> =
         named.filter(|(_, run)| run.verdict != Judgement::Pass).collect();
     if !open.is_empty() {
-        text += "\n## What did not pass\n\n";
+        text += "\n## Failed and inconclusive cycles\n\n";
     }
     for (report, run) in open.iter().take(TOLD_MAX) {
         let system = &run.system_id;

@@ -97,19 +97,6 @@ pub(super) fn ms(value: f64) -> String {
     }
 }
 
-/// With commas between thousands.
-pub(super) fn count(value: u64) -> String {
-    let digits = value.to_string();
-    let mut text = String::new();
-    for (index, digit) in digits.char_indices() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
-}
-
 pub(super) fn escape(text: &str) -> String {
     let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
     text.replace('"', "&quot;")
@@ -223,7 +210,6 @@ mod tests {
     fn numbers_have_three_figures_at_most() {
         let texts = [4.26, 105.2, 1204.0, 10_216.0, 0.0].map(ms);
         assert_eq!(texts, ["4.3 ms", "105 ms", "1.2 s", "10.2 s", "0 ms"]);
-        assert_eq!([999, 1000, 2_687_376].map(count), ["999", "1,000", "2,687,376"]);
     }
 
     #[test]

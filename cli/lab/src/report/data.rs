@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use client::words::plural;
 use serde::{Deserialize, Serialize};
 
 use crate::experiment::{Act, Experiment, Limits, Measure, Timeouts};
@@ -256,7 +257,7 @@ impl Report {
     pub(super) fn when(&self) -> String {
         let took = match self.seconds {
             ..120 => format!("{} s", self.seconds),
-            seconds => format!("{} minutes", (seconds + 30) / 60),
+            seconds => format!("{} min", (seconds + 30) / 60),
         };
         format!("{}, {took}", self.began)
     }
@@ -320,42 +321,47 @@ fn not_shown(experiment: &Experiment, results: &Results) -> Vec<NotShown> {
         add(name, why.clone());
     }
     if results.interrupted {
-        add("The rest of the repeats", "The run was stopped before its end".into());
+        add("Remaining repeats", "The run was interrupted".into());
     }
     let acts: Vec<Act> = experiment.faults.iter().map(|fault| fault.act).collect();
     if acts.contains(&Act::Kill) {
-        let why = "A killed process closes its connections, and the cluster notices that. When a host loses \
-                   power nobody is told, and the silence counts: run leader-pause";
-        add("A host that vanishes", why.into());
-        let why = "SIGKILL keeps what the kernel had not yet written to disk: run power-loss";
+        let why = "A killed process is detected as soon as its connections close, but a failed \
+                   host is only detected by a session timeout. Run leader-pause to test this";
+        add("Host failure", why.into());
+        let why =
+            "Unflushed data in the page cache survives SIGKILL. Run power-loss to test losing it";
         add("Power loss", why.into());
     }
     if acts.iter().any(|act| act.is_of_the_network()) {
-        let why = "Clients reach every broker directly; only what servers say to each other was disturbed";
-        add("Clients that are cut off", why.into());
+        let why = "Faults only affected traffic between servers. Clients could reach every broker";
+        add("Network partitions between clients and brokers", why.into());
     }
     if experiment.switches_the_mode() {
-        let why = "This experiment switches the mode, and the next repeat begins in that one: names say in which mode \
-                   the first began";
-        add("One mode at a time", why.into());
+        let why = "Each repeat starts in the mode that the previous repeat switched to. Systems \
+                   are labelled with their initial mode";
+        add("Results per mode", why.into());
     }
     if experiment.repeats < 10 {
         let why = format!(
-            "{} repeats tell a large difference from none, not more: --repeats 20",
-            experiment.repeats
+            "Only large differences can be detected with {}. Use --repeats 20 for more precision",
+            plural(experiment.repeats, "repeat")
         );
         add("Small differences", why);
     }
     if results.cycles.iter().any(|cycle| cycle.mode.is_none()) {
-        add("Replicas of other systems", "Only those of Janus are compared byte by byte".into());
+        add(
+            "Replicas of other systems",
+            "Replicas are compared byte by byte only for Janus".into(),
+        );
     }
     if results.host.was_busy() {
         let why = format!(
-            "Other programs used this machine: its load was {:.1} on {} cores before the run. Times may be \
-             shorter on an idle one",
-            results.host.load_before, results.host.cores
+            "The load average was {:.1} on {} before the run. Times may be shorter on an idle \
+             machine",
+            results.host.load_before,
+            plural(results.host.cores, "core")
         );
-        add("An idle machine", why);
+        add("Performance on an idle machine", why);
     }
     all
 }

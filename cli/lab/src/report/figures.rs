@@ -2,8 +2,10 @@
 
 use std::fmt::Write;
 
+use client::words::thousands;
+
 use super::charts::{
-    Scale, bar, count, horizontal, line, mark, ms, plot, plot_of, stretch, swarm, text, vertical,
+    Scale, bar, horizontal, line, mark, ms, plot, plot_of, stretch, swarm, text, vertical,
 };
 use super::data::{MedianRepeat, SystemReport, median, worst};
 use super::page::style_of;
@@ -79,7 +81,7 @@ pub(super) fn gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u32>) -
     });
     let top = if limit.is_some() { 26 } else { 4 };
     let inner = axis(scale, 0.0, y) + &limit.unwrap_or_default() + &rows;
-    let label = format!("Longest gap of every repeat. {}", labels.join("; "));
+    let label = format!("Longest gap in each repeat. {}", labels.join("; "));
     plot(y, &inner, &label, &format!("{top}px 26px 26px 14px"), "")
 }
 
@@ -163,9 +165,9 @@ pub(super) fn throughput(systems: &[(&SystemReport, &MedianRepeat)], due_per_s: 
         let values = repeat.timeline.acked_per_s.iter().map(|it| Some(height(f64::from(*it))));
         let mut inner = text("0", -9.0, &system.name, "c b", 0);
         inner += &horizontal("0", "100%", due, "grid");
-        inner += &text("100%", due + 4.0, &count(due_per_s.into()), "", 7);
+        inner += &text("100%", due + 4.0, &thousands(due_per_s), "", 7);
         inner += &stretch(STRIP, &line(&strip.points(values), scale, STRIP, true));
-        let label = format!("acknowledged records a second; {due_per_s} are due");
+        let label = format!("acknowledged records per second; the target rate is {due_per_s}");
         strip.draw(&inner, &label, "acked_per_s")
     });
     strips.collect()
@@ -203,7 +205,7 @@ pub(super) fn close_up(system: &SystemReport, repeat: &MedianRepeat) -> String {
     let close_up = &repeat.close_up;
     let scale = Scale::linear(close_up.from_ms, close_up.to_ms);
     let (mut strokes, mut over, mut y) = (String::new(), String::new(), 24.0);
-    for (led, head) in [(true, "led by who was hit"), (false, "others")] {
+    for (led, head) in [(true, "leader affected"), (false, "others")] {
         let rows: Vec<_> = close_up.partitions.iter().filter(|it| it.led == led).collect();
         if rows.is_empty() {
             continue;
@@ -240,13 +242,13 @@ pub(super) fn close_up(system: &SystemReport, repeat: &MedianRepeat) -> String {
 /// The whole gap in one bar, then the same bar taken apart: each phase starts where the one before ended.
 pub(super) fn phases(systems: &[(&SystemReport, &MedianRepeat)]) -> String {
     const WHY: [&str; 7] = [
-        "until the cluster noticed",
+        "until the failure was detected",
         "until a controller was active",
-        "until it knew the metadata",
-        "until it had chosen new leaders",
-        "until that was certain to last",
-        "until the new leader knew",
-        "until it acknowledged a record",
+        "until the metadata was loaded",
+        "until new leaders were chosen",
+        "until the change was committed",
+        "until the new leader applied it",
+        "until a record was acknowledged",
     ];
     let before = systems.iter().map(|(_, repeat)| repeat.before_ms).fold(0.0, f64::max);
     let after = systems.iter().map(|(_, repeat)| repeat.gap_ms - repeat.before_ms);
@@ -257,7 +259,7 @@ pub(super) fn phases(systems: &[(&SystemReport, &MedianRepeat)]) -> String {
     };
     let mut y = 14.0;
     let mut body =
-        head(y, "Gap", "<tspan class=\"wide\">from the last success to the next</tspan>");
+        head(y, "Gap", "<tspan class=\"wide\">between consecutive successful requests</tspan>");
     y += 20.0;
     for (system, repeat) in systems {
         let style = style_of(&system.id);
@@ -341,7 +343,7 @@ pub(super) fn partitions(systems: &[&SystemReport]) -> String {
         .collect();
     ids.sort_by(|one, other| other.2.total_cmp(&one.2));
     ids.truncate(SHOWN);
-    for (led, head) in [(true, "Led by who was hit"), (false, "Others")] {
+    for (led, head) in [(true, "Leader affected"), (false, "Others")] {
         let mut rows: Vec<i32> = ids.iter().filter(|it| it.0 == led).map(|it| it.1).collect();
         rows.sort_unstable();
         if rows.is_empty() {

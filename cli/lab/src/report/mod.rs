@@ -28,7 +28,7 @@ pub fn write(plan: &Plan, results: &Results) -> Result<Report> {
     write_json(&plan.folder.path().join("report.json"), &report)?;
     let page = single::Single { report: &report, experiment: &plan.experiment }.page();
     fs::write(&report.report, page)
-        .with_context(|| format!("write {}", report.report.display()))?;
+        .with_context(|| format!("cannot write {}", report.report.display()))?;
     Ok(report)
 }
 
@@ -36,28 +36,29 @@ pub fn write(plan: &Plan, results: &Results) -> Result<Report> {
 pub fn write_suite(suite: &Suite) -> Result<()> {
     write_json(&suite.report.with_extension("json"), suite)?;
     fs::write(&suite.report, suite.page())
-        .with_context(|| format!("write {}", suite.report.display()))
+        .with_context(|| format!("cannot write {}", suite.report.display()))
 }
 
 /// Puts the reports of two runs into one page. `one` and `other` are their folders.
 pub fn compare(one: &Path, other: &Path, page: &Path) -> Result<Report> {
     let read = |folder: &Path| -> Result<Report> {
         let path = folder.join("report.json");
-        let text = fs::read(&path)
-            .with_context(|| format!("read {}; is it the folder of a run?", path.display()))?;
-        serde_json::from_slice(&text).with_context(|| format!("understand {}", path.display()))
+        let text = fs::read(&path).with_context(|| {
+            format!("cannot read {}; specify the output directory of a run", path.display())
+        })?;
+        serde_json::from_slice(&text).with_context(|| format!("cannot parse {}", path.display()))
     };
     let (first, second) = (read(one)?, read(other)?);
     let (experiment, with) = (read_experiment(one)?, read_experiment(other)?);
     let mut report = first.beside(second, [one, other], page.to_owned());
     report.not_shown.extend(experiment.differs_from(&with).map(|what| NotShown {
-        what: "The same conditions".into(),
+        what: "Identical conditions".into(),
         why: format!(
-            "The runs differ in {what}; \"What was done\" tells how {} was run",
+            "The runs differ in {what}. The \"Setup\" section describes {}",
             one.display()
         ),
     }));
     let text = single::Single { report: &report, experiment: &experiment }.page();
-    fs::write(page, text).with_context(|| format!("write {}", page.display()))?;
+    fs::write(page, text).with_context(|| format!("cannot write {}", page.display()))?;
     Ok(report)
 }

@@ -3,7 +3,9 @@
 //!
 //! Every sentence follows from the data.
 
-use super::charts::{count, escape, ms, number};
+use client::words::{plural, thousands};
+
+use super::charts::{escape, ms, number};
 use super::data::{MedianRepeat, Report, Run, SystemReport, median, worst};
 use super::page::{
     Cell, Frame, Row, command, facts, figure, figures, found, lead, note, paragraph, section, sign,
@@ -96,26 +98,29 @@ impl Single<'_> {
         let report = self.report;
         let acknowledged: u64 = report.systems.iter().map(|system| system.acknowledged).sum();
         let lost: u64 = report.systems.iter().map(|system| system.checks.lost).sum();
-        let (runs, records) = (report.runs.len(), count(acknowledged));
+        let (runs, records) = (report.runs.len(), thousands(acknowledged));
         let of = |verdict| report.runs.iter().filter(move |run| run.verdict == verdict).count();
         let (failed, unknown) = (of(Judgement::Fail), of(Judgement::Unknown));
         let (word, sentence) = match report.verdict {
             Judgement::Pass => (
                 "Pass",
                 format!(
-                    "{runs} times out of {runs}, all {records} acknowledged records are there, once and in order."
+                    "{runs} of {} passed. All {records} acknowledged records were stored exactly \
+                     once and in order.",
+                    plural(runs, "repeat")
                 ),
             ),
             Judgement::Fail if lost > 0 => {
-                ("Fail", format!("{} of {records} acknowledged records are lost.", count(lost)))
+                ("Fail", format!("Lost {} of {records} acknowledged records.", thousands(lost)))
             }
-            Judgement::Fail => {
-                ("Fail", format!("{failed} of {runs} repeats broke what was promised."))
-            }
-            Judgement::Unknown if runs == 0 => ("Unknown", "Nothing was run to its end.".into()),
+            Judgement::Fail => ("Fail", format!("{failed} of {} failed.", plural(runs, "repeat"))),
+            Judgement::Unknown if runs == 0 => ("Unknown", "No repeat was completed.".into()),
             Judgement::Unknown => (
                 "Unknown",
-                format!("{unknown} of {runs} repeats prove nothing. The others passed."),
+                format!(
+                    "No conclusive result for {unknown} of {}. None failed.",
+                    plural(runs, "repeat")
+                ),
             ),
         };
         let class = match report.verdict {
@@ -130,8 +135,8 @@ impl Single<'_> {
         if report.verdict == Judgement::Pass {
             let signs = [
                 "Every fault took effect",
-                "Every cluster returned to full health",
-                "The judge was tested in every run",
+                "Every cluster fully recovered",
+                "The checker passed its self-test in every run",
             ];
             let signs = signs.map(|it| format!("<li>{}{it}</li>", sign("yes"))).concat();
             hero += &format!("<ul class=\"signs\">{signs}</ul>\n{}", self.figures());
@@ -149,9 +154,9 @@ impl Single<'_> {
             Some((who(style_of(&system.id), &system.name), median(gaps)?, words))
         });
         let explained = match measure {
-            Measure::Writes => "from one acknowledgement of a partition to the next",
-            Measure::Reads => "from one record of a partition that a consumer got to the next",
-            Measure::Admin => "from one successful change of the metadata to the next",
+            Measure::Writes => "between consecutive acknowledgements for a partition",
+            Measure::Reads => "between consecutive records consumed from a partition",
+            Measure::Admin => "between consecutive successful metadata changes",
         };
         let rows: Vec<_> = rows.collect();
         format!("<h2>Longest {} <span>{explained}</span></h2>\n{}", gap_of(measure), figures(&rows))
@@ -186,7 +191,7 @@ impl Single<'_> {
         if offending.is_empty() {
             return String::new();
         }
-        let known = |value: Option<String>| Cell::Text(value.unwrap_or_else(|| "not known".into()));
+        let known = |value: Option<String>| Cell::Text(value.unwrap_or_else(|| "unknown".into()));
         let row = |it: &super::data::OffendingOf| -> Row {
             let record = &it.record;
             let leader = record.broker.zip(record.epoch);
@@ -197,30 +202,30 @@ impl Single<'_> {
                         "{} {}, partition {}",
                         it.system, it.repeat, record.partition
                     )),
-                    known(record.offset.map(|it| count(it.max(0) as u64))),
-                    Cell::Text(count(record.value)),
+                    known(record.offset.map(|it| thousands(it.max(0) as u64))),
+                    Cell::Text(thousands(record.value)),
                     known(record.acked_s.map(|it| format!("{it:.3} s"))),
                     known(leader.map(|(broker, epoch)| format!("broker {broker}, epoch {epoch}"))),
-                    known(record.now.map(count).or(Some("nothing".into()))),
+                    known(record.now.map(thousands).or(Some("none".into()))),
                 ],
             )
         };
         let rows: Vec<Row> = offending.iter().take(RECORDS_SHOWN).map(row).collect();
-        let head = ["Repeat", "Offset", "Lost record", "Acknowledged", "By", "There now"];
+        let head = ["Repeat", "Offset", "Lost record", "Acknowledged", "Leader", "Current value"];
         let head = head.map(|it| Cell::Text(it.into()));
-        let mut body =
-            lead("Clients were told that these records are stored. Nobody can read them.");
+        let mut body = lead("These records were acknowledged to the producer but cannot be read.");
         body += &table(
             &head,
             &rows,
-            "<span class=note>acknowledged: seconds since the fault; by: who led the partition then</span>",
+            "<span class=note>Acknowledged: seconds after the fault. Leader: the partition leader \
+             at that time.</span>",
             "",
         );
         if offending.len() > RECORDS_SHOWN {
             let rest = offending.len() - RECORDS_SHOWN;
-            body += &note(&format!("{rest} more stand in <code>report.json</code>."));
+            body += &note(&format!("See <code>report.json</code> for {rest} more."));
         }
-        section("records", "The lost records", &body)
+        section("records", "Lost records", &body)
     }
 
     fn events(&self) -> String {
@@ -233,31 +238,33 @@ impl Single<'_> {
         };
         let rows: Vec<Row> = self.report.events.iter().map(row).collect();
         let head = [Cell::Number("Seconds".into()), Cell::Text("Event".into())];
-        let body = lead("What happened in the repeat that tells most.")
-            + &table(&head, &rows, "", "events");
-        section("how", "How it happened", &body)
+        let body =
+            lead("Events in the most informative repeat.") + &table(&head, &rows, "", "events");
+        section("how", "Event timeline", &body)
     }
 
     fn done(&self) -> String {
         let Experiment { cluster, load, limits, .. } = self.experiment;
         let session = match self.experiment.timeouts {
             Timeouts::Responsive => {
-                "for Janus when its connections close, or after 3 s of silence; for others after their defaults"
+                "closed connections or a 3 s session timeout for Janus; default timeouts for \
+                 other systems"
             }
             Timeouts::Equal => {
-                "when its connections close, where the system notices that; after 3 s of silence in every system"
+                "closed connections, where supported, or a 3 s session timeout in all systems"
             }
             Timeouts::Default => {
-                "when its connections close, where the system notices that; after 9 s of silence with raft, 18 s with ZooKeeper"
+                "closed connections, where supported, or a session timeout of 9 s with raft and \
+                 18 s with ZooKeeper"
             }
         };
-        let mut kept = vec!["no record lost, duplicated, reordered or phantom".to_owned()];
+        let mut kept = vec!["no lost, duplicated, reordered or phantom records".to_owned()];
         for (what, limit) in [
             ("write gap", limits.write_gap_ms),
             ("read gap", limits.read_gap_ms),
             ("admin gap", limits.admin_gap_ms),
         ] {
-            kept.extend(limit.map(|limit| format!("{what} of Janus at most {}", ms(limit.into()))));
+            kept.extend(limit.map(|limit| format!("Janus {what} of at most {}", ms(limit.into()))));
         }
         let median = self.medians().first().map(|(_, repeat)| escape(&repeat.what));
         let repeats = |system: &SystemReport| {
@@ -266,37 +273,40 @@ impl Single<'_> {
         };
         let repeats: Vec<String> = self.report.systems.iter().map(repeats).collect();
         let rows = [
-            ("Repeats", repeats.join(", ") + "; modes of Janus in turns"),
+            ("Repeats", repeats.join(", ") + "; Janus modes alternate"),
             ("Fault", median.unwrap_or_else(|| "none".into())),
             (
                 "Cluster",
                 format!(
-                    "{} brokers and {} controllers, and as many ZooKeeper servers where there is an \
-                     ensemble; {} partitions, 3 replicas of each, <code>min.insync.replicas=2</code>",
-                    cluster.brokers, cluster.controllers, load.partitions
+                    "{} and {}, with one ZooKeeper server per controller in ZooKeeper mode; {}, \
+                     replication factor 3, <code>min.insync.replicas=2</code>",
+                    plural(cluster.brokers, "broker"),
+                    plural(cluster.controllers, "controller"),
+                    plural(load.partitions, "partition")
                 ),
             ),
             (
-                "Load",
+                "Workload",
                 format!(
-                    "{} records of {} bytes a second to each partition, each sent when due, whether or not \
-                     earlier ones were acknowledged",
+                    "{} records/s per partition, {} bytes each, sent on a fixed schedule without \
+                     waiting for acknowledgements",
                     load.rate, load.bytes
                 ),
             ),
             (
                 "Clients",
                 format!(
-                    "<code>acks=all</code>, idempotent; {} with assigned partitions, {} in a group",
+                    "idempotent producers with <code>acks=all</code>; consumers: {} with manual \
+                     assignment, {} in a group",
                     load.readers, load.members
                 ),
             ),
-            ("Counts as dead", session.into()),
+            ("Failure detection", session.into()),
             ("Limits", format!("set before the run: {}", kept.join("; "))),
             ("Seed", self.report.seed.to_string()),
         ];
         let about = format!("{}, under steady load.", escape(&self.experiment.about));
-        section("done", "What was done", &(lead(&about) + &facts(&rows)))
+        section("done", "Setup", &(lead(&about) + &facts(&rows)))
     }
 
     fn over_time(&self) -> String {
@@ -321,15 +331,15 @@ impl Single<'_> {
         let step = ms(medians[0].1.timeline.step_s * 1000.0);
         let leasts: Vec<String> = medians.iter().map(least).collect();
         let sentence = format!(
-            "In the worst {step} of the fault, this part of what was due was acknowledged: {}.",
+            "Throughput in the worst {step} of the fault, relative to the target rate: {}.",
             leasts.join(", ")
         );
-        let due = format!("{} are due; shaded while something is broken", count(due_per_s.into()));
+        let due = format!("target rate {}; shaded while the fault is active", thousands(due_per_s));
         let pair = figure(
-            &format!("<b>Acknowledged records a second</b> <span>{due}</span>"),
+            &format!("<b>Acknowledged records per second</b> <span>{due}</span>"),
             &charts::throughput(&medians, due_per_s),
         ) + &figure(
-            "<b>Longest wait for an acknowledgement</b> <span>by the moment a record was due, log scale</span>",
+            "<b>Maximum acknowledgement latency</b> <span>by scheduled send time, log scale</span>",
             &charts::waiting(&medians),
         );
         let close = medians.iter().filter(|(_, repeat)| !repeat.close_up.partitions.is_empty());
@@ -341,12 +351,13 @@ impl Single<'_> {
             .collect();
         let body = lead(&sentence)
             + &format!("<div class=\"pair\">\n{pair}\n</div>")
-            + &note("Each system’s repeat with the median write gap.")
+            + &note("The charts show the repeat with the median write gap for each system.")
             + &lead(
-                "The moment itself, close up. Each row is a partition, each stroke an acknowledgement.",
+                "Detail around the fault. Each row is a partition, and each tick is an \
+                 acknowledgement.",
             )
             + &format!("<div class=\"pair\">\n{close}\n</div>");
-        section("time", "The run over time", &body)
+        section("time", "Throughput and latency", &body)
     }
 
     fn spread(&self) -> String {
@@ -364,7 +375,7 @@ impl Single<'_> {
         };
         let scale = if charts::needs_log(&systems) { ", log scale" } else { "" };
         let caption = format!(
-            "<b>Longest {}</b> <span>a mark for each repeat, a bar at the median{scale}</span>",
+            "<b>Longest {}</b> <span>one point per repeat, with a bar at the median{scale}</span>",
             gap_of(measure)
         );
         let head =
@@ -378,17 +389,18 @@ impl Single<'_> {
             (false, [Cell::Text(name.into())].into_iter().chain(cells).collect())
         };
         let rows = [
-            row("Writes stood still", |it| &it.write_gap_ms),
-            row("Reads stood still", |it| &it.read_gap_ms),
-            row("Changes of the metadata stood still", |it| &it.admin_gap_ms),
-            row("All replicas complete<small>after the end of the fault</small>", |it| {
-                &it.complete_ms
-            }),
+            row("Write gap", |it| &it.write_gap_ms),
+            row("Read gap", |it| &it.read_gap_ms),
+            row("Admin gap", |it| &it.admin_gap_ms),
+            row(
+                "Time until all replicas are in sync<small>from the end of the fault</small>",
+                |it| &it.complete_ms,
+            ),
         ];
         let body = lead(&self.difference(&systems))
             + &figure(&caption, &charts::gaps(&systems, limit))
             + &table(&head, &rows, "", "");
-        section("spread", "Every repeat", &body)
+        section("spread", "Results by repeat", &body)
     }
 
     /// How the two modes compare, and how sure that is.
@@ -404,8 +416,8 @@ impl Single<'_> {
             let word = if difference < 0.0 { "shorter" } else { "longer" };
             let repeats = raft.len();
             return format!(
-                "With ZooKeeper it took {} {word} than with raft. After {repeats} repeats each, the true \
-                 difference is between {} and {} ms (95 % sure).",
+                "The gap was {} {word} with ZooKeeper than with raft (95 % confidence interval: \
+                 {} to {} ms, {repeats} repeats each).",
                 ms(difference.abs()),
                 number(low, 0),
                 number(high, 0)
@@ -415,10 +427,14 @@ impl Single<'_> {
         let middle = ms(median(gaps).unwrap_or(0.0));
         match gaps.len() {
             1 => {
-                format!("{middle} with {}. One repeat says nothing about the spread.", system.name)
+                format!(
+                    "{middle} with {}. Variance cannot be estimated from one repeat.",
+                    system.name
+                )
             }
             repeats => format!(
-                "Half of {repeats} gaps of {} were shorter than {middle}, the longest took {}.",
+                "Across {repeats} repeats with {}, the median gap was {middle} and the longest \
+                 was {}.",
                 system.name,
                 ms(worst(gaps))
             ),
@@ -438,15 +454,18 @@ impl Single<'_> {
         };
         let decided = medians.iter().map(decided).collect::<Vec<_>>().join(" and ");
         let sentence = match self.experiment.measure {
-            Measure::Admin => format!("The cluster could decide again after {decided}."),
+            Measure::Admin => format!("Metadata changes resumed after {decided}."),
             Measure::Writes | Measure::Reads => {
-                format!("New leaders knew after {decided}. The rest is clients finding them.")
+                format!(
+                    "New leaders took over after {decided}. Clients spent the remaining time \
+                         discovering them."
+                )
             }
         };
         let caption =
             "<b>Phases after the fault</b> <span>the repeat with the median write gap</span>";
         let body = lead(&sentence) + &figure(caption, &charts::phases(&medians));
-        section("phases", "Where the time went", &body)
+        section("phases", "Failover phases", &body)
     }
 
     fn partitions(&self) -> String {
@@ -458,12 +477,13 @@ impl Single<'_> {
             system.partitions.iter().filter(|it| it.gap_ms.median > most / 2.0).count()
         };
         let sentence = format!(
-            "{} of {} partitions had a gap of more than half of the longest ({}).",
+            "{} of {} had a gap longer than half of the maximum ({}).",
             held(first),
-            first.partitions.len(),
+            plural(first.partitions.len(), "partition"),
             first.name
         );
-        let caption = "<b>Longest write gap of each partition</b> <span>the mark is the median repeat, the line reaches to the worst</span>";
+        let caption = "<b>Longest write gap of each partition</b> <span>the point is the median, \
+                       and the line extends to the maximum</span>";
         let body = lead(&sentence) + &figure(caption, &charts::partitions(&systems));
         section("partitions", "Partitions", &body)
     }
@@ -481,12 +501,12 @@ impl Single<'_> {
                 it.checks.reordered
             }),
             ("Phantom<small>read, never sent</small>", |it| it.checks.phantom),
-            ("Offset with two values", |it| it.checks.inconsistent),
-            ("Consumer passed over a record", |it| it.checks.skipped),
-            ("Committed offset went back", |it| it.checks.committed_back),
+            ("Conflicting values at one offset", |it| it.checks.inconsistent),
+            ("Records skipped by a consumer", |it| it.checks.skipped),
+            ("Committed offset regressions", |it| it.checks.committed_back),
             ("Two leaders in one epoch", |it| it.checks.two_leaders),
-            ("Replicas differ at the end", |it| it.checks.replicas_differ),
-            ("Accepted change of the metadata gone", |it| it.checks.changes_lost),
+            ("Divergent replicas after the run", |it| it.checks.replicas_differ),
+            ("Acknowledged metadata changes lost", |it| it.checks.changes_lost),
         ];
         let row = |name: &str, of: Of, counts: bool| -> Row {
             let cells = systems.iter().map(|system| found(of(system)));
@@ -504,21 +524,23 @@ impl Single<'_> {
         rows.extend(found_of.iter().map(|(name, of)| row(name, *of, true)));
         let failed = rows.iter().filter(|(bad, _)| *bad).count();
         let sentence = match failed {
-            0 => "Nothing. Every record that was sent, acknowledged or read is in the history, and the history holds together.".to_owned(),
+            0 => "No violations. The history of all sent, acknowledged and consumed records is \
+                  consistent."
+                .to_owned(),
             1 => "One check failed.".into(),
             failed => format!("{failed} checks failed."),
         };
-        section("checks", "What the judge found", &(lead(&sentence) + &table(&head, &rows, "", "")))
+        section("checks", "Consistency checks", &(lead(&sentence) + &table(&head, &rows, "", "")))
     }
 
     fn proof(&self) -> String {
         let systems = self.report.systems.iter();
         let (noticed, all) =
             systems.fold((0, 0), |(noticed, all), it| (noticed + it.noticed.0, all + it.noticed.1));
-        let word = if noticed == all { "Yes" } else { "Not always" };
+        let word = if noticed == all { "Passed" } else { "Failed" };
         let sentence = format!(
-            "{word}, {noticed} times out of {all}. In a copy of each history one acknowledged record was \
-             removed; the judge had to report that record and no other."
+            "{word}: {noticed} of {all} detected. One acknowledged record was removed from a copy \
+             of each history, and the checker had to report exactly that record as lost."
         );
         let example = self
             .report
@@ -526,11 +548,11 @@ impl Single<'_> {
             .iter()
             .find_map(|system| Some((system, system.judge.removed.as_ref()?)));
         let Some((system, removed)) = example else {
-            return section("proof", "Does the judge notice?", &lead(&sentence));
+            return section("proof", "Checker self-test", &lead(&sentence));
         };
         let place = |place: &crate::run::cycle::Place| {
             let offset =
-                place.offset.map(|offset| format!(", offset {}", count(offset.max(0) as u64)));
+                place.offset.map(|offset| format!(", offset {}", thousands(offset.max(0) as u64)));
             format!("partition {}{}", place.partition, offset.unwrap_or_default())
         };
         let reported: Vec<String> = system.judge.reported.iter().map(place).collect();
@@ -543,7 +565,7 @@ impl Single<'_> {
             ("Removed", format!("{} ({}, first repeat)", place(removed), system.name)),
             ("Reported", reported),
         ];
-        section("proof", "Does the judge notice?", &(lead(&sentence) + &facts(&rows)))
+        section("proof", "Checker self-test", &(lead(&sentence) + &facts(&rows)))
     }
 
     fn cost(&self) -> String {
@@ -568,8 +590,8 @@ impl Single<'_> {
             let (style, cost) = (style_of(&system.id), system.cost);
             let cells = [
                 (format!("{} s", number(cost.cpu_s, 1)), cost.cpu_s),
-                (format!("{} MB", count(cost.memory_mb.round() as u64)), cost.memory_mb),
-                (format!("{} MB", count(cost.written_mb.round() as u64)), cost.written_mb),
+                (format!("{} MB", thousands(cost.memory_mb.round() as u64)), cost.memory_mb),
+                (format!("{} MB", thousands(cost.written_mb.round() as u64)), cost.written_mb),
             ];
             let cells = cells.into_iter().zip(tops);
             let cells =
@@ -584,10 +606,10 @@ impl Single<'_> {
             "{} used {} s of CPU time and {} MB of memory{}.",
             least.name,
             number(least.cost.cpu_s, 1),
-            count(least.cost.memory_mb.round() as u64),
-            if systems.len() > 1 { ", the least CPU time of all" } else { "" }
+            thousands(least.cost.memory_mb.round() as u64),
+            if systems.len() > 1 { ", the lowest CPU time of all systems" } else { "" }
         );
-        section("cost", "What it cost", &(lead(&sentence) + &table(&head, &rows, "", "")))
+        section("cost", "Resource usage", &(lead(&sentence) + &table(&head, &rows, "", "")))
     }
 
     fn limits(&self) -> String {
@@ -595,7 +617,7 @@ impl Single<'_> {
         let items =
             items.map(|it| format!("<li><b>{}.</b> {}.</li>", escape(&it.what), escape(&it.why)));
         let items: String = items.collect();
-        section("limits", "What this does not show", &format!("<ul class=\"plain\">{items}</ul>"))
+        section("limits", "Not covered by this run", &format!("<ul class=\"plain\">{items}</ul>"))
     }
 
     fn again(&self) -> String {
@@ -622,15 +644,16 @@ impl Single<'_> {
             format!("janus lab run {name} --mode {mode}{beside} --repeats {repeats} --seed {seed}");
         let mut body = command(&line);
         if let Some(run) = self.report.runs.iter().find(|run| run.verdict != Judgement::Pass) {
-            body += &paragraph(&format!("Repeat {} alone, with the same seed:", run.repeat));
+            body += &paragraph(&format!("To run only repeat {} with the same seed:", run.repeat));
             let mode = run.mode.as_deref().unwrap_or("none");
             body += &command(&format!(
                 "janus lab run {name} --mode {mode} --seed {seed} --only {}",
                 run.repeat
             ));
         }
-        body +=
-            &paragraph("Or judge the stored histories, which stand beside this page, once more:");
+        body += &paragraph(
+            "To verify the saved histories again, run this command in the report directory:",
+        );
         body += &command("janus lab check histories");
         let mut rows = vec![
             ("Janus", env!("CARGO_PKG_VERSION").to_owned()),
@@ -647,6 +670,6 @@ impl Single<'_> {
             "<details><summary>Settings and versions</summary>\n{}\n</details>",
             facts(&rows)
         );
-        section("again", "Run it again", &body)
+        section("again", "Reproduce this run", &body)
     }
 }

@@ -2,9 +2,10 @@
 
 use std::path::PathBuf;
 
+use client::words::{plural, thousands};
 use serde::Serialize;
 
-use super::charts::{Scale, count, escape, horizontal, mark, ms, number, plot, text, vertical};
+use super::charts::{Scale, escape, horizontal, mark, ms, number, plot, text, vertical};
 use super::comparison;
 use super::data::{NotShown, Report, Run, SystemReport, median, together};
 use super::page::{
@@ -145,7 +146,7 @@ impl Suite {
             (passed, self.runs.len())
         };
         let frame = Frame {
-            title: "ZooKeeper or raft. Janus failover suite".into(),
+            title: "ZooKeeper compared with raft. Janus failover suite".into(),
             top: ["suite".into(), self.when()],
             data: None,
         };
@@ -165,7 +166,7 @@ impl Suite {
     fn when(&self) -> String {
         let seconds: u64 = self.reports.iter().map(|report| report.seconds).sum();
         let began = self.reports.first().map(|report| report.began.clone()).unwrap_or_default();
-        format!("{began}, {} minutes", (seconds + 30) / 60)
+        format!("{began}, {} min", (seconds + 30) / 60)
     }
 
     fn those(&self, answer: Answer) -> Vec<&Compared> {
@@ -177,31 +178,52 @@ impl Suite {
 
     fn hero(&self, passed: usize, all: usize) -> String {
         let acknowledged: u64 = self.runs.iter().map(|run| run.acknowledged).sum();
-        let records = count(acknowledged);
+        let records = thousands(acknowledged);
         let differs = self.those(Answer::Differs);
         let sooner = differs.iter().filter(|it| it.ratio > 1.0).count();
         let (class, sentence) = match self.verdict {
             Judgement::Pass if self.experiments.is_empty() => {
-                (" pass", "Every record was kept. To compare, both modes have to run.".to_owned())
+                (" pass", "No records were lost. Run both modes to compare them.".to_owned())
             }
             Judgement::Pass => (
                 " pass",
                 match (sooner, differs.len() - sooner) {
                     (0, 0) if !self.those(Answer::Open).is_empty() => {
-                        "ZooKeeper or raft: both keep every record. Which is back sooner is too close to call."
+                        "Neither mode lost a record. The difference in recovery time is \
+                         inconclusive."
                             .to_owned()
                     }
                     (0, 0) => {
-                        "ZooKeeper or raft: both keep every record, and clients cannot tell them apart."
+                        "Neither mode lost a record, and their recovery times are equivalent."
                             .to_owned()
                     }
-                    (raft, 0) => format!("ZooKeeper or raft: both keep every record. Raft is back sooner in {raft} of {} experiments.", self.experiments.len()),
-                    (0, zookeeper) => format!("ZooKeeper or raft: both keep every record. ZooKeeper is back sooner in {zookeeper} of {} experiments.", self.experiments.len()),
-                    (raft, zookeeper) => format!("ZooKeeper or raft: both keep every record. Raft is back sooner in {raft} experiments, ZooKeeper in {zookeeper}."),
+                    (raft, 0) => format!(
+                        "Neither mode lost a record. Raft recovered faster in \
+                                          {raft} of {} experiments.",
+                        self.experiments.len()
+                    ),
+                    (0, zookeeper) => format!(
+                        "Neither mode lost a record. ZooKeeper recovered faster in {zookeeper} of \
+                         {} experiments.",
+                        self.experiments.len()
+                    ),
+                    (raft, zookeeper) => format!(
+                        "Neither mode lost a record. Raft recovered faster in {}, ZooKeeper in \
+                         {zookeeper}.",
+                        plural(raft, "experiment")
+                    ),
                 },
             ),
-            Judgement::Fail => (" fail", format!("{} of {all} repeats broke what was promised.", self.runs.iter().filter(|run| run.verdict == Judgement::Fail).count())),
-            Judgement::Unknown => ("", format!("{} of {all} repeats prove nothing.", all - passed)),
+            Judgement::Fail => (
+                " fail",
+                format!(
+                    "{} of {all} repeats failed.",
+                    self.runs.iter().filter(|run| run.verdict == Judgement::Fail).count()
+                ),
+            ),
+            Judgement::Unknown => {
+                ("", format!("No conclusive result for {} of {all} repeats.", all - passed))
+            }
         };
         let word = match self.verdict {
             Judgement::Pass => "Pass",
@@ -209,10 +231,11 @@ impl Suite {
             Judgement::Unknown => "Unknown",
         };
         format!(
-            "<div class=\"hero\">\n<p class=\"verdict{class}\">{}{word}, {passed} of {all}</p>\n<h1>{sentence}</h1>\n\
-             <p class=\"lead\">{} experiments with each mode, {records} acknowledged records.</p>\n</div>",
+            "<div class=\"hero\">\n<p class=\"verdict{class}\">{}{word}, {passed} of {all}</p>\n\
+             <h1>{sentence}</h1>\n<p class=\"lead\">{} per mode, {records} acknowledged \
+             records.</p>\n</div>",
             sign(sign_of(self.verdict)),
-            self.experiments.len()
+            plural(self.experiments.len(), "experiment")
         )
     }
 
@@ -261,8 +284,8 @@ impl Suite {
             .collect();
         let mut body = String::new();
         for (answer, title) in [
-            (Answer::Differs, "Differs"),
-            (Answer::Open, "Too close to call"),
+            (Answer::Differs, "Significant difference"),
+            (Answer::Open, "Inconclusive"),
             (Answer::Same, "No difference"),
         ] {
             let rows = self.those(answer);
@@ -287,10 +310,11 @@ impl Suite {
             body += "</tbody>\n";
         }
         let forest = format!(
-            "<table class=\"forest\">\n<thead><tr><th scope=\"col\">Experiment</th><th scope=\"col\" \
-             class=\"r\">{}</th><th scope=\"col\" class=\"r\">{}</th><th scope=\"col\" \
-             class=\"chart\"><span>ZooKeeper’s time compared with raft’s</span><div class=\"plot\"><svg \
-             height=\"16\" aria-hidden=\"true\">{axis}</svg></div></th></tr></thead>\n{body}</table>",
+            "<table class=\"forest\">\n<thead><tr><th scope=\"col\">Experiment</th><th \
+             scope=\"col\" class=\"r\">{}</th><th scope=\"col\" class=\"r\">{}</th><th \
+             scope=\"col\" class=\"chart\"><span>Ratio of ZooKeeper to raft</span><div \
+             class=\"plot\"><svg height=\"16\" \
+             aria-hidden=\"true\">{axis}</svg></div></th></tr></thead>\n{body}</table>",
             who("raft", "raft"),
             who("zk", "ZooKeeper")
         );
@@ -299,60 +323,75 @@ impl Suite {
             names.collect::<Vec<_>>().join(", ")
         };
         let sentence = match self.those(Answer::Differs).len() {
-            0 => "No experiment tells the modes apart with certainty.".to_owned(),
+            0 => "No experiment shows a significant difference between the modes.".to_owned(),
             1 => format!("The modes differ in one experiment: {}.", names(Answer::Differs)),
             many => format!("The modes differ in {many} experiments: {}.", names(Answer::Differs)),
         };
-        section("answer", "What differs", &(lead(&sentence) + &forest))
+        section("answer", "Mode comparison", &(lead(&sentence) + &forest))
     }
 
     fn sure(&self) -> String {
         let open = self.those(Answer::Open);
         let sure = self.experiments.len() - open.len();
         let mut sentence =
-            format!("{sure} of {} answers hold with 95 % certainty.", self.experiments.len());
+            format!("Conclusive results at 95 % confidence: {sure} of {}.", self.experiments.len());
         for it in open.iter().take(3) {
             sentence += &format!(
-                " Open is “{}”: after {} repeats ZooKeeper takes between {} and {} times as long.",
+                " “{}” is inconclusive: after {}, the ratio of ZooKeeper to raft is between {} \
+                 and {}.",
                 escape(&it.about),
-                it.repeats,
+                plural(it.repeats, "repeat"),
                 number(it.low, 2),
                 number(it.high, 2)
             );
         }
         let band = (100.0 * (BAND - 1.0)).round();
         let explained = format!(
-            "The dot is the measured ratio, the line the range in which the true one lies. Differences under \
-             {band} %, the grey band, count as none; that was set before the run. <code>--repeats 20</code> makes the \
-             lines shorter."
+            "The dot is the measured ratio, and the line is its confidence interval. Differences \
+             below {band} % (the grey band, fixed before the run) are treated as equivalent. Use \
+             <code>--repeats 20</code> for narrower intervals."
         );
-        section("sure", "How sure it is", &(lead(&sentence) + &paragraph(&explained)))
+        section("sure", "Confidence", &(lead(&sentence) + &paragraph(&explained)))
     }
 
     fn equal(&self) -> String {
         let Some(first) = self.reports.first() else { return String::new() };
         let timeouts = match first.timeouts {
-            Timeouts::Equal => {
-                "3 s of silence until a broker or a controller counts as dead, with both"
-            }
+            Timeouts::Equal => "3 s for brokers and controllers in both modes",
             Timeouts::Responsive => {
-                "those of <code>janus up</code>: brokers after 3 s, controllers after 0.6 s with raft and 3 s with ZooKeeper"
+                "the defaults of <code>janus up</code>: 3 s for brokers; for controllers, 0.6 s \
+                 with raft and 3 s with ZooKeeper"
             }
-            Timeouts::Default => "as each is delivered: 9 s with raft, 18 s with ZooKeeper",
+            Timeouts::Default => "server defaults: 9 s with raft, 18 s with ZooKeeper",
         };
         let rows = [
-            ("Software", "the same broker and controller binaries; only <code>zookeeper.connect</code> is set or not".to_owned()),
-            ("Servers", "as many brokers and controllers; ZooKeeper mode has its ensemble in addition".into()),
+            (
+                "Software",
+                "the same broker and controller binaries; only \
+                          <code>zookeeper.connect</code> differs"
+                    .to_owned(),
+            ),
+            (
+                "Servers",
+                "the same number of brokers and controllers, plus the ensemble in \
+                         ZooKeeper mode"
+                    .into(),
+            ),
             ("Timeouts", timeouts.into()),
-            ("Load", "the same records at the same times, from the same clients".into()),
-            ("Order", "raft, ZooKeeper, ZooKeeper, raft and so on: whatever changes with time does so for both".into()),
+            ("Workload", "the same records at the same times, from the same clients".into()),
+            (
+                "Order",
+                "alternating (raft, ZooKeeper, ZooKeeper, raft, ...), so that drift affects \
+                       both modes equally"
+                    .into(),
+            ),
             ("Host", escape(&first.host.to_string())),
             ("Seed", first.seed.to_string()),
         ];
         section(
             "equal",
-            "What was equal",
-            &(lead("Everything but the coordination itself.") + &facts(&rows)),
+            "Test conditions",
+            &(lead("The runs differ only in the coordination mode.") + &facts(&rows)),
         )
     }
 
@@ -360,7 +399,7 @@ impl Suite {
     fn hangs(&self) -> String {
         let Some(delivered) = self.delivered.first() else { return String::new() };
         let equal = self.experiments.iter().find(|it| it.experiment == delivered.experiment);
-        let rows = [("As delivered", Some(delivered)), ("In this run", equal)];
+        let rows = [("Default timeouts", Some(delivered)), ("In this run", equal)];
         let rows: Vec<(&str, &Compared)> =
             rows.into_iter().filter_map(|(name, it)| Some((name, it?))).collect();
         let most = rows.iter().map(|(_, it)| it.raft_ms.max(it.zookeeper_ms)).fold(1.0, f64::max);
@@ -388,19 +427,19 @@ impl Suite {
             y += 52.0;
         }
         let mut sentence = format!(
-            "With the timeouts that each is delivered with, a leader that hangs costs {} with raft and {} with \
-             ZooKeeper.",
+            "With default timeouts, an unresponsive leader stalls writes for {} with raft and {} \
+             with ZooKeeper.",
             ms(delivered.raft_ms),
             ms(delivered.zookeeper_ms)
         );
         if let Some(equal) = equal {
             let (raft, zookeeper) = (ms(equal.raft_ms), ms(equal.zookeeper_ms));
-            sentence += &format!(" In this run it cost {raft} and {zookeeper}.");
+            sentence += &format!(" In this run, the gaps were {raft} and {zookeeper}.");
         }
         let label = format!("Write gap when a leader hangs. {sentence}");
         let chart = plot(height, &inner, &label, "0 16px 26px 0", "");
         let caption = "<b>Write gap when a leader hangs</b> <span>median</span>";
-        section("timeouts", "What timeouts do", &(lead(&sentence) + &figure(caption, &chart)))
+        section("timeouts", "Effect of timeouts", &(lead(&sentence) + &figure(caption, &chart)))
     }
 
     fn every(&self) -> String {
@@ -415,7 +454,9 @@ impl Suite {
             )
             .collect();
         let row = |report: &Report| -> Row {
-            let sum = |of: fn(&Run) -> u64| Cell::Number(count(report.runs.iter().map(of).sum()));
+            let sum = |of: fn(&Run) -> u64| {
+                Cell::Number(thousands(report.runs.iter().map(of).sum::<u64>()))
+            };
             let passed = report.runs.iter().filter(|run| run.verdict == Judgement::Pass).count();
             let name = format!("<a href=\"{0}/report.html\">{0}</a>", escape(&report.experiment));
             (
@@ -431,8 +472,8 @@ impl Suite {
             )
         };
         let rows: Vec<Row> = self.reports.iter().map(row).collect();
-        let words = "Each experiment has a report of its own.";
-        section("every", "Every experiment", &(lead(words) + &table(&head, &rows, "", "")))
+        let words = "Select an experiment to open its full report.";
+        section("every", "Results by experiment", &(lead(words) + &table(&head, &rows, "", "")))
     }
 
     fn limits(&self) -> String {
@@ -440,12 +481,16 @@ impl Suite {
         let items =
             items.map(|it| format!("<li><b>{}.</b> {}.</li>", escape(&it.what), escape(&it.why)));
         let items: String = items.collect();
-        section("limits", "What this does not show", &format!("<ul class=\"plain\">{items}</ul>"))
+        section("limits", "Not covered by this run", &format!("<ul class=\"plain\">{items}</ul>"))
     }
 
     fn again(&self) -> String {
         let seed = self.reports.first().map_or(7, |report| report.seed);
-        section("again", "Run it again", &command(&format!("janus lab run suite --seed {seed}")))
+        section(
+            "again",
+            "Reproduce this run",
+            &command(&format!("janus lab run suite --seed {seed}")),
+        )
     }
 }
 

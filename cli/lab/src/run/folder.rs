@@ -15,6 +15,7 @@ use std::io::{BufReader, BufWriter, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
+use client::words::plural;
 use cluster::ServerId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -60,7 +61,8 @@ impl Folder {
         if run.exists() {
             if !resume {
                 bail!(
-                    "{shown} holds a run already; go on with it by --resume, or choose another --out"
+                    "{shown} already contains a run; continue it with --resume, or choose a \
+                     different --out"
                 );
             }
             let mut known: RunOptions = read_json(&run)?;
@@ -68,24 +70,26 @@ impl Folder {
                 // An earlier version did not write it.
                 known.partitions = options.partitions;
             }
-            let same_text = fs::read_to_string(&experiment).is_ok_and(|known| known == text);
-            if known != *options || !same_text {
+            let same = fs::read_to_string(&experiment).is_ok_and(|it| same_settings(&it, text));
+            if known != *options || !same {
                 bail!(
-                    "{shown} holds another run ({}, seed {}, {:?} timeouts, {} partitions, or another text); \
-                     choose another --out",
+                    "{shown} contains a run with different options or a different experiment \
+                     definition ({}, seed {}, {:?} timeouts, {}); choose a different --out",
                     known.experiment,
                     known.seed,
                     known.timeouts,
-                    known.partitions
+                    plural(known.partitions, "partition")
                 );
             }
             return Ok(folder);
         }
         for part in ["cycles", "histories"] {
             let part = path.join(part);
-            fs::create_dir_all(&part).with_context(|| format!("create {}", part.display()))?;
+            fs::create_dir_all(&part)
+                .with_context(|| format!("cannot create {}", part.display()))?;
         }
-        fs::write(&experiment, text).with_context(|| format!("write {}", experiment.display()))?;
+        fs::write(&experiment, text)
+            .with_context(|| format!("cannot write {}", experiment.display()))?;
         write_json(&run, options)?;
         Ok(folder)
     }
@@ -118,7 +122,7 @@ impl Folder {
                 file.finish()?.into_inner()?.sync_data()?;
                 Ok(())
             };
-            write().with_context(|| format!("write {}", path.display()))?;
+            write().with_context(|| format!("cannot write {}", path.display()))?;
         }
         write_json(&self.cycle(&cycle.system, cycle.repeat), cycle)
     }
@@ -131,7 +135,8 @@ impl Folder {
         marks: &Marks,
     ) -> Result<()> {
         let folder = self.path.join("logs").join(format!("{}-{:03}", cycle.system, cycle.repeat));
-        fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+        fs::create_dir_all(&folder)
+            .with_context(|| format!("cannot create {}", folder.display()))?;
         for (server, _) in system.servers()? {
             let Some(output) = system.output(server) else { continue };
             let from = marks.0.get(&server).copied().unwrap_or(0);
@@ -143,7 +148,7 @@ impl Folder {
                 std::io::copy(&mut log.take(LOG_BYTES_MAX), &mut copy)?;
                 Ok(())
             };
-            copy().with_context(|| format!("keep {name}"))?;
+            copy().with_context(|| format!("cannot save {name}"))?;
         }
         Ok(())
     }
@@ -182,20 +187,52 @@ pub fn read_history(path: &Path) -> Result<(History, FinalRead)> {
             false => history::read(BufReader::new(file))?,
         })
     };
-    let history = read().with_context(|| format!("read {}", path.display()))?;
+    let history = read().with_context(|| format!("cannot read {}", path.display()))?;
     let partial = name.contains(&format!("{PARTIAL}."));
     Ok((history, if partial { FinalRead::Partial } else { FinalRead::Complete }))
 }
 
 fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
-    let text = fs::read(path).with_context(|| format!("read {}", path.display()))?;
-    serde_json::from_slice(&text).with_context(|| format!("understand {}", path.display()))
+    let text = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
+    serde_json::from_slice(&text).with_context(|| format!("cannot parse {}", path.display()))
 }
 
 /// Replaces a file at once: it is there as a whole or not at all.
 pub(crate) fn write_json<T: Serialize>(path: &Path, value: &T) -> Result<()> {
     let draft = path.with_extension("json.new");
-    let text = serde_json::to_vec(value).context("write JSON")?;
+    let text = serde_json::to_vec(value).context("cannot serialize the results")?;
     let written = fs::write(&draft, text).and_then(|()| fs::rename(&draft, path));
-    written.with_context(|| format!("write {}", path.display()))
+    written.with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Whether two experiment files differ at most in comments and description. Releases reword the
+/// built-in experiments, and a run must remain resumable after an upgrade.
+fn same_settings(one: &str, other: &str) -> bool {
+    let settings = |text: &str| {
+        let mut table: toml::Table = toml::from_str(text).ok()?;
+        table.remove("about");
+        Some(table)
+    };
+    settings(one).is_some_and(|one| Some(one) == settings(other))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_run_resumes_after_rewording_but_not_after_a_change_of_settings() {
+        let directory = tempfile::tempdir().unwrap();
+        let timeouts = Timeouts::Responsive;
+        let options = RunOptions { experiment: "kill".into(), seed: 7, timeouts, partitions: 3 };
+        let open = |words: &str, seconds: u32| {
+            let fault = format!("[[fault]]\nat_s = 1\nkill = 'all'\nfor_s = {seconds}");
+            let text = format!("# {words}\nabout = '{words}'\n{fault}");
+            Folder::open(directory.path(), true, &text, &options)
+        };
+        open("old", 2).unwrap();
+        open("new", 2).unwrap();
+        let error = open("old", 3).unwrap_err().to_string();
+        assert!(error.contains("a different experiment definition"), "{error}");
+    }
 }

@@ -6,6 +6,7 @@ use std::hash::{DefaultHasher, Hasher};
 use std::sync::OnceLock;
 
 use anyhow::{Context, Result};
+use client::words::plural;
 use cluster::find_binaries;
 use serde::{Deserialize, Serialize};
 
@@ -48,7 +49,7 @@ pub(super) fn build_of_servers() -> Result<String> {
     let mut hasher = DefaultHasher::new();
     for name in ["janus-broker", "janus-controller"] {
         let path = find_binaries()?.join(name);
-        hasher.write(&fs::read(&path).with_context(|| format!("read {}", path.display()))?);
+        hasher.write(&fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?);
     }
     Ok(BUILD.get_or_init(|| format!("{:016x}", hasher.finish())).clone())
 }
@@ -56,7 +57,7 @@ pub(super) fn build_of_servers() -> Result<String> {
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let gigabytes = (self.memory_mb as f64 / 1000.0).round();
-        write!(f, "{} cores, {gigabytes} GB, Linux {}", self.cores, self.kernel)?;
-        write!(f, "; load before the run: {:.1}", self.load_before)
+        write!(f, "{}, {gigabytes} GB, Linux {}", plural(self.cores, "core"), self.kernel)?;
+        write!(f, "; load average before the run: {:.1}", self.load_before)
     }
 }

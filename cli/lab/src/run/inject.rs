@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use client::words::plural;
 use cluster::{BadDisk, ServerId, Weather};
 use futures::future::try_join_all;
 use rand::Rng;
@@ -118,7 +119,7 @@ impl Injector<'_> {
                             beside.spawn(async move {
                                 let what = tokio::select! {
                                     what = go_through(system.as_ref(), act, &servers) => what,
-                                    Ok(()) = killed => Ok("the command is dead".into()),
+                                    Ok(()) = killed => Ok("the switch command was killed".into()),
                                 };
                                 (number, clock.now_us(), what)
                             });
@@ -136,13 +137,13 @@ impl Injector<'_> {
                     self.mend(&self.experiment.faults[fault], injected).await?;
                     injected.until_us = Some(self.clock.now_us());
                     if !injected.servers.is_empty() {
-                        moment(&format!("{} back", names(&injected.servers)));
+                        moment(&format!("{} restored", names(&injected.servers)));
                     }
                 }
             }
         }
         while let Some(ended) = beside.join_next().await {
-            let (injected, until_us, what) = ended.context("a fault crashed")?;
+            let (injected, until_us, what) = ended.context("a fault injection task panicked")?;
             done[injected].until_us = Some(until_us);
             match what {
                 Ok(what) => moment(&what),
@@ -164,9 +165,9 @@ impl Injector<'_> {
             disturbance = Disturbance { ways, weather: weather(fault.act) };
         }
         let mut idle = (servers.is_empty() && !meant.is_empty())
-            .then(|| format!("{} did not run", names(&Vec::from_iter(meant))));
+            .then(|| format!("the target was not running ({})", names(&Vec::from_iter(meant))));
         if fault.act.is_of_the_network() && disturbance.ways.is_empty() {
-            idle.get_or_insert_with(|| "there was no other server on the way".into());
+            idle.get_or_insert_with(|| "the fault matched no link between servers".into());
         }
         let (led, mut servers) = (targets.led_by(&servers).await?, servers);
         if fault.act == Act::Switch {
@@ -176,7 +177,7 @@ impl Injector<'_> {
         }
         if let Some(step) = fault.during {
             // A freeze is short: the other victims were looked up before.
-            let switch = self.switch.as_mut().context("no switch goes on")?;
+            let switch = self.switch.as_mut().context("no mode switch is in progress")?;
             switch.reach(step).await?;
             servers.extend(fault.whom.iter().filter_map(|whom| switch.controller(*whom)));
         }
@@ -198,7 +199,8 @@ impl Injector<'_> {
         }
         if let (true, Some(switch)) = (fault.whom.contains(&Whom::Command), &mut self.switch) {
             let killed = switch.kill_command.take().is_some_and(|command| command.send(()).is_ok());
-            injected.without_effect = (!killed).then(|| "the command had ended".into());
+            injected.without_effect =
+                (!killed).then(|| "the switch command had already exited".into());
         }
         match fault.act {
             act if act.is_of_the_network() => {
@@ -222,7 +224,8 @@ impl Injector<'_> {
                 self.set_disks(&injected.servers, None)?;
                 let mut disks = injected.servers.iter().filter_map(|id| self.system.bad_disk(*id));
                 if !disks.any(|it| disk::was_noticed(&it)) {
-                    injected.without_effect = Some("nothing was written there".into());
+                    injected.without_effect =
+                        Some("nothing was written to the affected disk".into());
                 }
                 // A server may end when its disk fails.
                 self.start(&injected.servers).await?;
@@ -236,7 +239,7 @@ impl Injector<'_> {
                 if self.felt(disturbance) == injected.felt_before {
                     injected
                         .without_effect
-                        .get_or_insert_with(|| "nothing was on its way there".into());
+                        .get_or_insert_with(|| "no traffic crossed the affected links".into());
                 }
             }
             Act::Restart | Act::Replace | Act::Switch => {}
@@ -260,7 +263,7 @@ impl Injector<'_> {
     fn disk(&self, server: ServerId) -> Result<BadDisk> {
         self.system
             .bad_disk(server)
-            .with_context(|| format!("the disk of {server} is out of reach"))
+            .with_context(|| format!("cannot inject disk faults into {server}"))
     }
 
     fn set_disks(&self, servers: &[ServerId], trouble: Option<Disk>) -> Result<()> {
@@ -278,14 +281,13 @@ impl Injector<'_> {
             let disk = self.disk(*server)?;
             let damaged = match fault.act {
                 Act::Flip => disk::flip_bit(&disk, &partition, &mut self.random)?,
-                _ => {
-                    disk::lose_unsynced(&disk)?.map(|lost| format!("{lost} bytes were not synced"))
-                }
+                _ => disk::lose_unsynced(&disk)?
+                    .map(|lost| format!("discarded {}", plural(lost, "unflushed byte"))),
             };
             match damaged {
                 Some(damage) => injected.what += &format!("; {damage}"),
                 None => {
-                    let why = "there was nothing to damage, or nobody knows what was synced";
+                    let why = "there was no data to corrupt, or the flushed position is unknown";
                     injected.without_effect = Some(format!("{server}: {why}"));
                 }
             }
@@ -380,7 +382,7 @@ async fn go_through(system: &dyn System, act: Act, servers: &[ServerId]) -> Resu
         system.start(*server).await?;
         wait_until_healthy(system, RESTART_TIMEOUT).await?;
     }
-    Ok(format!("{} back", names(servers)))
+    Ok(format!("{} restored", names(servers)))
 }
 
 fn weather(act: Act) -> Weather {
@@ -406,19 +408,19 @@ fn describe(fault: &Fault, servers: &[ServerId]) -> String {
         Act::Stop => "shut down",
         Act::Pause => "paused",
         Act::Restart => "restarted",
-        Act::Cut(Way::Both) => "cut off",
-        Act::Cut(Way::In) => "deafened",
-        Act::Cut(Way::Out) => "muted",
+        Act::Cut(Way::Both) => "isolated",
+        Act::Cut(Way::In) => "blocked the inbound traffic of",
+        Act::Cut(Way::Out) => "blocked the outbound traffic of",
         Act::Delay { .. } => "delayed",
         Act::Throttle { .. } => "throttled",
         Act::Disk(Disk::Full) => "filled the disk of",
-        Act::Disk(Disk::ReadOnly) => "made read-only the disk of",
-        Act::Disk(Disk::Failing) => "broke the disk of",
+        Act::Disk(Disk::ReadOnly) => "write-protected the disk of",
+        Act::Disk(Disk::Failing) => "injected I/O errors on the disk of",
         Act::Disk(Disk::Slow { .. }) => "slowed down the disk of",
-        Act::Unplug => "cut the power of",
+        Act::Unplug => "simulated a power loss on",
         Act::Flip => "flipped a bit on the disk of",
         Act::Replace => "replaced",
-        Act::Switch => return "asked for the other mode".into(),
+        Act::Switch => return "started a mode switch".into(),
     };
     let roles =
         |whom: &[Whom]| whom.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
@@ -434,7 +436,7 @@ fn describe(fault: &Fault, servers: &[ServerId]) -> String {
         whom => format!("{verb} {} ({}){from}", names(servers), roles(whom)),
     };
     match fault.during {
-        Some(step) => format!("{what} when the switch was {step}"),
+        Some(step) => format!("{what} at switch step '{step}'"),
         None => what,
     }
 }
@@ -450,7 +452,7 @@ pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> 
         match system.health().await {
             Ok(()) => return Ok(()),
             Err(missing) if Instant::now() >= deadline => {
-                bail!("after {} s {missing}", limit.as_secs())
+                bail!("timed out after {} s: {missing}", limit.as_secs())
             }
             Err(_) => tokio::time::sleep(PAUSE).await,
         }

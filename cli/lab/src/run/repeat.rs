@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow};
 use client::Client;
+use client::words::plural;
 use cluster::{Mode, Role, ServerId};
 use kafka::messages::DeleteTopicsRequest;
 use kafka::messages::delete_topics::DeleteTopicState;
@@ -71,12 +72,16 @@ impl Repeat<'_> {
     /// fault could not be done. `told` hears what happens.
     pub(super) async fn run(&self, told: &(dyn Fn(&str) + Sync)) -> Result<(Cycle, History)> {
         let system = self.system.as_ref();
-        wait_until_healthy(system, HEALTH_TIMEOUT).await.context("before the first fault")?;
+        wait_until_healthy(system, HEALTH_TIMEOUT)
+            .await
+            .context("the cluster was not healthy before the first fault")?;
         let evidence = self.gather(&self.topic, told).await;
         let judged = evidence.and_then(|evidence| {
-            told("judging");
+            told("checking the history");
             let system = self.system.name();
-            let cycle = self.weigh(&evidence).with_context(|| format!("judge {system}"))?;
+            let cycle = self
+                .weigh(&evidence)
+                .with_context(|| format!("cannot verify the results of {system}"))?;
             Ok((cycle, evidence.load.history))
         });
         delete_topics(system, vec![self.topic.clone()]).await;
@@ -132,7 +137,7 @@ impl Repeat<'_> {
             let moment = |it: &Milestone| Some((it.event.clone(), clock.at_unix_us(it.unix_us)?));
             all.iter().filter_map(moment).collect()
         });
-        told("reading everything back");
+        told("reading back all records");
         let load = load.stop_and_check().await?;
         let replicas_differ = self.compare_replicas(topic).await?;
         Ok(Evidence {
@@ -178,12 +183,12 @@ impl Repeat<'_> {
         let topic = topic.to_owned();
         tokio::task::spawn_blocking(move || replicas::different(&directories, &topic, &holders))
             .await
-            .context("the comparison of replicas crashed")
+            .context("the replica comparison panicked")
     }
 
     fn weigh(&self, evidence: &Evidence) -> Result<Cycle> {
         let Evidence { load, faults, complete, admin, said, cost, replicas_differ, .. } = evidence;
-        let first = faults.first().context("nothing was broken")?;
+        let first = faults.first().context("no fault was injected")?;
         let fault_us = first.at_us;
         let led: BTreeSet<i32> = faults.iter().flat_map(|fault| fault.led.clone()).collect();
         let write = measures::longest(&load.write_gaps);
@@ -329,31 +334,33 @@ impl Weighing<'_> {
             .collect();
         if let [first, ..] = self.replicas_differ {
             let count = self.replicas_differ.len();
-            broken.push(format!("{count} partitions have replicas that differ ({first})"));
+            broken.push(format!("replicas diverged in {} ({first})", plural(count, "partition")));
         }
         let Checks { committed_back, two_leaders, changes_lost, .. } = self.checks;
         for (count, what) in [
-            (committed_back, "committed offsets went back"),
-            (two_leaders, "epochs had two leaders"),
-            (changes_lost, "accepted changes of the metadata are gone"),
+            (committed_back, "committed offset regressions"),
+            (two_leaders, "epochs with two leaders"),
+            (changes_lost, "acknowledged metadata changes lost"),
         ] {
             if *count > 0 {
-                broken.push(format!("{count} {what}"));
+                broken.push(format!("{what}: {count}"));
             }
         }
         for (what, gap_ms, limit_ms) in [
             ("writes", self.gaps.write_ms, self.limits.write_gap_ms),
             ("reads", self.gaps.read_ms, self.limits.read_gap_ms),
-            ("administrative requests", self.gaps.admin_ms, self.limits.admin_gap_ms),
+            ("admin requests", self.gaps.admin_ms, self.limits.admin_gap_ms),
         ] {
             if let Some(limit_ms) = limit_ms.filter(|limit_ms| gap_ms > f64::from(*limit_ms)) {
-                broken
-                    .push(format!("{what} stood still for {gap_ms:.0} ms, {limit_ms} are allowed"));
+                broken.push(format!(
+                    "{what} stalled for {gap_ms:.0} ms, exceeding the limit of {limit_ms} ms"
+                ));
             }
         }
         broken.extend(self.stopped.iter().cloned());
         broken.extend(self.faults.iter().filter_map(|fault| fault.failed.clone()));
-        broken.extend(self.unhealthy.map(|error| format!("the cluster is not well: {error:#}")));
+        broken
+            .extend(self.unhealthy.map(|error| format!("the cluster did not recover: {error:#}")));
         if !broken.is_empty() {
             return (Judgement::Fail, broken);
         }
@@ -365,13 +372,13 @@ impl Weighing<'_> {
             })
             .collect();
         if !self.judge.noticed {
-            open.push("the judge did not notice a record that was taken out".into());
+            open.push("the checker self-test failed to detect a removed record".into());
         }
         if self.verdict.verdict == Judgement::Unknown {
-            open.push("not everything could be read back".into());
+            open.push("some records could not be read back".into());
         }
         if self.cut_off {
-            open.push("the load had sent all that it may send before the end".into());
+            open.push("the workload reached its record limit before the repeat ended".into());
         }
         // A reader that got stuck, for example, although a new one gets everything.
         open.extend(self.remarks.iter().cloned());
@@ -423,7 +430,7 @@ fn events(faults: &[Injected], said: &Said, seconds: &impl Fn(u64) -> f64) -> Ve
         events.push(event(fault.at_us, fault.what.clone()));
         let names: Vec<String> = fault.servers.iter().map(ServerId::to_string).collect();
         let back_us = fault.until_us.filter(|_| !names.is_empty());
-        events.extend(back_us.map(|at_us| event(at_us, format!("{} back", names.join(", ")))));
+        events.extend(back_us.map(|at_us| event(at_us, format!("{} restored", names.join(", ")))));
     }
     let since_us = faults.first().map_or(0, |fault| fault.at_us);
     let mut changes: BTreeMap<(u64, i32), Vec<i32>> = BTreeMap::new();
@@ -436,8 +443,10 @@ fn events(faults: &[Injected], said: &Said, seconds: &impl Fn(u64) -> f64) -> Ve
         let count = partitions.len();
         let partitions: Vec<String> = partitions.iter().map(i32::to_string).collect();
         let which = if count == 1 { "partition" } else { "partitions" };
-        events
-            .push(event(at_us, format!("broker {leader} leads {which} {}", partitions.join(", "))));
+        events.push(event(
+            at_us,
+            format!("broker {leader} became the leader of {which} {}", partitions.join(", ")),
+        ));
     }
     events.sort_by(|one, other| one.at_s.total_cmp(&other.at_s));
     events

@@ -58,7 +58,7 @@ fn parting(directories: &BTreeMap<i32, PathBuf>, partition: &str, brokers: &[i32
             let longer = if other.len() > one.len() { other } else { one };
             let offset = offset_at(longer, same);
             return format!(
-                "{partition}: broker {first} and broker {second} part at offset {offset}"
+                "{partition}: broker {first} and broker {second} diverge at offset {offset}"
             );
         }
     }
@@ -132,6 +132,6 @@ mod tests {
         log(1, "0.log", &[batch(0, b"abc"), batch(5, b"def")].concat());
         log(2, "0.log", &[batch(0, b"abc"), batch(5, b"deg")].concat());
         let parted = different(&directories, "t", &replicas);
-        assert_eq!(parted, ["t-0: broker 1 and broker 2 part at offset 5"]);
+        assert_eq!(parted, ["t-0: broker 1 and broker 2 diverge at offset 5"]);
     }
 }

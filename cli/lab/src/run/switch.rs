@@ -48,8 +48,9 @@ impl Switch {
         let servers = system.servers()?.into_iter().map(|(server, _)| server);
         let mut logs = Vec::new();
         for server in servers.filter(|server| server.role == Role::Controller) {
-            let path = system.output(server).context("nobody can read what controllers log")?;
-            let mut file = File::open(&path).with_context(|| format!("read {}", path.display()))?;
+            let path = system.output(server).context("the controller logs are not available")?;
+            let mut file =
+                File::open(&path).with_context(|| format!("cannot read {}", path.display()))?;
             file.seek(SeekFrom::End(0))?;
             logs.push(Log { server, file, text: Vec::new() });
         }
@@ -66,7 +67,9 @@ impl Switch {
             }
             Ok(())
         };
-        let late = || format!("the switch was not {step} within {} s", STEP_TIMEOUT.as_secs());
+        let late = || {
+            format!("the switch did not reach step '{step}' within {} s", STEP_TIMEOUT.as_secs())
+        };
         timeout(STEP_TIMEOUT, reached).await.with_context(late)?
     }
 

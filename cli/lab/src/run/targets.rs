@@ -34,7 +34,7 @@ impl Targets<'_> {
         let mut servers = BTreeSet::new();
         for whom in whom.iter().filter(|whom| !whom.is_of_a_switch()) {
             let found = self.look_for(*whom, random).await;
-            servers.extend(found.with_context(|| format!("find {whom}"))?);
+            servers.extend(found.with_context(|| format!("cannot find {whom}"))?);
         }
         Ok(servers)
     }
@@ -93,15 +93,15 @@ impl Targets<'_> {
             }
             Whom::ZooKeeperFollower => (of_role(Role::ZooKeeper)?, self.ensemble_leader().await?),
             Whom::OldController | Whom::NewController | Whom::Command => {
-                bail!("only a switch that goes on says who that is")
+                bail!("this target is only defined during a mode switch")
             }
         };
         let others: Vec<ServerId> = one_of.into_iter().filter(|id| *id != except).collect();
-        Ok(vec![*others.choose(random).context("there is no other one")?])
+        Ok(vec![*others.choose(random).context("no eligible server found")?])
     }
 
     async fn ensemble_leader(&self) -> Result<ServerId> {
-        self.system.ensemble_leader().await?.context("there is no ensemble")
+        self.system.ensemble_leader().await?.context("the cluster has no ZooKeeper ensemble")
     }
 
     /// Leader and replicas of a partition.
@@ -109,7 +109,7 @@ impl Targets<'_> {
         let metadata = self.metadata().await?;
         let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let found = partitions.find(|it| it.partition_index == partition);
-        let found = found.with_context(|| format!("there is no partition {partition}"))?;
+        let found = found.with_context(|| format!("partition {partition} does not exist"))?;
         if found.leader_id < 0 {
             bail!("partition {partition} has no leader");
         }

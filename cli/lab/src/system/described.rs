@@ -69,11 +69,11 @@ impl Described {
     /// Reads the description.
     pub fn read(path: &Path) -> Result<Self> {
         let shown = path.display();
-        let text = std::fs::read_to_string(path).with_context(|| format!("read {shown}"))?;
+        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {shown}"))?;
         let file: File =
             toml::from_str(&text).map_err(|error| toml_error(&shown.to_string(), &text, &error))?;
         if file.pause.is_some() != file.resume.is_some() {
-            bail!("{shown}: pause needs resume, and the other way round");
+            bail!("{shown}: pause and resume must be specified together");
         }
         let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
         let folder = folder.unwrap_or(Path::new(".")).to_owned();
@@ -94,9 +94,9 @@ impl Described {
         shell.args(["-c", &command]).current_dir(&self.folder).kill_on_drop(true);
         let output = tokio::time::timeout(COMMAND_TIMEOUT, shell.output()).await;
         let output = output.with_context(|| {
-            format!("`{command}` takes longer than {} s", COMMAND_TIMEOUT.as_secs())
+            format!("`{command}` timed out after {} s", COMMAND_TIMEOUT.as_secs())
         })?;
-        let output = output.with_context(|| format!("run `{command}`"))?;
+        let output = output.with_context(|| format!("cannot run `{command}`"))?;
         if !output.status.success() {
             let said = String::from_utf8_lossy(&output.stderr);
             bail!("`{command}` failed ({}): {}", output.status, said.trim());
@@ -144,7 +144,7 @@ impl System for Described {
         let deadline = Instant::now() + READY_TIMEOUT;
         while let Err(missing) = self.health().await {
             if Instant::now() >= deadline {
-                bail!("{} does not serve: {missing}", self.file.name);
+                bail!("{} is not ready: {missing}", self.file.name);
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -183,7 +183,7 @@ impl System for Described {
         let status = Status::fetch(&self.file.bootstrap, None).await?;
         let known = status.controller.map(|controller| ServerId::broker(controller.id));
         let known = known.filter(|id| self.file.brokers.contains(&id.id));
-        known.context("it does not say which of its brokers is the controller")
+        known.context("the cluster does not report which broker is the controller")
     }
 
     async fn ensemble_leader(&self) -> Result<Option<ServerId>> {

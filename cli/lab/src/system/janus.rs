@@ -42,7 +42,7 @@ impl Janus {
     /// Prepares one for an experiment. Nothing runs yet.
     pub fn new(mode: Mode, experiment: &Experiment) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("janus-lab-").tempdir();
-        let folder = folder.context("make a temporary folder")?;
+        let folder = folder.context("cannot create a temporary directory")?;
         let (session_ms, timeouts) = timeouts_of_janus(mode, experiment.timeouts);
         let timeouts = timeouts.into_iter().map(|(key, value)| (key.to_owned(), value.to_string()));
         let set = experiment.cluster.set.clone().into_iter();
@@ -84,7 +84,7 @@ async fn events(endpoint: &str) -> Result<Vec<Milestone>> {
     stream.write_all(b"GET /events HTTP/1.1\r\n\r\n").await?;
     let mut answer = String::new();
     stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
-    let (_, body) = answer.split_once("\r\n\r\n").context("this is no answer")?;
+    let (_, body) = answer.split_once("\r\n\r\n").context("malformed HTTP response")?;
     Ok(serde_json::from_str(body)?)
 }
 

@@ -40,7 +40,7 @@ impl ApacheKafka {
     /// Prepares one for an experiment. Nothing runs yet.
     pub fn new(release: KafkaRelease, experiment: &Experiment) -> Result<Self> {
         let folder = tempfile::Builder::new().prefix("janus-lab-kafka-").tempdir();
-        let folder = folder.context("make a temporary folder")?;
+        let folder = folder.context("cannot create a temporary directory")?;
         let equal = experiment.timeouts == Timeouts::Equal;
         let (session_ms, timeouts): (u32, &[(&str, &str)]) = match (release, equal) {
             (KafkaRelease::Kafka43, false) => (9000, &[]),
@@ -71,7 +71,7 @@ impl ApacheKafka {
     }
 
     fn with<T>(&self, look: impl FnOnce(&mut KafkaCluster) -> Result<T>) -> Result<T> {
-        look(lock(&self.cluster).as_mut().context("Apache Kafka does not run")?)
+        look(lock(&self.cluster).as_mut().context("Apache Kafka is not running")?)
     }
 
     fn process(&self, server: ServerId) -> Result<Process> {
@@ -103,7 +103,9 @@ impl System for ApacheKafka {
 
     async fn up(&self) -> Result<()> {
         // Every life has a folder of its own.
-        let folder = tempfile::tempdir_in(self.folder.path()).context("make a folder")?.keep();
+        let folder = tempfile::tempdir_in(self.folder.path())
+            .context("cannot create a temporary directory")?
+            .keep();
         let mut cluster = KafkaCluster::make(&folder, self.options.clone()).await?;
         // Six virtual machines that start at once starve each other on a small machine: ZooKeeper's servers miss
         // each other's votes and repeat them ever less often, and brokers give up waiting for them.
@@ -121,7 +123,7 @@ impl System for ApacheKafka {
     async fn down(&self) -> Result<()> {
         let cluster = lock(&self.cluster).take();
         // Its end kills every process and waits for them.
-        tokio::task::spawn_blocking(move || drop(cluster)).await.context("end Apache Kafka")
+        tokio::task::spawn_blocking(move || drop(cluster)).await.context("cannot stop Apache Kafka")
     }
 
     fn bootstrap(&self) -> Result<String> {
@@ -178,7 +180,7 @@ impl System for ApacheKafka {
         };
         process.signal(sent).with_context(|| format!("{signal:?} {server}").to_lowercase())?;
         if ends && !process.ended_within(END_TIMEOUT).await {
-            bail!("{server} does not end within {} s", END_TIMEOUT.as_secs());
+            bail!("{server} did not exit within {} s", END_TIMEOUT.as_secs());
         }
         Ok(())
     }
@@ -193,7 +195,7 @@ impl System for ApacheKafka {
             if pid.is_none() {
                 // A broker of Kafka 3 ends when ZooKeeper still takes the one before it for alive.
                 self.start(*server).await.map_err(|error| format!("{error:#}"))?;
-                return Err(format!("{server} has ended"));
+                return Err(format!("{server} has exited"));
             }
         }
         let brokers = servers.iter().filter(|(id, _)| id.role == Role::Broker);

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use async_trait::async_trait;
+use client::words::plural;
 use cluster::{BadDisk, BrokerState, Mode, Network, Role, ServerId, Status};
 use serde::Deserialize;
 
@@ -103,7 +104,7 @@ pub trait System: Send + Sync {
 
     /// Puts a new broker in the place of one, with everything that the old one had.
     async fn replace(&self, server: ServerId) -> Result<()> {
-        bail!("nobody can replace {server} here")
+        bail!("this system does not support replacing {server}")
     }
 
     /// Whether the ensemble, where there is one, decides about the metadata now.
@@ -114,7 +115,7 @@ pub trait System: Send + Sync {
     /// Moves to the other mode while everything runs, by the command that people type, and says which that is.
     /// Dropping the future kills the command.
     async fn switch_mode(&self, _limit: Duration) -> Result<Mode> {
-        bail!("{} has one mode", self.name())
+        bail!("{} does not support mode switching", self.name())
     }
 
     /// What its servers say of outages; `None` where they say nothing.
@@ -133,22 +134,28 @@ pub fn cannot(system: &dyn System, experiment: &Experiment) -> Option<String> {
     let has_bad_disks = servers.iter().any(|(id, _)| system.bad_disk(*id).is_some());
     experiment.faults.iter().find_map(|fault| {
         if fault.act.is_of_the_network() && system.network().is_none() {
-            return Some("its servers cannot be made to reach each other through proxies".into());
+            return Some("this system does not support network fault injection".into());
         }
         if fault.act.is_of_the_disk() && !has_bad_disks {
-            return Some("its disks are out of reach".into());
+            return Some("this system does not support disk fault injection".into());
         }
         if fault.during.is_some() && !experiment.switches_the_mode() {
             return Some(
-                "a fault waits for a step of a switch: add one with switch = \"mode\"".into(),
+                "`during` requires a mode switch; add a fault with switch = \"mode\"".into(),
             );
         }
         if matches!(fault.act, Act::Replace | Act::Switch) && system.mode().is_none() {
-            return Some("only a cluster of Janus can do that while it runs".into());
+            return Some(
+                "broker replacement and mode switching are only supported for Janus \
+                         clusters"
+                    .into(),
+            );
         }
         if fault.act == Act::Replace && experiment.needs_proxies() {
             return Some(
-                "a broker that comes later is not behind proxies: make two experiments".into(),
+                "broker replacement cannot be combined with network faults; use separate \
+                 experiments"
+                    .into(),
             );
         }
         let is_of_the_ensemble = |whom: &Whom| {
@@ -157,14 +164,14 @@ pub fn cannot(system: &dyn System, experiment: &Experiment) -> Option<String> {
         let hits_the_ensemble = has_ensemble && fault.whom.iter().any(is_of_the_ensemble);
         if fault.act.is_of_the_network() && hits_the_ensemble {
             return Some(
-                "ZooKeeper servers reach each other directly: disturb the others' way to them, \
-                 with from = \"zookeepers\""
+                "network faults between ZooKeeper servers are not supported; use from = \
+                 \"zookeepers\" to disrupt connections to the ensemble"
                     .into(),
             );
         }
         let mut named = fault.whom.iter().chain(&fault.from);
         if named.any(|whom| whom.is_of_the_ensemble()) && !has_ensemble {
-            return Some("it has no ZooKeeper servers".into());
+            return Some("this system has no ZooKeeper servers".into());
         }
         None
     })
@@ -178,7 +185,7 @@ async fn health_by_protocol(bootstrap: &str, brokers: &[i32]) -> Result<(), Stri
         broker.is_some_and(|broker| broker.state == BrokerState::Running)
     };
     if let Some(id) = brokers.iter().find(|id| !runs(id)) {
-        return Err(format!("broker {id} does not run"));
+        return Err(format!("broker {id} is not running"));
     }
     all_replicas(&status)
 }
@@ -187,9 +194,13 @@ async fn health_by_protocol(bootstrap: &str, brokers: &[i32]) -> Result<(), Stri
 fn all_replicas(status: &Status) -> Result<(), String> {
     match (status.offline, status.under_replicated) {
         (Some(0), Some(0)) => Ok(()),
-        (Some(0), Some(behind)) => Err(format!("{behind} partitions lack a replica")),
-        (Some(offline), _) => Err(format!("{offline} partitions have no leader")),
-        _ => Err("nobody knows how the partitions are".into()),
+        (Some(0), Some(behind)) => {
+            Err(format!("the cluster has {}", plural(behind, "under-replicated partition")))
+        }
+        (Some(offline), _) => {
+            Err(format!("the cluster has {}", plural(offline, "offline partition")))
+        }
+        _ => Err("the state of the partitions is unknown".into()),
     }
 }
 

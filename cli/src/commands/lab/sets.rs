@@ -53,7 +53,7 @@ impl Run {
         let suite = Suite::new(reports, &others, folder.join("report.html"));
         lab::report::write_suite(&suite)?;
         output.show(&suite, || suite_table(&suite))?;
-        output.note(format!("the report: {}", suite.report.display()));
+        output.note(format!("report written to {}", suite.report.display()));
         let reasons: Vec<String> = suite.runs.iter().flat_map(|run| run.reasons.clone()).collect();
         conclude(suite.verdict, &reasons)
     }
@@ -91,7 +91,7 @@ impl Run {
                     None => done.push(campaign),
                 }
                 std::fs::write(&table, campaigns_table(&done))
-                    .with_context(|| format!("write {}", table.display()))?;
+                    .with_context(|| format!("cannot write {}", table.display()))?;
                 if interrupted {
                     break 'rounds;
                 }
@@ -99,7 +99,7 @@ impl Run {
             // The folders of the first round are there now.
             self.resume = true;
         }
-        output.note(format!("the table: {}", table.display()));
+        output.note(format!("results written to {}", table.display()));
         let runs = || done.iter().flat_map(|campaign| &campaign.report.runs);
         output.show(&runs().collect::<Vec<_>>(), || {
             let mut shown = Table::new(["experiment", "repeats", "verdict"]);
@@ -115,15 +115,8 @@ impl Run {
 }
 
 fn suite_table(suite: &Suite) -> Table {
-    let mut table = Table::new([
-        "experiment",
-        "measured",
-        "raft",
-        "zookeeper",
-        "times as long",
-        "answer",
-        "verdict",
-    ]);
+    let mut table =
+        Table::new(["experiment", "metric", "raft", "zookeeper", "ratio", "result", "verdict"]);
     for it in suite.experiments.iter().chain(&suite.delivered) {
         table.row([
             it.about.clone(),

@@ -7,7 +7,7 @@ use cluster::Target;
 use super::{resolve, say};
 use crate::arguments::Common;
 
-/// Kill a server at once (SIGKILL)
+/// Kill a server immediately (SIGKILL)
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus kill broker 1\n  janus kill controller active\n  \
     janus kill leader orders 0")]
@@ -27,7 +27,7 @@ impl Kill {
     }
 }
 
-/// Freeze a server (SIGSTOP): it is there and does not answer
+/// Pause a server (SIGSTOP) to simulate an unresponsive process
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus pause leader orders 0")]
 pub(crate) struct Pause {
@@ -45,7 +45,7 @@ impl Pause {
     }
 }
 
-/// Let a frozen server go on (SIGCONT)
+/// Resume a paused server (SIGCONT)
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus resume broker 1")]
 pub(crate) struct Resume {

@@ -20,7 +20,7 @@ const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus logs broker 1 -f")]
 pub(crate) struct Logs {
-    /// Go on with what is added
+    /// Keep printing new log lines
     #[arg(short, long, global = true)]
     follow: bool,
     #[command(subcommand)]
@@ -31,10 +31,12 @@ impl Logs {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let (cluster, ids) = resolve(common, &self.target).await?;
         let [id] = ids[..] else {
-            return Err(Usage::new("name one server, such as `janus logs broker 1`").into());
+            return Err(
+                Usage::new("specify a single server, for example `janus logs broker 1`").into()
+            );
         };
         let path = id.log(cluster.data());
-        let context = || format!("read {}", path.display());
+        let context = || format!("cannot read {}", path.display());
         let mut log = File::open(&path).with_context(context)?;
         let mut bytes = Vec::new();
         loop {

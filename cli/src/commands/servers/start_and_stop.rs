@@ -7,11 +7,11 @@ use cluster::{ServerId, Target};
 use super::{resolve, say};
 use crate::arguments::Common;
 
-/// Start a server again on its data, and wait until it serves
+/// Start a stopped server with its existing data and wait until it is ready
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus start broker 1")]
 pub(crate) struct Start {
-    /// Return as soon as the process runs
+    /// Do not wait for the server to become ready
     #[arg(long, global = true)]
     no_wait: bool,
     #[command(subcommand)]
@@ -27,11 +27,11 @@ impl Start {
         for id in &ids {
             match cluster.start(*id).await? {
                 true => started.push(*id),
-                false => output.note(format!("{id} runs already")),
+                false => output.note(format!("{id} is already running")),
             }
         }
         if !self.no_wait {
-            let progress = output.progress("waiting until it serves");
+            let progress = output.progress("waiting for startup to complete");
             cluster.wait_until_serving(&ids).await?;
             progress.finish_and_clear();
         }
@@ -39,7 +39,7 @@ impl Start {
     }
 }
 
-/// Stop a server in order (SIGTERM): a broker hands its leaderships over first
+/// Stop a server gracefully (SIGTERM); a broker transfers partition leadership first
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus stop broker 1")]
 pub(crate) struct Stop {
@@ -61,7 +61,7 @@ impl Stop {
     }
 }
 
-/// Stop a server in order and start it again; `all` goes through them one by one
+/// Restart a server gracefully; `all` performs a rolling restart
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus restart broker 1\n  janus restart all")]
 pub(crate) struct Restart {
@@ -77,7 +77,7 @@ impl Restart {
         let progress = output.progress("restarting");
         if self.target == Target::All {
             let tell = |id: ServerId| {
-                progress.suspend(|| output.note(format!("{id} is back")));
+                progress.suspend(|| output.note(format!("{id} restarted")));
             };
             cluster.restart_all(&common.patience(&progress), tell).await?;
         } else {

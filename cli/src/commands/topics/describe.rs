@@ -20,19 +20,20 @@ const SOURCE_TOPIC: i8 = 1;
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus topics list -o json")]
 pub(crate) struct List {
-    /// Show the cluster's own topics too
+    /// Include internal topics
     #[arg(long)]
     internal: bool,
 }
 
-/// Show leaders, replicas, sizes and settings of a topic, or of all
+/// Show the leaders, replicas, sizes and configuration of one or all topics
 #[derive(Debug, Args)]
 #[command(
     after_help = "Examples:\n  janus topics describe orders\n  janus topics describe --unhealthy"
 )]
 pub(crate) struct Describe {
+    /// Topic name [default: all topics]
     name: Option<String>,
-    /// Only partitions that lack a leader or a replica
+    /// Show only offline and under-replicated partitions
     #[arg(long)]
     unhealthy: bool,
 }
@@ -128,7 +129,7 @@ impl Describe {
         let mut topics = Vec::new();
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
-            check(format!("describe topic '{name}'"), topic.error_code, None)?;
+            check(format!("cannot describe topic '{name}'"), topic.error_code, None)?;
             let mut description = describe(topic);
             let configs = client.describe_configs(&Resource::topic(name)).await?;
             let minimum = configs.iter().find(|it| &*it.name == "min.insync.replicas");

@@ -39,34 +39,36 @@ pub(crate) enum Topics {
     after_help = "Example:\n  janus topics create orders --partitions 6 --config retention.ms=3600000"
 )]
 pub(crate) struct Create {
+    /// Topic name
     name: String,
-    /// [default: the cluster's num.partitions]
+    /// Number of partitions [default: the cluster's num.partitions]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// [default: the cluster's default.replication.factor]
+    /// Number of replicas per partition [default: the cluster's default.replication.factor]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// A setting of the topic; may be repeated
+    /// Topic configuration override (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
-    /// A topic that exists is no error
+    /// Succeed if the topic already exists
     #[arg(long)]
     if_not_exists: bool,
 }
 
-/// Add partitions to a topic, change its settings
+/// Add partitions to a topic or change its configuration
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus topics alter orders --partitions 12\n  \
     janus topics alter orders --config retention.ms=60000 --delete-config cleanup.policy")]
 pub(crate) struct Alter {
+    /// Topic name
     name: String,
-    /// The new total
+    /// New total number of partitions
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// A setting of the topic; may be repeated
+    /// Topic configuration override (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     config: Vec<(String, String)>,
-    /// A setting that goes back to its default; may be repeated
+    /// Configuration key to reset to its default (repeatable)
     #[arg(long, value_name = "KEY")]
     delete_config: Vec<String>,
 }
@@ -75,9 +77,10 @@ pub(crate) struct Alter {
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus topics delete orders")]
 pub(crate) struct Delete {
+    /// Names of the topics to delete
     #[arg(required = true)]
     names: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
 }
@@ -136,8 +139,8 @@ pub(super) async fn wait_until_visible(
         match topic {
             Some(topic) if led(&topic) || Instant::now() >= deadline => return Ok(topic),
             None if Instant::now() >= deadline => bail!(
-                "topic '{name}' was created, but the brokers do not name it after {} s; look with \
-                 `janus status`",
+                "topic '{name}' was created but is not in the broker metadata after {} s; run \
+                 `janus status` for details",
                 VISIBLE_TIMEOUT.as_secs()
             ),
             _ => tokio::time::sleep(VISIBLE_POLL).await,
@@ -151,7 +154,7 @@ impl Alter {
         let unset = self.delete_config.iter().cloned().map(Change::Unset);
         let changes: Vec<Change> = set.chain(unset).collect();
         if self.partitions.is_none() && changes.is_empty() {
-            let reason = "nothing to change; give --partitions, --config or --delete-config";
+            let reason = "nothing to change; specify --partitions, --config or --delete-config";
             return Err(Usage::new(reason).into());
         }
         let mut client = common.client().await?;

@@ -11,32 +11,34 @@ use crate::Usage;
 use crate::arguments::Common;
 use client::Elections;
 use client::placement::{self, Placement};
+use client::words::plural;
 
-/// Move partitions to other brokers, and wait until they are there
+/// Reassign partitions to other brokers and wait for completion
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus topics move orders --to 2,3,4\n  \
     janus topics move orders:0,5 --to 4,2\n  janus topics move --balance")]
 #[group(skip)]
 pub(crate) struct Move {
-    /// A topic, or some partitions of it [default with --balance: all topics]
+    /// Topic or partitions to reassign [default with --balance: all topics]
     #[arg(value_name = "TOPIC[:P,...]", required_unless_present = "balance")]
     what: Option<Selection>,
-    /// One replica on each of these brokers. The first one leads; of several partitions they take turns
+    /// Brokers to place the replicas on. The first is the preferred leader; the order rotates
+    /// across multiple partitions
     #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present = "balance")]
     to: Vec<i32>,
-    /// Give every broker its share instead, with as few moves as that takes
+    /// Distribute replicas evenly across brokers with as few moves as possible
     #[arg(long, conflicts_with = "to")]
     balance: bool,
-    /// Only show what would move
+    /// Show the reassignment plan without executing it
     #[arg(long)]
     dry_run: bool,
 }
 
-/// Give leadership back to the first replica of each partition
+/// Move partition leadership to the preferred replicas
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus topics elect\n  janus topics elect orders")]
 pub(crate) struct Elect {
-    /// [default: all topics]
+    /// Topic name [default: all topics]
     topic: Option<String>,
 }
 
@@ -57,7 +59,7 @@ impl FromStr for Selection {
             partitions.iter().flat_map(|it| it.split(',')).map(str::parse).collect();
         match partitions {
             Ok(partitions) if !topic.is_empty() => Ok(Self { topic: topic.to_owned(), partitions }),
-            _ => Err(Usage::new("write it as TOPIC or TOPIC:0,1,2")),
+            _ => Err(Usage::new("expected TOPIC or TOPIC:0,1,2")),
         }
     }
 }
@@ -81,16 +83,18 @@ impl Move {
             }
         }
         if let Some(missing) = self.to.iter().find(|id| !layout.racks.contains_key(id)) {
-            bail!("broker {missing} does not run; `janus brokers list` shows those that do");
+            bail!("broker {missing} is not running; run `janus brokers list` to list brokers");
         }
         let moves = match self.balance {
             true => placement::balance(&layout.partitions, &layout.racks),
             false => placement::place(&layout.partitions, &self.to),
         };
         if !self.dry_run {
-            let progress = output.progress(format!("{} partitions to move", moves.len()));
+            let progress =
+                output.progress(format!("reassigning {}", plural(moves.len(), "partition")));
             client.patience = common.patience(&progress);
-            let tell = |left| progress.set_message(format!("{left} partitions to move"));
+            let tell =
+                |left| progress.set_message(format!("reassigning {}", plural(left, "partition")));
             client.move_partitions(&moves, tell).await?;
             // The order of replicas has changed, and with it who should lead.
             client.elect_preferred_leaders(topics.as_deref()).await?;
@@ -107,7 +111,7 @@ impl Move {
                 format!("\n  {}-{} to {}", it.topic, it.partition, replicas.join(","))
             };
             let shown = if self.dry_run { moves.iter().map(list).collect() } else { String::new() };
-            format!("{moved} {} partitions{shown}", moves.len())
+            format!("{moved} {}{shown}", plural(moves.len(), "partition"))
         })?)
     }
 }
@@ -120,10 +124,13 @@ impl Elect {
             client.elect_preferred_leaders(topics.as_deref()).await?;
         let document = json!({ "elected": elected, "refused": refused });
         common.output().say(&document, || {
-            format!("{elected} partitions have their first replica as leader again")
+            format!("{} moved to the preferred leader", plural(elected, "partition"))
         })?;
         match refused.first() {
-            Some(first) => bail!("{} partitions keep their leader: {first}", refused.len()),
+            Some(first) => bail!(
+                "preferred leader election failed for {}: {first}",
+                plural(refused.len(), "partition")
+            ),
             None => Ok(()),
         }
     }

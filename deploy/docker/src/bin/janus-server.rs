@@ -39,7 +39,7 @@ fn main() -> ExitCode {
         ["controller"] => Some(Role::Controller),
         [command, ..] => {
             let error = Command::new(command).args(&arguments[1..]).exec();
-            eprintln!("janus-server: start {command}: {error}");
+            eprintln!("janus-server: cannot start {command}: {error}");
             return ExitCode::from(127);
         }
     };
@@ -55,7 +55,7 @@ fn main() -> ExitCode {
 /// Starts what the variables ask for. Returns only when two programs have ended, or none could start.
 fn serve(role: Option<Role>) -> Result<u8> {
     let file = FILES.into_iter().find(|file| Path::new(file).is_file());
-    let file = file.context("there is no server.properties")?;
+    let file = file.context("server.properties not found")?;
     let variables: Vec<(String, String)> = config::environment().collect();
     let variable = |name: &str| {
         let found = variables.iter().find(|(variable, _)| variable == name);
@@ -75,7 +75,7 @@ fn serve(role: Option<Role>) -> Result<u8> {
         ids.iter().any(|name| variable(name).is_some()) || !file.starts_with("/etc/janus");
     let first: &[String] = if numbered { &[] } else { &["node.id=1".to_owned()] };
     let settings = Settings::load(Path::new(file), first, variables.clone().into_iter())
-        .map_err(|errors| anyhow!("the settings of this container are wrong:\n{errors}"))?;
+        .map_err(|errors| anyhow!("invalid container configuration:\n{errors}"))?;
     let cluster = CLUSTER_IDS.iter().find_map(|name| variable(name)).unwrap_or(CLUSTER_ID_DEFAULT);
     let cluster = volume::cluster_id(cluster);
 
@@ -99,7 +99,7 @@ fn serve(role: Option<Role>) -> Result<u8> {
             .block_on(supervisor::run(controller.into(), broker.into())),
         Err(mut one) => {
             let error = one[0].exec();
-            Err(error).with_context(|| format!("start {:?}", one[0].get_program()))
+            Err(error).with_context(|| format!("cannot start {:?}", one[0].get_program()))
         }
     }
 }
@@ -125,14 +125,14 @@ fn shared(settings: &Settings, trust: Trust) -> Result<Vec<(&'static str, String
             let file = file.write(true).create(true).truncate(true).mode(0o600).open(SECRET);
             let secret = format!("{}{}\n", Uuid::new_v4().simple(), Uuid::new_v4().simple());
             file.and_then(|mut file| file.write_all(secret.as_bytes()))
-                .with_context(|| format!("write {SECRET}"))?;
+                .with_context(|| format!("cannot write {SECRET}"))?;
             shared.push(("janus.cluster.secret.file", SECRET.to_owned()));
         }
         Trust::Anybody => {
             eprintln!(
-                "janus-server: warning: there is no cluster secret, so whoever reaches this container can \
-                 act as a server of the cluster; give all containers one file and name it in \
-                 KAFKA_JANUS_CLUSTER_SECRET_FILE"
+                "janus-server: warning: no cluster secret is configured, so any host that can \
+                 reach this container can act as a cluster member; mount the same secret file in \
+                 every container and set KAFKA_JANUS_CLUSTER_SECRET_FILE to its path"
             );
             shared.push(("janus.insecure", "true".to_owned()));
         }

@@ -19,18 +19,19 @@ use serde_json::Value;
 /// How often a cluster is asked whether it is ready.
 const READY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The tools that ask a cluster themselves: `janus` has no command that says the same.
+/// Kafka tools that have no `janus` equivalent and query the cluster directly.
 #[derive(Debug, Parser)]
 enum Direct {
-    /// Prints the versions of every API that each broker serves
+    /// Print the API versions that each broker supports
     KafkaBrokerApiVersions {
+        /// Bootstrap servers to connect to
         #[arg(long, value_name = "HOST:PORT,...")]
         bootstrap_server: String,
     },
-    /// Prints the id of a cluster
+    /// Print the cluster ID
     #[command(subcommand)]
     KafkaCluster(KafkaCluster),
-    /// Waits until a cluster has so many brokers
+    /// Wait until the cluster has the given number of brokers
     #[command(subcommand)]
     Cub(Cub),
 }
@@ -38,6 +39,7 @@ enum Direct {
 #[derive(Debug, Parser)]
 enum KafkaCluster {
     ClusterId {
+        /// Bootstrap servers to connect to
         #[arg(long, value_name = "HOST:PORT,...")]
         bootstrap_server: String,
     },
@@ -46,9 +48,12 @@ enum KafkaCluster {
 #[derive(Debug, Parser)]
 enum Cub {
     KafkaReady {
+        /// Bootstrap servers to connect to
         #[arg(short, long, value_name = "HOST:PORT,...")]
         bootstrap_servers: String,
+        /// Number of brokers to wait for
         brokers: usize,
+        /// Maximum time to wait, in seconds
         timeout_s: u64,
     },
 }
@@ -71,8 +76,8 @@ fn main() -> ExitCode {
         }
         None => {
             eprintln!(
-                "{tool}: this image has no such tool; `janus --help` lists what it has, and Apache Kafka's \
-                 own {tool}.sh works with this cluster, too"
+                "{tool}: not available in this image; see `janus --help` for alternatives, or run \
+                 Apache Kafka's {tool}.sh against this cluster"
             );
             return ExitCode::FAILURE;
         }
@@ -102,29 +107,32 @@ fn run(step: Step) -> Result<()> {
     let mut janus = Command::new("janus");
     janus.args(&step.arguments);
     let words = match step.answer {
-        Answer::AsItIs => return Err(janus.exec()).context("start janus"),
-        Answer::Silent => return Err(janus.stdout(Stdio::null()).exec()).context("start janus"),
+        Answer::AsItIs => return Err(janus.exec()).context("cannot start janus"),
+        Answer::Silent => {
+            return Err(janus.stdout(Stdio::null()).exec()).context("cannot start janus");
+        }
         Answer::UntilIdle(idle) => return until_idle(janus, idle),
         Answer::Words(words) => words,
     };
     let said = words.of(&document(&step.arguments)?);
-    std::io::stdout().write_all(said.as_bytes()).context("print")
+    std::io::stdout().write_all(said.as_bytes()).context("cannot write to stdout")
 }
 
 /// What `janus` says as JSON. Where it fails it has said why, and this program ends.
 fn document(arguments: &[String]) -> Result<Value> {
     let mut janus = Command::new("janus");
-    let output = janus.args(arguments).stderr(Stdio::inherit()).output().context("start janus")?;
+    let output =
+        janus.args(arguments).stderr(Stdio::inherit()).output().context("cannot start janus")?;
     if !output.status.success() {
         std::process::exit(1);
     }
-    serde_json::from_slice(&output.stdout).context("read what janus says")
+    serde_json::from_slice(&output.stdout).context("cannot parse the output of janus")
 }
 
 /// Passes on what comes until nothing has come for so long; then the consumer leaves in order.
 fn until_idle(mut janus: Command, idle: Duration) -> Result<()> {
-    let mut janus = janus.stdout(Stdio::piped()).spawn().context("start janus")?;
-    let mut records = janus.stdout.take().context("read what janus says")?;
+    let mut janus = janus.stdout(Stdio::piped()).spawn().context("cannot start janus")?;
+    let mut records = janus.stdout.take().context("cannot read the output of janus")?;
     let (sender, received) = channel();
     std::thread::spawn(move || {
         let mut buffer = [0; 64 << 10];
@@ -137,20 +145,21 @@ fn until_idle(mut janus: Command, idle: Duration) -> Result<()> {
     let mut stdout = std::io::stdout();
     loop {
         match received.recv_timeout(idle) {
-            Ok(records) => {
-                stdout.write_all(&records).and_then(|()| stdout.flush()).context("print")?
-            }
+            Ok(records) => stdout
+                .write_all(&records)
+                .and_then(|()| stdout.flush())
+                .context("cannot write to stdout")?,
             Err(RecvTimeoutError::Disconnected) => break,
             Err(RecvTimeoutError::Timeout) => {
                 if let Some(id) = Pid::from_raw(janus.id().cast_signed()) {
-                    kill_process(id, Signal::INT).context("stop the consumer")?;
+                    kill_process(id, Signal::INT).context("cannot stop the consumer")?;
                 }
                 break;
             }
         }
     }
-    let status = janus.wait().context("wait for janus")?;
-    if status.success() { Ok(()) } else { bail!("janus ended with {status}") }
+    let status = janus.wait().context("cannot wait for janus")?;
+    if status.success() { Ok(()) } else { bail!("janus failed with {status}") }
 }
 
 #[tokio::main(flavor = "current_thread")]
@@ -192,7 +201,10 @@ async fn ask(direct: Direct) -> Result<()> {
                 match found {
                     found if found >= brokers => return Ok(()),
                     found if Instant::now() >= deadline => {
-                        bail!("{found} of {brokers} brokers are there after {timeout_s} s")
+                        bail!(
+                            "timed out after {timeout_s} s waiting for brokers: {found} of \
+                               {brokers} available"
+                        )
                     }
                     _ => tokio::time::sleep(READY_INTERVAL).await,
                 }

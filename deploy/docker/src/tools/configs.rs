@@ -10,26 +10,31 @@ use super::{Cluster, Step, list, text};
 pub(super) struct Configs {
     #[command(flatten)]
     cluster: Cluster,
+    /// Change the configuration
     #[arg(long)]
     alter: bool,
+    /// Show the configuration
     #[arg(long)]
     describe: bool,
+    /// Include keys that have their default value
     #[arg(long)]
     all: bool,
-    /// topics, brokers or groups
+    /// Type of the entity to describe or alter
     #[arg(long, value_parser = ["topics", "brokers", "groups"], required_unless_present = "topic")]
     entity_type: Option<String>,
+    /// Topic name, broker ID or group ID
     #[arg(long)]
     entity_name: Option<String>,
+    /// Use the cluster-wide broker defaults
     #[arg(long)]
     entity_default: bool,
-    /// The same as --entity-type topics --entity-name TOPIC
+    /// Shorthand for --entity-type topics --entity-name TOPIC
     #[arg(long, conflicts_with = "entity_type")]
     topic: Option<String>,
-    /// KEY=VALUE,KEY=[VALUE,VALUE],...
+    /// Configuration to set: KEY=VALUE,KEY=[VALUE,VALUE],...
     #[arg(long)]
     add_config: Option<String>,
-    /// KEY,...
+    /// Comma-separated configuration keys to remove
     #[arg(long)]
     delete_config: Option<String>,
 }
@@ -39,7 +44,7 @@ impl Configs {
         let kind = self.entity_type.as_deref().unwrap_or("topics").trim_end_matches('s').to_owned();
         let default = self.entity_default.then_some("default".to_owned());
         let name = self.entity_name.or(self.topic).or(default);
-        let name = name.ok_or("--entity-name is missing")?;
+        let name = name.ok_or("--entity-name is required")?;
         if self.describe {
             let all = self.all.then_some("--all");
             let arguments: Vec<&str> =
@@ -65,7 +70,7 @@ impl Configs {
                 steps.push(self.cluster.told(&arguments.collect::<Vec<_>>(), |_| String::new()));
             }
         }
-        let last = steps.pop().ok_or("give --add-config or --delete-config")?;
+        let last = steps.pop().ok_or("specify --add-config or --delete-config")?;
         let done = format!("Completed updating config for {kind} {name}.\n");
         let answer = super::Answer::Words(super::Words(Box::new(move |_| done.clone())));
         steps.push(Step { answer, ..last });

@@ -14,19 +14,22 @@ const SEPARATOR: &str = "\t";
 pub(super) struct Producer {
     #[command(flatten)]
     cluster: Cluster,
+    /// Topic name
     #[arg(long)]
     topic: String,
-    /// parse.key=true, key.separator=:
+    /// Input property, such as parse.key=true or key.separator=:
     #[arg(long, alias = "reader-property", value_name = "KEY=VALUE")]
     property: Vec<String>,
-    /// acks, compression.type
+    /// Producer property: acks or compression.type
     #[arg(long, alias = "command-property", value_name = "KEY=VALUE")]
     producer_property: Vec<String>,
+    /// Acknowledgements required for each write
     #[arg(long, allow_hyphen_values = true)]
     request_required_acks: Option<String>,
+    /// Compression codec
     #[arg(long, num_args = 0..=1, default_missing_value = "gzip")]
     compression_codec: Option<String>,
-    /// Every record is waited for before the tool ends, with and without this
+    /// Accepted for compatibility; the tool always waits for all records before it exits
     #[arg(long)]
     sync: bool,
 }
@@ -55,26 +58,32 @@ impl Producer {
 pub(super) struct Consumer {
     #[command(flatten)]
     cluster: Cluster,
+    /// Topic name
     #[arg(long)]
     topic: String,
+    /// Consumer group ID
     #[arg(long)]
     group: Option<String>,
+    /// Start from the earliest offset if there is no committed offset
     #[arg(long)]
     from_beginning: bool,
+    /// Consume only this partition
     #[arg(long)]
     partition: Option<String>,
-    /// earliest, latest or a number
+    /// Offset to start from: earliest, latest or a number
     #[arg(long)]
     offset: Option<String>,
+    /// Exit after this number of records
     #[arg(long)]
     max_messages: Option<String>,
-    /// End when no record has come for so long
+    /// Exit if no record arrives within this time
     #[arg(long)]
     timeout_ms: Option<u64>,
-    /// print.key, print.value, print.timestamp, print.partition, print.offset, print.headers, key.separator
+    /// Output property: print.key, print.value, print.timestamp, print.partition, print.offset,
+    /// print.headers, key.separator
     #[arg(long, alias = "formatter-property", value_name = "KEY=VALUE")]
     property: Vec<String>,
-    /// group.id, auto.offset.reset
+    /// Consumer property: group.id or auto.offset.reset
     #[arg(long, alias = "command-property", value_name = "KEY=VALUE")]
     consumer_property: Vec<String>,
 }
@@ -130,7 +139,9 @@ fn find<'a>(properties: &'a [String], key: &str) -> Option<&'a str> {
 fn known(properties: &[String], keys: &[&str]) -> Result<(), String> {
     let name = |property: &String| property.split('=').next().unwrap_or_default().to_owned();
     match properties.iter().map(name).find(|name| !keys.contains(&name.as_str())) {
-        Some(name) => Err(format!("the property {name} is not one of {}", keys.join(", "))),
+        Some(name) => {
+            Err(format!("unsupported property {name}; supported properties: {}", keys.join(", ")))
+        }
         None => Ok(()),
     }
 }
@@ -156,7 +167,7 @@ mod tests {
             "--bootstrap k:1 produce t --key-separator : --acks 1"
         );
         let wrong = format!("{line} --property parse.headers=true");
-        assert!(refusal(&wrong).contains("parse.headers is not one of"));
+        assert!(refusal(&wrong).contains("unsupported property parse.headers"));
     }
 
     #[test]

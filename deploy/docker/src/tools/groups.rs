@@ -29,29 +29,40 @@ const COLUMNS: [(&str, usize); 9] = [
 pub(super) struct Groups {
     #[command(flatten)]
     cluster: Cluster,
+    /// List consumer groups
     #[arg(long)]
     list: bool,
+    /// Show the offsets and lag of a group
     #[arg(long)]
     describe: bool,
+    /// Delete a group
     #[arg(long)]
     delete: bool,
+    /// Reset the offsets of a group
     #[arg(long)]
     reset_offsets: bool,
+    /// Consumer group ID
     #[arg(long)]
     group: Option<String>,
-    /// TOPIC or TOPIC:PARTITION
+    /// Topic whose offsets to reset, as TOPIC or TOPIC:PARTITION
     #[arg(long)]
     topic: Option<String>,
+    /// Reset to the earliest offset
     #[arg(long)]
     to_earliest: bool,
+    /// Reset to the latest offset
     #[arg(long)]
     to_latest: bool,
+    /// Reset to this offset
     #[arg(long)]
     to_offset: Option<u64>,
+    /// Shift the committed offset by this amount
     #[arg(long, allow_hyphen_values = true)]
     shift_by: Option<i64>,
+    /// Commit the new offsets
     #[arg(long)]
     execute: bool,
+    /// Show the new offsets without committing them
     #[arg(long, conflicts_with = "execute")]
     dry_run: bool,
 }
@@ -62,7 +73,7 @@ impl Groups {
         if self.list {
             return Ok(vec![cluster.told(&["groups", "list"], |groups| names(groups, "group"))]);
         }
-        let group = self.group.as_deref().ok_or("--group is missing")?;
+        let group = self.group.as_deref().ok_or("--group is required")?;
         if self.describe {
             return Ok(vec![cluster.told(&["groups", "describe", group], describe)]);
         }
@@ -73,7 +84,7 @@ impl Groups {
                 cluster.told(&["groups", "delete", "--yes", group], move |_| done.clone()),
             ]);
         }
-        let topic = self.topic.as_deref().ok_or("--topic is missing")?;
+        let topic = self.topic.as_deref().ok_or("--topic is required")?;
         let (topic, partition) = match topic.split_once(':') {
             Some((topic, partition)) => (topic, Some(partition)),
             None => (topic, None),
@@ -83,7 +94,7 @@ impl Groups {
             (_, Some(shift)) => format!("{shift:+}"),
             _ if self.to_earliest => "earliest".to_owned(),
             _ if self.to_latest => "latest".to_owned(),
-            _ => return Err("give --to-earliest, --to-latest, --to-offset or --shift-by".into()),
+            _ => return Err("specify --to-earliest, --to-latest, --to-offset or --shift-by".into()),
         };
         let to = format!("--to={place}");
         let mut arguments = vec!["groups", "reset-offsets", group, "--topic", topic, &to];

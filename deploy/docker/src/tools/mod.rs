@@ -36,9 +36,10 @@ pub enum Answer {
 /// Kafka's words for a document.
 pub struct Words(Box<dyn Fn(&Value) -> String>);
 
-/// Where the cluster is.
+/// Connection options.
 #[derive(Debug, Args)]
 struct Cluster {
+    /// Bootstrap servers to connect to
     #[arg(long, value_name = "HOST:PORT,...", alias = "broker-list")]
     bootstrap_server: String,
 }
@@ -77,7 +78,7 @@ pub fn steps(tool: &str, arguments: &[String]) -> Option<Result<Vec<Step>, clap:
     })
 }
 
-/// The one use of the tool that a container leaves: entry points format their volume themselves.
+/// Generate a cluster ID. The container formats its volume automatically.
 #[derive(Debug, Parser)]
 enum RandomUuid {
     RandomUuid,

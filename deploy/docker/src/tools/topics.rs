@@ -13,33 +13,46 @@ use super::{Cluster, Step, list, names, text, text_of};
 pub(super) struct Topics {
     #[command(flatten)]
     cluster: Cluster,
+    /// Create a topic
     #[arg(long)]
     create: bool,
+    /// Delete a topic
     #[arg(long)]
     delete: bool,
+    /// List topics
     #[arg(long)]
     list: bool,
+    /// Show the partitions and configuration of topics
     #[arg(long)]
     describe: bool,
+    /// Add partitions to a topic
     #[arg(long)]
     alter: bool,
+    /// Topic name
     #[arg(long)]
     topic: Option<String>,
+    /// Number of partitions
     #[arg(long)]
     partitions: Option<String>,
+    /// Number of replicas per partition
     #[arg(long)]
     replication_factor: Option<String>,
-    /// KEY=VALUE; may be repeated
+    /// Topic configuration override as KEY=VALUE (repeatable)
     #[arg(long)]
     config: Vec<String>,
+    /// Succeed if the topic to create already exists
     #[arg(long)]
     if_not_exists: bool,
+    /// Succeed if the topic to delete does not exist
     #[arg(long)]
     if_exists: bool,
+    /// Omit internal topics from the list
     #[arg(long)]
     exclude_internal: bool,
+    /// Show only under-replicated partitions
     #[arg(long)]
     under_replicated_partitions: bool,
+    /// Show only partitions without a leader
     #[arg(long)]
     unavailable_partitions: bool,
 }
@@ -67,7 +80,7 @@ impl Topics {
                 list(topics).map(|topic| describe(topic, whole, wanted)).collect()
             })]);
         }
-        let topic = topic.ok_or("--topic is missing")?;
+        let topic = topic.ok_or("--topic is required")?;
         if self.delete {
             let list = cluster.told(&["topics", "list", "--internal"], |_| String::new()).arguments;
             let delete = |name: &str| {
@@ -185,7 +198,7 @@ mod tests {
     #[test]
     fn what_is_missing_is_said() {
         assert!(
-            refusal("kafka-topics --bootstrap-server k:1 --create").contains("--topic is missing")
+            refusal("kafka-topics --bootstrap-server k:1 --create").contains("--topic is required")
         );
         assert!(refusal("kafka-topics --bootstrap-server k:1").contains("--create"));
     }

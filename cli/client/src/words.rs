@@ -1,15 +1,21 @@
-//! Numbers and names as people write them.
+//! Formats numbers, counts and lists for the output of all tools.
 
 use std::fmt::Display;
 
-/// `1 partition`, `17 partitions`
-pub(crate) fn count(number: usize, thing: &str) -> String {
-    let plural = if number == 1 { "" } else { "s" };
-    format!("{} {thing}{plural}", thousands(number as u64))
+/// `1 partition`, `1,700 partitions`
+pub fn count(number: impl Display, noun: &str) -> String {
+    plural(thousands(number), noun)
+}
+
+/// Like [`count`] without thousands separators, for output that scripts may parse.
+pub fn plural(number: impl Display, noun: &str) -> String {
+    let number = number.to_string();
+    let suffix = if number == "1" { "" } else { "s" };
+    format!("{number} {noun}{suffix}")
 }
 
 /// `1`, `1 and 3`, `1, 2 and 3`
-pub(crate) fn list<T: Display>(names: impl IntoIterator<Item = T>) -> String {
+pub fn list<T: Display>(names: impl IntoIterator<Item = T>) -> String {
     let mut names: Vec<String> = names.into_iter().map(|it| it.to_string()).collect();
     match names.pop() {
         None => String::new(),
@@ -19,26 +25,25 @@ pub(crate) fn list<T: Display>(names: impl IntoIterator<Item = T>) -> String {
 }
 
 /// `broker 2`, `brokers 2 and 3`
-pub(crate) fn brokers(ids: &[i32]) -> String {
+pub fn brokers(ids: &[i32]) -> String {
     let plural = if ids.len() == 1 { "" } else { "s" };
     format!("broker{plural} {}", list(ids))
 }
 
-/// With commas between thousands.
-pub(crate) fn thousands(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (index, digit) in digits.char_indices() {
-        if index > 0 && (digits.len() - index).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
+/// Inserts thousands separators into the integer part of a number: `-1,234.5678`.
+pub fn thousands(number: impl Display) -> String {
+    let mut text = number.to_string();
+    let start = usize::from(text.starts_with('-'));
+    let mut end = start + text[start..].bytes().take_while(u8::is_ascii_digit).count();
+    while end > start + 3 {
+        end -= 3;
+        text.insert(end, ',');
     }
     text
 }
 
 /// `108 ms`, `4.2 s`, `12 min`, `3 h`
-pub(crate) fn duration(ms: u64) -> String {
+pub fn duration(ms: u64) -> String {
     match ms {
         0..1_000 => format!("{ms} ms"),
         1_000..10_000 => format!("{:.1} s", ms as f64 / 1000.0),
@@ -49,7 +54,7 @@ pub(crate) fn duration(ms: u64) -> String {
 }
 
 /// `512 B`, `2.5 MB`
-pub(crate) fn bytes(bytes: u64) -> String {
+pub fn bytes(bytes: u64) -> String {
     let mut value = bytes as f64;
     let mut unit = "B";
     for larger in ["kB", "MB", "GB", "TB"] {
@@ -63,8 +68,8 @@ pub(crate) fn bytes(bytes: u64) -> String {
     format!("{value:.digits$} {unit}")
 }
 
-/// The first letter large.
-pub(crate) fn sentence(text: &str) -> String {
+/// Capitalizes the first letter.
+pub fn sentence(text: &str) -> String {
     let mut letters = text.chars();
     letters.next().map(|it| it.to_uppercase().chain(letters).collect()).unwrap_or_default()
 }
@@ -77,6 +82,10 @@ mod tests {
     fn numbers_and_names_read_well() {
         assert_eq!(count(1, "partition"), "1 partition");
         assert_eq!(count(1234, "partition"), "1,234 partitions");
+        assert_eq!([0, 1, 1234].map(|it| plural(it, "row")), ["0 rows", "1 row", "1234 rows"]);
+        assert_eq!([999, 1000, 2_687_376].map(thousands), ["999", "1,000", "2,687,376"]);
+        let numbers = [0.0, -123.0, 123_456.0, -1_234_567.062_5].map(thousands);
+        assert_eq!(numbers, ["0", "-123", "123,456", "-1,234,567.0625"]);
         assert_eq!((list([1]), list([1, 2, 3])), ("1".into(), "1, 2 and 3".into()));
         assert_eq!(sentence(&brokers(&[2, 3])), "Brokers 2 and 3");
         let durations = [108, 4_210, 61_000, 150_000, 9_000_000].map(duration);
