@@ -207,6 +207,11 @@ fn group_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
 /// A switch has copied the log of the quorum that it left. A recovery may have used an older copy than this log.
 fn retire(group: &Path) -> io::Result<()> {
     let marker = group.with_extension(KEEP_EXTENSION);
+    // Without this file, the raft store accepts that its directory is gone.
+    match fs::remove_file(group.with_extension("checkpoint")) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
     if !marker.try_exists()? {
         fs::remove_dir_all(group)?;
         info!("Removed {}, the log of a previous quorum", group.display());

@@ -11,6 +11,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::features::{INITIAL, LATEST, Level};
+use crate::log_report::LogReport;
 use crate::{Command, Outcome, Record};
 
 /// The newest format that this build reads.
@@ -70,6 +71,16 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
 /// Decodes the controller's answer to a command.
 pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, DecodeError> {
     decode(bytes, "outcome")
+}
+
+/// Encodes what a broker reports about its logs.
+pub fn encode_logs(report: &LogReport) -> Vec<u8> {
+    encode(INITIAL, report)
+}
+
+/// Decodes what a broker reports about its logs.
+pub fn decode_logs(bytes: &[u8]) -> Result<LogReport, DecodeError> {
+    decode(bytes, "log report")
 }
 
 /// What a record adds to an encoded batch, in bytes.

@@ -54,6 +54,7 @@ impl Command {
             | Self::BalanceLeaders { .. }
             | Self::AllocateProducerIds { .. }
             | Self::Reconcile
+            | Self::Recover(_)
             | Self::FormCluster { .. }
             | Self::ReassignPartition { .. }
             | Self::RemoveController { .. } => INITIAL,

@@ -22,6 +22,7 @@ pub mod identity;
 mod image;
 mod levels;
 mod lineage;
+pub mod log_report;
 pub mod memory;
 mod name;
 mod record;

@@ -1,15 +1,101 @@
-//! How a cluster goes on from a copy of its metadata, when the store that had the newest is lost.
+//! How a cluster continues from a copy of its metadata when its store is lost.
 //!
-//! Nobody knows what that store decided after the copy was made: it may have given out epochs and producer
-//! ids. So all of them skip ahead, and none is ever used twice.
+//! The lost store may have changed ISRs and assigned epochs and producer ids after the copy was made. So no ISR is
+//! kept (see `log_report`), and all counters skip ahead. They also stay above a floor that rises with the clock,
+//! because an earlier recovery from the same copy may have left no trace on the surviving servers.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use mutants::Mutant;
+use serde::{Deserialize, Serialize};
+
+use crate::log_report::LogReports;
 use crate::switch::{FIRST_GENERATION, Place};
-use crate::{ClusterImage, ControllerEpoch, Partition, Position, ProducerIds, Record, Store};
+use crate::{
+    BrokerId, BrokerIds, ClusterImage, Config, ConfigResource, ControllerEpoch, Partition,
+    Position, ProducerIds, Record, Store, TombstoneCause, Topic, TopicPartition, Uuid,
+};
 
-/// No partition changes as often between the making of a copy and the loss of the store.
+/// No partition changes this often between the making of a copy and the loss of the store.
 const EPOCHS_SKIPPED: i32 = 100_000;
 /// A hundred thousand blocks.
 const PRODUCER_IDS_SKIPPED: i64 = 100_000_000;
+/// Where the floor of leader epochs starts: 2026-01-01 in Unix time.
+const CLOCK_ORIGIN: Duration = Duration::from_secs(1_767_225_600);
+/// A clock that is far ahead uses at most half of the leader epochs.
+const CLOCK_EPOCHS_MAX: u64 = 1 << 30;
+/// Keeps producer ids below 2^53, so that JSON tools do not round them in an export.
+const CLOCK_MS_MAX: u128 = 8_000_000_000_000;
+
+/// What a recovery asks of the active controller.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum Step {
+    /// Elects leaders for those of the partitions (topic id, index) whose replicas have reported.
+    Elect {
+        partitions: BTreeSet<(Uuid, i32)>,
+        reports: LogReports,
+        accept_data_loss: bool,
+    },
+    /// Makes a partition await log ends, because its eligible replicas are lost.
+    ClearIsr {
+        topic_id: Uuid,
+        partition: i32,
+        partition_epoch: i32,
+    },
+    Restore(RestoreTopic),
+}
+
+/// A topic, or further partitions of one, that brokers have logs of but the metadata lacks.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct RestoreTopic {
+    pub name: Arc<str>,
+    pub id: Uuid,
+    /// For all partitions. Existing ones are not changed.
+    pub replicas: Vec<Vec<BrokerId>>,
+    /// Ignored if the topic exists.
+    pub configs: BTreeMap<String, String>,
+    /// The first leader and partition epoch.
+    pub epoch: i32,
+}
+
+impl RestoreTopic {
+    /// Replaces any other topic of that name. The new partitions await log ends.
+    pub fn records(&self, image: &ClusterImage) -> Vec<Record> {
+        let name = &self.name;
+        let existing = image.topic_by_id(&self.id).map(|topic| topic.partitions);
+        let mut records = Vec::new();
+        if existing.is_none() {
+            let resource = ConfigResource::Topic(name.clone());
+            if image.partitions_of(name).next().is_some() || image.configs.contains_key(&resource) {
+                records.push(Record::TopicRemoved(name.clone()));
+            }
+            if !self.configs.is_empty() {
+                records.push(Record::Config(Config { resource, values: self.configs.clone() }));
+            }
+        }
+        let existing = existing.unwrap_or(0);
+        for (index, replicas) in (0..).zip(&self.replicas).filter(|(index, _)| *index >= existing) {
+            records.push(Record::from(Partition {
+                id: TopicPartition::new(name.clone(), index),
+                replicas: BrokerIds::from_slice(replicas),
+                isr: BrokerIds::new(),
+                elr: BrokerIds::new(),
+                last_known_leader: None,
+                leader: None,
+                leader_epoch: self.epoch,
+                partition_epoch: self.epoch,
+                recovering: false,
+                adding_replicas: BrokerIds::new(),
+                removing_replicas: BrokerIds::new(),
+            }));
+        }
+        let partitions = existing.max(self.replicas.len() as i32);
+        records.push(Record::Topic(Topic { name: name.clone(), id: self.id, partitions }));
+        records
+    }
+}
 
 /// How new the metadata in a store is. The store itself says `read_at`. `None`: it holds half a copy.
 pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Option<Position> {
@@ -29,29 +115,62 @@ pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Optio
     Some(Position { epoch: ControllerEpoch { generation, ..read_at.epoch }, ..read_at })
 }
 
-/// The records with which a new store begins, all but the one that says that it serves. Controllers register
-/// there again.
-pub fn carry_on(copy: &ClusterImage) -> Vec<Record> {
-    let registered = copy.brokers.values().map(|broker| broker.epoch);
-    let last = registered.chain(copy.last_broker_epoch.as_deref().copied()).max().unwrap_or(0);
+/// The highest epoch that any broker has had. A broker that returns with an empty disk must not get its old one.
+pub fn last_broker_epoch(image: &ClusterImage) -> i64 {
+    let registered = image.brokers.values().map(|broker| broker.epoch);
+    registered.chain(image.last_broker_epoch.as_deref().copied()).max().unwrap_or(0)
+}
+
+/// The lowest leader and partition epoch that a recovery assigns at Unix time `now`.
+pub fn first_epoch(generation: u32, now: Duration) -> i32 {
+    let seconds = now.saturating_sub(CLOCK_ORIGIN).as_secs();
+    let skipped = u64::from(generation) * EPOCHS_SKIPPED as u64;
+    seconds.saturating_add(skipped).min(CLOCK_EPOCHS_MAX) as i32
+}
+
+/// The first records of the store of `generation`, except for the one that lets it serve. `now` is Unix time.
+pub fn carry_on(copy: &ClusterImage, generation: u32, now: Duration) -> Vec<Record> {
+    let now_ms = now.as_millis().min(CLOCK_MS_MAX) as i64;
+    let skip = |last: i64, skipped: i64, clock: i64| {
+        last.saturating_add(skipped).max(clock + i64::from(generation) * skipped)
+    };
     // A copy without any block may be older than the first one.
     let none = ProducerIds { next: 0, broker: -1, broker_epoch: -1 };
     let ids = copy.producer_ids.as_deref().cloned().unwrap_or(none);
-    let next = ids.next.saturating_add(PRODUCER_IDS_SKIPPED);
-    let mut records: Vec<Record> = copy.records().into_iter().filter_map(skip_ahead).collect();
+    // One block for each millisecond.
+    let next = skip(ids.next, PRODUCER_IDS_SKIPPED, now_ms * 1000);
+    let floor = first_epoch(generation, now);
+    let mut records: Vec<Record> =
+        copy.records().into_iter().filter_map(|it| carry(it, floor)).collect();
     records.push(Record::ProducerIds(ProducerIds { next, ..ids }));
-    records.push(Record::LastBrokerEpoch(last + i64::from(EPOCHS_SKIPPED)));
+    records.push(Record::LastBrokerEpoch(skip(
+        last_broker_epoch(copy),
+        EPOCHS_SKIPPED.into(),
+        now_ms,
+    )));
     records
 }
 
-/// `None`: the new store says that itself.
-fn skip_ahead(record: Record) -> Option<Record> {
+/// What becomes of a record in the new store.
+fn carry(record: Record, floor: i32) -> Option<Record> {
+    let skip = |epoch: i32| epoch.saturating_add(EPOCHS_SKIPPED).max(floor);
     Some(match record {
-        Record::Partition(it) => Record::from(Partition {
-            leader_epoch: it.leader_epoch.saturating_add(EPOCHS_SKIPPED),
-            partition_epoch: it.partition_epoch.saturating_add(EPOCHS_SKIPPED),
-            ..Partition::clone(&it)
-        }),
+        Record::Partition(it) => {
+            let it = if mutants::active(Mutant::TrustOldIsr) {
+                Partition::clone(&it)
+            } else {
+                it.without_isr()
+            };
+            Record::from(Partition {
+                leader_epoch: skip(it.leader_epoch),
+                partition_epoch: skip(it.partition_epoch),
+                ..it
+            })
+        }
+        // The replica may have been moved back since.
+        Record::Tombstone(it) if matches!(it.cause, TombstoneCause::Reassigned { .. }) => {
+            return None;
+        }
         Record::Controller(_)
         | Record::ProducerIds(_)
         | Record::LastBrokerEpoch(_)
@@ -63,11 +182,9 @@ fn skip_ahead(record: Record) -> Option<Record> {
 
 #[cfg(test)]
 mod tests {
-    use uuid::Uuid;
-
     use super::*;
     use crate::contract::partition;
-    use crate::{Controller, Mode, Topic};
+    use crate::{Controller, Mode};
 
     #[test]
     fn a_store_is_as_new_as_what_it_holds() {
@@ -92,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_that_the_lost_store_may_have_given_out_is_given_out_again() {
+    fn no_epoch_or_producer_id_is_reused_over_repeated_recoveries() {
         let copy = ClusterImage::from_records(&[
             Record::from(partition("orders", 0, &[1, 2])),
             Record::Topic(Topic { name: "orders".into(), id: Uuid::from_u128(1), partitions: 1 }),
@@ -106,16 +223,36 @@ mod tests {
                 directory_id: Uuid::nil(),
             }),
         ]);
-        let next = ClusterImage::from_records(&carry_on(&copy));
-        let orders = &next.partitions[&crate::TopicPartition::new("orders", 0)];
-        assert_eq!((orders.leader, &*orders.isr), (Some(1), &[1, 2][..]));
-        assert_eq!((orders.leader_epoch, orders.partition_epoch), (100_000, 100_000));
-        assert_eq!(next.producer_ids.unwrap().next, 100_003_000);
-        assert_eq!(next.last_broker_epoch.as_deref(), Some(&100_007));
-        assert_eq!((next.copied, next.controllers.len()), (None, 0));
-        assert_eq!(next.topics, copy.topics);
+        let recover = |copy: &ClusterImage, generation, seconds| {
+            let now = CLOCK_ORIGIN + Duration::from_secs(seconds);
+            ClusterImage::from_records(&carry_on(copy, generation, now))
+        };
+        let counters = |image: &ClusterImage| {
+            let orders = &image.partitions[&TopicPartition::new("orders", 0)];
+            let blocks = image.producer_ids.as_ref().unwrap().next / 1000;
+            [
+                orders.leader_epoch.into(),
+                orders.partition_epoch.into(),
+                blocks,
+                last_broker_epoch(image),
+            ]
+        };
+        let gap = |before: &ClusterImage, after: &ClusterImage| {
+            counters(after).iter().zip(counters(before)).map(|(a, b)| a - b).min().unwrap()
+        };
+        let first = recover(&copy, 3, 1_000_000);
+        assert_eq!(first.awaiting_log_ends().count(), 1);
+        assert_eq!((first.copied, first.controllers.len()), (None, 0));
+        assert_eq!(first.topics, copy.topics);
+        assert!(gap(&copy, &first) >= 100_000);
+        assert!(gap(&first, &recover(&first, 5, 0)) >= 100_000, "the clock went back");
+        assert!(
+            gap(&first, &recover(&copy, 5, 1_000_000)) >= 100_000,
+            "only the generation survived"
+        );
+        assert!(gap(&first, &recover(&copy, 3, 1_000_060)) >= 60, "nothing survived");
 
-        let next = ClusterImage::from_records(&carry_on(&ClusterImage::default()));
-        assert_eq!(next.producer_ids.unwrap().next, 100_000_000);
+        let [epoch, _, blocks, _] = counters(&recover(&copy, 3, u64::MAX / 2));
+        assert!(epoch <= 1 << 30 && blocks * 1000 < 1 << 53, "the clock is far ahead");
     }
 }

@@ -49,6 +49,8 @@ mutants! {
     KeepCheckpointsOfDeleted = "keep-checkpoints-of-deleted",
     /// A replica whose log does not open gets an empty one, although its records are counted on.
     ReplaceUnopened = "replace-unopened",
+    /// A recovery keeps the leaders and ISRs of the recovered copy instead of asking the replicas for their log ends.
+    TrustOldIsr = "trust-old-isr",
     /// A controller counts an entry of the raft log as stored before the disk has it.
     SkipRaftSync = "skip-raft-sync",
     /// An active controller that no broker reaches stays active, though brokers reach another one.

@@ -36,7 +36,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("probe", &[]),
     ("metadata-raft", &["metadata", "grpc", "probe"]),
     ("metadata-zookeeper", &["metadata", "probe"]),
-    ("controller-core", &["config", "grpc", "metadata", "probe", "telemetry"]),
+    ("recovery", &["grpc", "metadata"]),
+    ("controller-core", &["config", "grpc", "metadata", "probe", "recovery", "telemetry"]),
     (
         "janus-controller",
         &[
@@ -66,6 +67,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "metadata-zookeeper",
             "partition-log",
             "records",
+            "recovery",
             "replica",
             "startup",
             "telemetry",
@@ -82,7 +84,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         "janus",
         &[
             "bench", "client", "cluster", "config", "console", "demo", "grpc", "kafka", "lab",
-            "metadata",
+            "metadata", "recovery",
         ],
     ),
 ];

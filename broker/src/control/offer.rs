@@ -1,53 +1,54 @@
-//! What a broker does for a cluster that has lost its metadata: it hands over its own.
-//!
-//! Every broker has all of it in memory. A controller that collects what is left says how new the newest is
-//! that it has already.
+//! Passes a controller's request for this broker's metadata to the task that responds to it (`run::reporter`).
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use grpc::client::ControllerClient;
-use metadata::codec;
+use tokio::sync::watch;
 
-use super::session::SessionOptions;
 use super::{Published, epoch};
 
-/// An image of a million partitions takes seconds.
-const SEND_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Whether a controller asks for metadata that is as new as this.
-pub(super) fn is_wanted(reply: &grpc::DescribeQuorumReply, known: &Published) -> bool {
-    reply
-        .collects_beyond
-        .as_ref()
-        .is_some_and(|beyond| (epoch::from_wire(beyond.epoch), beyond.offset) < known.position())
+/// A controller is collecting copies for a recovery.
+#[derive(Clone)]
+pub struct OfferRequest {
+    /// `None` from a controller of an earlier release.
+    pub collection: Option<u64>,
+    pub client: ControllerClient,
+    /// The newest metadata of this broker, whether applied or only read from disk.
+    pub known: Arc<Published>,
 }
 
-/// Sends everything that this broker knows.
-pub(super) async fn send(
-    options: SessionOptions,
-    mut client: ControllerClient,
-    known: Arc<Published>,
-) {
-    let records = known.image.records();
-    let chunks: Vec<_> = codec::batches(&records).map(codec::encode_records).collect();
-    let count = chunks.len();
-    let (epoch, offset) = (Some(epoch::to_wire(known.epoch)), known.offset);
-    let copy = grpc::MetadataCopy {
-        cluster_id: options.cluster_id.to_string(),
-        origin: "broker".into(),
-        broker_id: options.registration.id,
-        position: Some(grpc::MetadataPosition { epoch, offset }),
-        fingerprint: known.image.fingerprint.value(),
-        ..Default::default()
-    };
-    let messages = chunks.into_iter().enumerate().map(move |(number, records)| {
-        grpc::MetadataCopy { records: records.into(), last: number + 1 == count, ..copy.clone() }
-    });
-    let mut request = tonic::Request::new(tokio_stream::iter(messages));
-    request.set_timeout(SEND_TIMEOUT);
-    match client.offer_metadata(request).await {
-        Ok(_) => tracing::info!("handed all metadata to a controller that collects what is left"),
-        Err(status) => tracing::warn!("could not hand over metadata: {}", status.message()),
+/// Holds only the latest request: controllers repeat theirs with every response.
+#[derive(Clone, Default)]
+pub struct Offers(watch::Sender<Option<OfferRequest>>);
+
+impl Offers {
+    pub fn subscribe(&self) -> watch::Receiver<Option<OfferRequest>> {
+        self.0.subscribe()
+    }
+
+    pub(super) fn request(
+        &self,
+        collection: Option<u64>,
+        client: &ControllerClient,
+        known: &Arc<Published>,
+    ) {
+        self.0.send_replace(Some(OfferRequest {
+            collection,
+            client: client.clone(),
+            known: known.clone(),
+        }));
+    }
+
+    /// Passes on the request in a response, if there is one.
+    pub(super) fn notice(
+        &self,
+        reply: &grpc::DescribeQuorumReply,
+        client: &ControllerClient,
+        known: &Arc<Published>,
+    ) {
+        let beyond = reply.collects_beyond.map(|it| (epoch::from_wire(it.epoch), it.offset));
+        if reply.collection.is_some() || beyond.is_some_and(|it| it < known.position()) {
+            self.request(reply.collection, client, known);
+        }
     }
 }

@@ -94,6 +94,11 @@ impl Controller {
         Self { cluster_id, build: to_wire(build), active, images }
     }
 
+    /// The connection to the active controller, if there is one.
+    pub fn client(&self) -> Option<ControllerClient> {
+        self.active.borrow().clone()
+    }
+
     /// Submits commands until a controller has answered for all of them, then waits until the
     /// broker's own image shows their effects (read your writes), both within `deadline`.
     ///

@@ -19,6 +19,7 @@ mod disks;
 mod error;
 pub mod fetch_session;
 mod fetcher;
+mod inventory;
 mod isr;
 mod maintenance;
 mod opening;

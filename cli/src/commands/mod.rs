@@ -7,7 +7,6 @@ pub(crate) mod config;
 pub(crate) mod console;
 pub(crate) mod consume;
 pub(crate) mod context;
-mod copies;
 pub(crate) mod demo;
 pub(crate) mod format;
 pub(crate) mod groups;

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
-use futures::future::join_all;
 use grpc::auth::Credentials;
 use grpc::change_quorum_request::Change;
 use grpc::client::ControllerClient;
@@ -15,7 +14,9 @@ use tokio::time::timeout;
 
 use crate::arguments::Common;
 use client::Client;
-use cluster::{LocalCluster, Quorum, QuorumView, Role, describe_quorum, tool_credentials};
+use cluster::{
+    LocalCluster, Quorum, QuorumView, RejectedStore, Role, describe_quorum, tool_credentials,
+};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Running controllers elect one of them in less.
@@ -140,11 +141,17 @@ impl Controllers {
             "the controllers require the cluster secret: pass its file with \
              --secret-file",
         )?;
-        let mut client = common.client().await?;
-        let untold = "the cluster does not describe its controller quorum; does it run Janus?";
-        let cluster_id = client.cluster_id.clone().context(untold)?;
+        let (cluster_id, view) = match RejectedStore::fetch(&common.bootstrap()?).await {
+            Some(rejected) => (rejected.cluster_id, rejected.quorum),
+            None => {
+                let mut client = common.client().await?;
+                let untold =
+                    "the cluster does not describe its controller quorum; does it run Janus?";
+                let cluster_id = client.cluster_id.clone().context(untold)?;
+                (cluster_id, QuorumView::fetch(&mut client).await?.context(untold)?)
+            }
+        };
         let credentials = tool_credentials(&secret, &cluster_id);
-        let view = QuorumView::fetch(&mut client).await?.context(untold)?;
         let quorum = view.ask(&cluster_id, &credentials).await;
         let known = view.controllers.iter().map(|(id, it)| (*id, it.endpoint.clone())).collect();
         Ok(Self { cluster_id, credentials, quorum, known })
@@ -192,15 +199,10 @@ impl Controllers {
         self.quorum.active()
     }
 
-    /// Whom most of the voters follow, whether or not that controller answers here, too. A few may believe in a dead
-    /// one, and cannot elect another.
-    pub(super) async fn followed(&self) -> Option<i32> {
-        let endpoints = self.endpoints();
-        let asked = endpoints.values().map(async |endpoint| {
-            let endpoint = std::slice::from_ref(endpoint);
-            describe_quorum(endpoint, &self.cluster_id, &self.credentials).await.view
-        });
-        followed(&join_all(asked).await.into_iter().flatten().collect::<Vec<_>>())
+    /// The same for the crate `recovery`.
+    pub(super) fn cluster(&self) -> recovery::Cluster {
+        let (cluster_id, credentials) = (self.cluster_id.clone(), self.credentials.clone());
+        recovery::Cluster { cluster_id, credentials, controllers: self.endpoints() }
     }
 
     pub(super) async fn connect_to_active(&self) -> Result<ControllerClient> {
@@ -257,22 +259,6 @@ impl Controllers {
     }
 }
 
-/// Whom most of the voters follow by these answers.
-fn followed(views: &[DescribeQuorumReply]) -> Option<i32> {
-    let votes = |view: &&DescribeQuorumReply| {
-        view.members.iter().any(|it| it.voter && it.id == view.answered_by)
-    };
-    let followers = views.iter().filter(votes).filter(|view| view.active_id >= 0);
-    // One controller may have answered at two addresses.
-    let followers: BTreeMap<i32, &DescribeQuorumReply> =
-        followers.map(|view| (view.answered_by, view)).collect();
-    let is_followed = |view: &&&DescribeQuorumReply| {
-        let voters = view.members.iter().filter(|it| it.voter).count();
-        2 * followers.values().filter(|it| it.active_id == view.active_id).count() > voters
-    };
-    followers.values().find(is_followed).map(|view| view.active_id)
-}
-
 /// Has the active controller carry out a command; what has changed. `by`: who asks, for the log.
 pub(super) async fn submit(
     client: &mut ControllerClient,
@@ -300,7 +286,7 @@ pub(super) async fn submit(
     codec::decode_outcome(outcome)?.map_err(|refusal| anyhow!("{refusal}"))
 }
 
-fn parse_voter(text: &str) -> Result<(i32, String), String> {
+pub(super) fn parse_voter(text: &str) -> Result<(i32, String), String> {
     let wrong = || format!("'{text}' is not ID@HOST:PORT, such as 104@machine-4.example:9093");
     let (id, endpoint) = text.split_once('@').ok_or_else(wrong)?;
     let id = id.parse().ok().filter(|id| *id >= 0).ok_or_else(wrong)?;
@@ -310,28 +296,4 @@ fn parse_voter(text: &str) -> Result<(i32, String), String> {
 fn parse_endpoint(text: &str) -> Result<String, String> {
     let parsed = config::parse_host_port(text).map(|_| text.to_owned());
     parsed.ok_or_else(|| format!("'{text}' is not HOST:PORT"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// A controller that was started again remembers whom it followed.
-    #[test]
-    fn a_leader_is_followed_where_most_of_the_voters_say_so() {
-        let members = || {
-            let member = |id| QuorumMember { id, voter: id <= 103, ..QuorumMember::default() };
-            (101..=104).map(member).collect()
-        };
-        let view = |answered_by, active_id| DescribeQuorumReply {
-            answered_by,
-            active_id,
-            members: members(),
-            ..DescribeQuorumReply::default()
-        };
-        assert_eq!(followed(&[view(101, 103)]), None);
-        assert_eq!(followed(&[view(101, 103), view(104, 103)]), None, "one of them has no vote");
-        assert_eq!(followed(&[view(101, 103), view(102, 103)]), Some(103));
-        assert_eq!(followed(&[view(101, -1), view(102, -1)]), None);
-    }
 }

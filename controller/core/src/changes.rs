@@ -4,7 +4,8 @@
 use std::fmt::Write;
 
 use metadata::control::{AlterConfigs, ConfigOperation, Election};
-use metadata::{Command, ConfigResource, Outcome, Record};
+use metadata::recovery::Step;
+use metadata::{Command, Outcome, Record};
 
 /// More changes of one kind in one request share a line.
 const LINES_MAX: usize = 10;
@@ -33,6 +34,7 @@ pub(crate) fn asked_for(command: &Command) -> Option<Command> {
             | Command::AlterConfigs(_)
             | Command::ReassignPartition { .. }
             | Command::ElectLeader { .. }
+            | Command::Recover(_)
             | Command::UnregisterBroker { .. }
             | Command::RemoveController { .. }
             | Command::UpdateFeatures(_)
@@ -86,7 +88,7 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
             change("added partitions to topic", topic, format!(", partitions: {count}"))
         }
         Command::AlterConfigs(it) => {
-            change("changed the configuration of", &resource(&it.resource), operations(it))
+            change("changed the configuration of", &it.resource.to_string(), operations(it))
         }
         Command::ReassignPartition { partition, replicas: Some(replicas) } => change(
             "started reassigning partition",
@@ -112,6 +114,19 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
                 format!(": {leader}{price}"),
             )
         }
+        Command::Recover(Step::Restore(it)) => change("restored topic", &it.name, String::new()),
+        Command::Recover(Step::Elect { accept_data_loss: true, .. }) => {
+            let mut partitions = records.iter().filter_map(|record| match record {
+                Record::Partition(it) if it.recovering => Some(it.id.to_string()),
+                _ => None,
+            });
+            let first = partitions.next()?;
+            change(
+                "accepted data loss for partition",
+                &first,
+                format!(" and {} more", partitions.count()),
+            )
+        }
         Command::UnregisterBroker { id } => {
             change("unregistered broker", &id.to_string(), String::new())
         }
@@ -125,16 +140,6 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
             change("removed controller", &id.to_string(), String::new())
         }
         _ => None,
-    }
-}
-
-fn resource(resource: &ConfigResource) -> String {
-    match resource {
-        ConfigResource::Topic(name) => format!("topic {name}"),
-        ConfigResource::Broker(id) => format!("broker {id}"),
-        ConfigResource::BrokerDefault => "all brokers".into(),
-        ConfigResource::Group(name) => format!("group {name}"),
-        ConfigResource::ClientMetrics(name) => format!("client metrics subscription {name}"),
     }
 }
 
@@ -171,7 +176,9 @@ fn is_secret(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use metadata::control::{CreateTopic, TopicSelector};
-    use metadata::{ClusterImage, ControlError, Defaults, TopicPartition, Uuid, decide};
+    use metadata::{
+        ClusterImage, ConfigResource, ControlError, Defaults, TopicPartition, Uuid, decide,
+    };
 
     use super::*;
 

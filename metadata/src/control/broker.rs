@@ -5,6 +5,7 @@ use std::sync::Arc;
 use super::election::{Rules, change};
 use super::state::State;
 use super::{Outcome, RegisterBroker};
+use crate::recovery::last_broker_epoch;
 use crate::{Broker, BrokerId, ControlError, Controller, ControllerId, Partition, Record, codec};
 
 /// The largest registration, encoded. Listeners and directories are few.
@@ -16,7 +17,7 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
     check(request)?;
     let registration = Broker {
         id: request.id,
-        epoch: last_epoch(state) + 1,
+        epoch: last_broker_epoch(state.image) + 1,
         incarnation: request.incarnation,
         listeners: request.listeners.clone(),
         rack: request.rack.clone(),
@@ -103,16 +104,9 @@ pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
         return Err(ControlError::BrokerIdNotRegistered(id));
     }
     let mut records = without(state, id, Rules::new(state).stopped_uncleanly(id));
-    records.push(Record::LastBrokerEpoch(last_epoch(state)));
+    records.push(Record::LastBrokerEpoch(last_broker_epoch(state.image)));
     records.push(Record::BrokerRemoved(id));
     Ok(records)
-}
-
-/// The highest epoch that any broker ever had. Leaders remember with which epoch a follower fetched, and
-/// must not take one that comes with an empty disk for the one that was unregistered.
-fn last_epoch(state: State<'_>) -> i64 {
-    let registered = state.image.brokers.values().map(|it| it.epoch);
-    registered.chain(state.image.last_broker_epoch.as_deref().copied()).max().unwrap_or(0)
 }
 
 /// Takes a dead broker out of every ISR and moves its leaderships elsewhere.

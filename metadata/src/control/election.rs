@@ -13,6 +13,8 @@
 //! - A replica that stopped uncleanly leaves ISR and ELR, but never as the last member of their
 //!   union: it is the best copy there is. After all brokers were killed, the last one leads again.
 //! - Without ELR the last member of an ISR is never dropped.
+//! - After a recovery ISR and ELR are empty, and `crate::log_report` elects. The topic's configuration does not override
+//!   that; only a requested unclean election does.
 
 use super::state::State;
 use crate::{BrokerId, BrokerIds, Partition};
@@ -166,8 +168,8 @@ fn elect(after: &mut Partition, rules: Rules<'_>) {
         after.leader = clean_leader;
         return;
     }
-    let unclean =
-        rules.election == Election::Unclean || rules.state.unclean_leader_election(&after.id.topic);
+    let unclean = rules.election == Election::Unclean
+        || (rules.state.unclean_leader_election(&after.id.topic) && !after.awaits_log_ends());
     let last_known = after.last_known_leader.or(current).filter(|it| after.replicas.contains(it));
     let unclean_leader = last_known
         .filter(|it| rules.may_lead(*it))

@@ -15,6 +15,7 @@ mod placement;
 mod producer_ids;
 mod reassignment;
 mod reconcile;
+mod recover;
 mod state;
 mod topic;
 
@@ -105,6 +106,8 @@ pub enum Command {
         id: ControllerId,
     },
     UpdateFeatures(UpdateFeatures),
+    /// Writes ordinary records, so it works at every feature level.
+    Recover(crate::recovery::Step),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -211,6 +214,7 @@ pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> O
             producer_ids::allocate(state, *broker, *broker_epoch)
         }
         Command::AlterConfigs(it) => configs::alter(state, it),
+        Command::Recover(step) => recover::decide(state, step),
         Command::Reconcile => Ok(reconcile::reconcile(state)),
         Command::FormCluster { cluster_id } => reconcile::form_cluster(state, cluster_id),
         Command::ReassignPartition { partition, replicas } => {

@@ -305,7 +305,7 @@ fn assignment(partition: &Partition) -> Assignment<'_> {
     [&partition.replicas, &partition.adding_replicas, &partition.removing_replicas]
 }
 
-fn check_size<'a>(
+pub(super) fn check_size<'a>(
     name: &str,
     assignments: impl Iterator<Item = Assignment<'a>>,
 ) -> Result<(), ControlError> {

@@ -5,6 +5,7 @@
 //! this folder joins the two, and wakes the requests that wait.
 
 mod following;
+mod report;
 mod state;
 
 use std::sync::atomic::{AtomicBool, Ordering};

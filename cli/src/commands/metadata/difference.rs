@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Result;
 use clap::Args;
-use metadata::{ClusterImage, ConfigResource, Record};
+use metadata::{ClusterImage, Record};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -15,7 +15,7 @@ use crate::arguments::Common;
 use crate::commands::voters::Controllers;
 use crate::output::Table;
 
-/// Compare an export with another one, or with the cluster as it is; exit status 1 says that they differ
+/// Compare an export with another one, or with the running cluster; exit status 1 means that they differ
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus metadata diff yesterday.json")]
 pub(crate) struct MetadataDiffCommand {
@@ -118,7 +118,7 @@ fn subject(record: &Record) -> (&'static str, String) {
         Record::Topic(it) => ("topic", it.name.to_string()),
         Record::TopicRemoved(name) => ("topic", name.to_string()),
         Record::Partition(it) => ("partition", it.id.to_string()),
-        Record::Config(it) => ("configuration", resource(&it.resource)),
+        Record::Config(it) => ("configuration", it.resource.to_string()),
         Record::ProducerIds(_) => ("producer ids", String::new()),
         Record::Feature(it) => ("feature", it.name.clone()),
         Record::FeatureLevels(_) => ("feature levels", String::new()),
@@ -128,16 +128,6 @@ fn subject(record: &Record) -> (&'static str, String) {
         Record::Mode(_) => ("mode", String::new()),
         Record::LastBrokerEpoch(_) => ("last broker epoch", String::new()),
         Record::Copied(_) => ("copied", String::new()),
-    }
-}
-
-fn resource(resource: &ConfigResource) -> String {
-    match resource {
-        ConfigResource::Topic(name) => format!("topic {name}"),
-        ConfigResource::Broker(id) => format!("broker {id}"),
-        ConfigResource::BrokerDefault => "all brokers".into(),
-        ConfigResource::Group(name) => format!("group {name}"),
-        ConfigResource::ClientMetrics(name) => format!("client metrics {name}"),
     }
 }
 

@@ -7,11 +7,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use clap::Args;
+use futures::future::join_all;
+use recovery::copy::{ImageCopy, Origin};
 use serde::Serialize;
 
 use super::difference;
 use crate::arguments::Common;
-use crate::commands::copies::{Copy, copies_of};
 use crate::commands::voters::Controllers;
 use crate::output::Table;
 use crate::{Told, Unknown};
@@ -41,18 +42,20 @@ impl MetadataVerifyCommand {
             .context("no controller is active, so there is no reference to compare with")?;
         let deadline = Instant::now() + SETTLED_WITHIN;
         let (believed, found) = loop {
-            let copies = copies_of(&controllers, Duration::ZERO, true).await;
+            let (copies, errors) = copies_of(&controllers, true).await;
             let believed =
-                copies.iter().find(|it| it.controller == active && it.origin == "memory");
+                copies.iter().find(|it| it.node == active && it.origin == Origin::Memory);
             let believed = believed.context("the active controller does not respond")?.clone();
-            let found: Vec<Copy> = copies.into_iter().filter(|it| it.origin == "store").collect();
+            let found: Vec<ImageCopy> =
+                copies.into_iter().filter(|it| it.origin == Origin::Store).collect();
             let mut silent: Vec<i32> = controllers.endpoints().into_keys().collect();
-            silent.retain(|id| found.iter().all(|it| it.controller != *id));
-            let is_behind = |it: &Copy| it.position.offset != believed.position.offset;
+            silent.retain(|id| found.iter().all(|it| it.node != *id));
+            let is_behind = |it: &ImageCopy| it.position.offset != believed.position.offset;
             if silent.is_empty() && !found.iter().any(is_behind) {
                 break (believed, found);
             }
             if Instant::now() >= deadline {
+                errors.iter().for_each(|error| common.output().note(error.to_string()));
                 let reason = match &silent[..] {
                     [] => "the metadata keeps changing, or a controller is lagging: the \
                            copies are at different offsets"
@@ -66,7 +69,7 @@ impl MetadataVerifyCommand {
         let rows: Vec<Row> = found
             .iter()
             .map(|it| Row {
-                controller: it.controller,
+                controller: it.node,
                 offset: it.position.offset,
                 fingerprint: format!("{:016x}", it.fingerprint),
                 same: it.fingerprint == believed.fingerprint,
@@ -76,21 +79,39 @@ impl MetadataVerifyCommand {
         if rows.iter().all(|row| row.same) {
             return Ok(());
         }
-        let copies = copies_of(&controllers, Duration::ZERO, false).await;
-        let believed = copies.iter().find(|it| it.controller == active && it.origin == "memory");
+        let (copies, errors) = copies_of(&controllers, false).await;
+        errors.iter().for_each(|error| common.output().note(error.to_string()));
+        let believed = copies.iter().find(|it| it.node == active && it.origin == Origin::Memory);
         let other = rows.iter().find(|row| !row.same).map(|row| row.controller);
-        let other = copies.iter().find(|it| Some(it.controller) == other && it.origin == "store");
+        let other = copies.iter().find(|it| Some(it.node) == other && it.origin == Origin::Store);
         if let Some((believed, other)) = believed.zip(other) {
             let differences = difference::differences(&believed.image, &other.image);
             let lines: Vec<String> = differences.iter().map(ToString::to_string).collect();
             common.output().note(format!(
                 "differences between the active controller and the store of controller {}:\n{}",
-                other.controller,
+                other.node,
                 lines.join("\n")
             ));
         }
         Err(Told.into())
     }
+}
+
+async fn copies_of(
+    controllers: &Controllers,
+    summary: bool,
+) -> (Vec<ImageCopy>, Vec<recovery::Error>) {
+    let cluster = controllers.cluster();
+    let (mut copies, mut errors) = (Vec::new(), Vec::new());
+    for response in
+        join_all(cluster.controllers.keys().map(|id| cluster.read_copies(*id, 0, summary))).await
+    {
+        match response {
+            Ok(found) => copies.extend(found),
+            Err(error) => errors.push(error),
+        }
+    }
+    (copies, errors)
 }
 
 fn table(rows: &[Row]) -> Table {

@@ -1,5 +1,6 @@
 //! The gRPC service: what brokers and tools ask of a controller, translated for the driver.
 
+mod collection;
 mod mode;
 mod recovery;
 mod submit;
@@ -28,7 +29,7 @@ use grpc::{
 use metadata::features::{JANUS_VERSION, LATEST, Level};
 use metadata::{BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, Offset};
 
-pub(crate) use recovery::Collection;
+pub(crate) use collection::Collection;
 
 use crate::batch::{Answer, Request as Queued};
 use crate::epoch;
@@ -269,7 +270,8 @@ impl grpc::controller_server::Controller for ControllerService {
             zookeeper_connect,
             answered_by: self.id,
             sought_by_brokers: self.sought.is_recent(),
-            collects_beyond: self.collection.beyond(),
+            collection: self.collection.id(),
+            collects_beyond: self.collection.id().map(|_| Default::default()),
             ..Default::default()
         };
         self.store_guard.respond(&request, &mut reply);
@@ -360,7 +362,7 @@ impl grpc::controller_server::Controller for ControllerService {
         Ok(Response::new(self.confirm_copy_reply(request)?))
     }
 
-    type ReadMetadataStream = BoxStream<'static, Result<MetadataCopy, Status>>;
+    type ReadMetadataStream = recovery::Copies;
 
     async fn read_metadata(
         &self,
@@ -368,8 +370,26 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<Self::ReadMetadataStream>, Status> {
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
-        let copies = self.copies(&request).await;
-        Ok(Response::new(stream::iter(copies).map(Ok).boxed()))
+        Ok(Response::new(self.copies(&request).await))
+    }
+
+    type CollectCopiesStream = recovery::Copies;
+
+    async fn collect_copies(
+        &self,
+        request: Request<grpc::CollectCopiesRequest>,
+    ) -> Result<Response<Self::CollectCopiesStream>, Status> {
+        let request = request.into_inner();
+        self.check_cluster(&request.cluster_id)?;
+        Ok(Response::new(self.collected(&request)))
+    }
+
+    async fn report_logs(
+        &self,
+        request: Request<Streaming<MetadataCopy>>,
+    ) -> Result<Response<OfferMetadataReply>, Status> {
+        self.take_log_report(request).await?;
+        Ok(Response::new(OfferMetadataReply {}))
     }
 
     async fn offer_metadata(
@@ -467,6 +487,7 @@ impl ControllerService {
             caught_up: self.heartbeats.is_caught_up(id),
             fenced: broker.is_none_or(|broker| broker.fenced),
             may_shutdown,
+            collection: self.collection.id(),
             epoch: Some(epoch::to_wire(published.epoch)),
             offset: published.offset,
         })

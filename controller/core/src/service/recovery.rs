@@ -1,280 +1,249 @@
-//! The metadata in every place where this controller finds some, and a new quorum that begins with it.
-//!
-//! A store can be lost for good: with the ensemble's disks, or with those of most controllers. What it held is
-//! still in the logs and the memory of controllers, and in the memory of every broker. `janus mode recover`
-//! collects that, and has one controller go on with the newest.
+//! The controller's side of a recovery: it collects copies, abandons the old store, bootstraps a new quorum, and
+//! elects leaders from log ends. The crate `recovery` drives these steps.
 
-use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use futures::{Stream, TryStreamExt};
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt, TryStreamExt};
+use metadata::recovery::{Step, carry_on, position};
 use metadata::switch::Hint;
-use metadata::{BrokerId, ClusterImage, Mode, Position, Record, codec, recovery};
+use metadata::{Command, Mode, Position, Record, Uuid, codec};
+use recovery::copy::{ImageCopy, Origin};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, Streaming};
 use tracing::{info, warn};
 
 use grpc::auth::{Peer, Role};
 use grpc::{
-    FoundQuorumRequest, GiveUpStoresRequest, MetadataCopy, MetadataPosition, ReadMetadataRequest,
+    CollectCopiesRequest, FoundQuorumRequest, GiveUpStoresRequest, MetadataCopy,
+    ReadMetadataRequest,
 };
 
 use super::ControllerService;
 use super::mode::ONE_STORE;
-use crate::epoch;
-use crate::quorum::Quorum;
+use crate::quorum::{Quorum, StoreError};
 use crate::switch::coordination::{Coordination, Opened};
 
-/// How long a store may take to be read. An ensemble that is lost never answers.
-const READ_WITHIN: Duration = Duration::from_secs(10);
-/// The longest time for which brokers are asked.
+/// A lost ensemble never responds.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// The longest collection that ReadMetadata waits for.
 const COLLECT_MAX: Duration = Duration::from_secs(30);
-/// How long this controller's disk may take to keep a few bytes.
-const NOTED_WITHIN: Duration = Duration::from_secs(5);
-/// How long a new quorum may take to elect its only controller and to store what it begins with.
-const FOUNDED_WITHIN: Duration = Duration::from_secs(30);
-/// A million partitions have a tenth of it.
-const COPY_BYTES_MAX: usize = 1 << 30;
+/// A collection ends this long after the tool last asked for its results.
+const COLLECTION_LEASE: Duration = Duration::from_secs(10);
+/// For writing the hint to disk.
+const HINT_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a new quorum to elect its only controller and commit the recovered records.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Metadata as it was found in one place.
-#[derive(Clone, Debug)]
-struct Found {
-    origin: &'static str,
-    /// The broker that had it; -1: a controller did.
-    broker_id: BrokerId,
-    position: Position,
-    image: Arc<ClusterImage>,
-}
-
-impl Found {
-    /// As it is sent: one message without records, or as many as they fill.
-    fn messages(self, cluster_id: &str, summary: bool) -> Vec<MetadataCopy> {
-        let records = if summary { Vec::new() } else { self.image.records() };
-        let mut chunks: Vec<_> = codec::batches(&records).map(codec::encode_records).collect();
-        if chunks.is_empty() {
-            chunks.push(codec::encode_records(&[]));
-        }
-        let last = chunks.len() - 1;
-        let message = |(number, records): (usize, Vec<u8>)| MetadataCopy {
-            cluster_id: cluster_id.to_owned(),
-            origin: self.origin.into(),
-            broker_id: self.broker_id,
-            position: Some(to_wire(self.position)),
-            fingerprint: self.image.fingerprint.value(),
-            records: records.into(),
-            last: number == last,
-        };
-        chunks.into_iter().enumerate().map(message).collect()
-    }
-}
-
-/// The newest metadata that a broker has handed over. The outer `Option` says whether it is being collected,
-/// the inner one whether any has come.
-#[derive(Debug, Default)]
-pub(crate) struct Collection(Mutex<Option<Option<Found>>>);
-
-impl Collection {
-    /// A broker whose metadata is newer than this is asked for it. `None`: no broker is asked now.
-    pub(crate) fn beyond(&self) -> Option<MetadataPosition> {
-        let collected = self.lock();
-        let newest = collected.as_ref()?.as_ref();
-        Some(to_wire(newest.map(|found| found.position).unwrap_or_default()))
-    }
-
-    fn take(&self, found: Found) {
-        if let Some(newest) = &mut *self.lock()
-            && newest.as_ref().is_none_or(|it| it.position < found.position)
-        {
-            *newest = Some(found);
-        }
-    }
-
-    async fn collect(&self, limit: Duration) -> Option<Found> {
-        if limit.is_zero() {
-            return None;
-        }
-        *self.lock() = Some(None);
-        sleep(limit.min(COLLECT_MAX)).await;
-        self.lock().take().flatten()
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<Option<Found>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+pub(super) type Copies = BoxStream<'static, Result<MetadataCopy, Status>>;
 
 impl ControllerService {
     /// All metadata that this controller finds.
-    pub(crate) async fn copies(&self, request: &ReadMetadataRequest) -> Vec<MetadataCopy> {
-        let limit = Duration::from_millis(request.collect_ms.into());
+    pub(super) async fn copies(&self, request: &ReadMetadataRequest) -> Copies {
         let (home, target, broker) = tokio::join!(
-            read("store", Some(self.coordination.home())),
-            read("next store", self.coordination.target()),
-            self.collection.collect(limit),
+            self.read(Origin::Store, Some(self.coordination.home())),
+            self.read(Origin::NextStore, self.coordination.target()),
+            self.newest_broker_copy(Duration::from_millis(request.collect_ms.into())),
         );
-        let memory = self.publication.newest().map(|it| Found {
-            origin: "memory",
-            broker_id: -1,
-            position: Position { epoch: it.epoch, offset: it.offset },
-            image: it.image,
-        });
-        let found = [home, target, memory, broker].into_iter().flatten();
-        let known = found.filter(|found| found.image.cluster_id.is_some());
-        known.flat_map(|found| found.messages(&self.cluster_id, request.summary)).collect()
+        let found = [home, target, self.published_copy(), broker].into_iter().flatten();
+        let mut copies: Vec<ImageCopy> = found.filter(|it| it.image.cluster_id.is_some()).collect();
+        if request.summary {
+            copies.iter_mut().for_each(|copy| copy.image = Arc::default());
+        }
+        self.send(copies)
     }
 
-    /// Takes over the metadata of a broker, which was asked for.
-    pub(crate) async fn take_offer(
+    pub(super) fn collected(&self, request: &CollectCopiesRequest) -> Copies {
+        if request.published {
+            return self.send(self.published_copy().into_iter().collect());
+        }
+        self.collection.open(request.collection, COLLECTION_LEASE);
+        let mut copies = self.collection.copies();
+        copies.retain(|copy| !request.received.contains(&copy.node));
+        self.send(copies)
+    }
+
+    /// Encodes one copy at a time.
+    fn send(&self, copies: Vec<ImageCopy>) -> Copies {
+        let cluster_id = self.cluster_id.clone();
+        stream::iter(copies)
+            .flat_map(move |copy| stream::iter(copy.to_messages(&cluster_id)))
+            .map(Ok)
+            .boxed()
+    }
+
+    fn published_copy(&self) -> Option<ImageCopy> {
+        let published = self.publication.current().or_else(|| self.publication.newest())?;
+        let position = Position { epoch: published.epoch, offset: published.offset };
+        Some(ImageCopy::new(Origin::Memory, self.id, position, published.image))
+    }
+
+    /// For tools of earlier releases.
+    async fn newest_broker_copy(&self, duration: Duration) -> Option<ImageCopy> {
+        if duration.is_zero() {
+            return None;
+        }
+        let duration = duration.min(COLLECT_MAX);
+        self.collection.open(Uuid::new_v4().as_u64_pair().1, duration + COLLECTION_LEASE);
+        sleep(duration).await;
+        let copies = self.collection.copies().into_iter().filter(|it| it.origin == Origin::Broker);
+        copies.max_by_key(|it| it.position)
+    }
+
+    async fn read(&self, origin: Origin, opened: Option<Arc<Opened>>) -> Option<ImageCopy> {
+        let opened = opened?;
+        let read = timeout(READ_TIMEOUT, opened.quorum.read()).await;
+        let read = read.unwrap_or_else(|_| Err(StoreError::unavailable("the request timed out")));
+        let (read_at, image) = read
+            .inspect_err(|error| info!("Cannot read the {} store: {error}", opened.store.mode()))
+            .ok()?;
+        let position = position(&opened.store, &image, read_at)?;
+        Some(ImageCopy::new(origin, self.id, position, Arc::new(image)))
+    }
+
+    pub(super) async fn take_offer(
         &self,
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<(), Status> {
-        let proven = request.extensions().get::<Peer>().map(|peer| peer.node_id);
-        let (head, image) = self.receive(request.into_inner()).await?;
-        let (position, broker_id) = (from_wire(head.position), proven.unwrap_or(head.broker_id));
-        let Position { epoch, offset } = position;
-        info!("Broker {broker_id} handed over its metadata, at offset {offset} of epoch {epoch}");
-        self.collection.take(Found {
-            origin: "broker",
-            broker_id,
-            position,
-            image: Arc::new(image),
-        });
+        match self.collection.add(self.receive_from_broker(request).await?) {
+            true => Ok(()),
+            false => Err(Status::failed_precondition("no collection is in progress")),
+        }
+    }
+
+    /// Elects a leader for each partition of which this was the last missing report.
+    pub(super) async fn take_log_report(
+        &self,
+        request: Request<Streaming<MetadataCopy>>,
+    ) -> Result<(), Status> {
+        let ImageCopy { node, logs, .. } = self.receive_from_broker(request).await?;
+        let unavailable = || Status::unavailable("this controller is not active, or busy");
+        let published = self.publication.current().ok_or_else(unavailable)?;
+        let registered = published.image.brokers.get(&node).map(|it| it.epoch);
+        let report = logs.filter(|it| Some(it.broker_epoch) == registered);
+        let report =
+            report.ok_or_else(|| Status::failed_precondition("the broker epoch is stale"))?;
+        let awaiting = published.image.awaiting_log_ends();
+        let step = Step::Elect {
+            partitions: awaiting.map(|(topic_id, it)| (topic_id, it.id.partition)).collect(),
+            reports: self.collection.report(published.epoch, node, report),
+            accept_data_loss: false,
+        };
+        let decided = self.decide(&self.requests, vec![Command::Recover(step)]).await;
+        let records = decided.map_err(|_| unavailable())?.outcomes.into_iter().flatten().flatten();
+        let elected =
+            records.filter(|it| matches!(it, Record::Partition(it) if it.leader.is_some())).count();
+        let left = self.publication.current().map_or(0, |it| it.image.awaiting_log_ends().count());
+        if elected > 0 {
+            info!(
+                "Elected leaders for {elected} partitions from their replicas' log ends; {left} remain"
+            );
+        }
+        if left == 0 {
+            self.collection.clear_reports();
+        }
         Ok(())
     }
 
-    /// Puts a copy together again.
-    async fn receive(
+    async fn receive_from_broker(
         &self,
-        chunks: impl Stream<Item = Result<MetadataCopy, Status>>,
-    ) -> Result<(MetadataCopy, ClusterImage), Status> {
-        let mut chunks = pin!(chunks);
-        let (mut image, mut bytes) = (ClusterImage::default(), 0);
-        while let Some(chunk) = chunks.try_next().await? {
-            self.check_cluster(&chunk.cluster_id)?;
-            bytes += chunk.records.len();
-            if bytes > COPY_BYTES_MAX {
-                return Err(Status::resource_exhausted("no cluster has so much metadata"));
-            }
-            let records = codec::decode_records(&chunk.records);
-            let records = records.map_err(|error| Status::invalid_argument(error.to_string()))?;
-            records.iter().for_each(|record| image.apply(record));
-            if chunk.last && chunk.fingerprint != image.fingerprint.value() {
-                return Err(Status::data_loss("the copy is not what was sent"));
-            }
-            if chunk.last {
-                return Ok((chunk, image));
-            }
+        request: Request<Streaming<MetadataCopy>>,
+    ) -> Result<ImageCopy, Status> {
+        let authenticated = request.extensions().get::<Peer>().map(|peer| peer.node_id);
+        let copy = self.receive(request.into_inner()).await?;
+        if !copy.origin.is_broker() {
+            return Err(Status::invalid_argument("the copy is not that of a broker"));
         }
-        Err(Status::invalid_argument("the copy has no end"))
+        Ok(ImageCopy { node: authenticated.unwrap_or(copy.node), ..copy })
     }
 
-    /// Has this controller believe no store of an older generation any more.
-    pub(crate) async fn give_up(
+    async fn receive(
+        &self,
+        mut messages: impl Stream<Item = Result<MetadataCopy, Status>> + Unpin,
+    ) -> Result<ImageCopy, Status> {
+        let copy = ImageCopy::receive(&mut messages, &self.cluster_id, false).await?;
+        copy.ok_or_else(|| Status::invalid_argument("the request contains no copy"))
+    }
+
+    /// Makes this controller reject every store of an older generation.
+    pub(super) async fn give_up(
         &self,
         request: Request<GiveUpStoresRequest>,
     ) -> Result<(), Status> {
-        check_person(&request)?;
+        check_tool(&request)?;
         let GiveUpStoresRequest { cluster_id, before_generation } = request.into_inner();
         self.check_cluster(&cluster_id)?;
         if self.coordination.stores().is_none() {
             return Err(Status::failed_precondition(ONE_STORE));
         }
-        warn!("Every store from before generation {before_generation} is given up for lost");
-        let noted = timeout(NOTED_WITHIN, self.coordination.give_up(before_generation)).await;
-        noted.map_err(|_| Status::unavailable("the controller could not write that down"))
+        warn!("Abandoning every metadata store older than generation {before_generation}");
+        let written = timeout(HINT_TIMEOUT, self.coordination.give_up(before_generation)).await;
+        written.map_err(|_| Status::unavailable("timed out writing coordination.json"))
     }
 
-    /// Founds a quorum of this controller alone, which begins with a copy of the metadata.
-    pub(crate) async fn found(
+    /// Bootstraps a quorum of this controller alone from a copy of the metadata.
+    pub(super) async fn found(
         &self,
         request: Request<Streaming<FoundQuorumRequest>>,
     ) -> Result<(), Status> {
-        check_person(&request)?;
+        check_tool(&request)?;
         let mut generation = 0;
-        let chunks = request.into_inner().map_ok(|request| {
+        let messages = request.into_inner().map_ok(|request| {
             generation = request.generation;
             request.metadata.unwrap_or_default()
         });
-        let (_, copy) = self.receive(chunks).await?;
-        let refused = |reason: String| Err(Status::failed_precondition(reason));
-        if copy.cluster_id.as_deref() != Some(&*self.cluster_id) {
-            return refused("the copy belongs to another cluster".into());
+        let image = self.receive(messages).await?.image;
+        let rejected = |reason: String| Err(Status::failed_precondition(reason));
+        if image.cluster_id.as_deref() != Some(&*self.cluster_id) {
+            return rejected("the copy belongs to another cluster".into());
         }
         if let Some(leader) = self.leadership.borrow().leader {
-            return refused(format!("controller {leader} leads: no store is lost"));
+            return rejected(format!("controller {leader} leads a store that was not abandoned"));
         }
         let hint = self.coordination.hint();
         if generation <= hint.generation || generation < hint.lost_before {
-            return refused(format!("generation {generation} was in use already"));
+            return rejected(format!("generation {generation} has already been used"));
         }
-        warn!("The store is given up for lost: going on from a copy, in generation {generation}");
-        begin(&self.coordination, recovery::carry_on(&copy), generation)
-            .await
-            .map_err(Status::unavailable)
+        warn!("Recovering the metadata from a copy, in generation {generation}");
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        Ok(bootstrap(&self.coordination, carry_on(&image, generation, now), generation).await?)
     }
 }
 
-fn check_person<T>(request: &Request<T>) -> Result<(), Status> {
+fn check_tool<T>(request: &Request<T>) -> Result<(), Status> {
     if request.extensions().get::<Peer>().is_some_and(|peer| peer.role != Role::Tool) {
-        return Err(Status::permission_denied("only a person may declare a store lost"));
+        return Err(Status::permission_denied("only an operator's tool may abandon a store"));
     }
     Ok(())
 }
 
-async fn read(origin: &'static str, opened: Option<Arc<Opened>>) -> Option<Found> {
-    let opened = opened?;
-    let (position, image) = match timeout(READ_WITHIN, opened.quorum.read()).await {
-        Ok(Ok(read)) => read,
-        Ok(Err(reason)) => {
-            info!("Nothing can be read from the {origin}: {reason}");
-            return None;
-        }
-        Err(_) => {
-            info!("Nothing can be read from the {origin} within {READ_WITHIN:?}");
-            return None;
-        }
-    };
-    let position = recovery::position(&opened.store, &image, position)?;
-    Some(Found { origin, broker_id: -1, position, image: Arc::new(image) })
-}
-
-/// Writes the first records of a new quorum, and has this controller go there.
-async fn begin(
+/// Commits the first records of a new quorum, and moves this controller there.
+async fn bootstrap(
     coordination: &Coordination,
     mut records: Vec<Record>,
     generation: u32,
-) -> Result<(), String> {
-    let stores = coordination.stores().ok_or(ONE_STORE)?;
+) -> Result<(), StoreError> {
+    let stores = coordination.stores().ok_or_else(|| StoreError::rejected(ONE_STORE))?;
     let home = stores.alone();
     let serves = home.clone();
     records.push(Record::Mode(Mode { generation, serves, next: None, left_at_ms: 0 }));
-    let quorum = stores.open(&home, generation).await.map_err(|error| error.to_string())?;
-    let written = timeout(FOUNDED_WITHIN, write(&*quorum, &records)).await;
-    // It is opened again as every other store is, once it is known that it can serve.
+    let quorum = stores.open(&home, generation).await?;
+    let written = timeout(BOOTSTRAP_TIMEOUT, write(&*quorum, &records)).await;
+    // It is reopened like any other store once it is complete.
     quorum.close().await;
-    written.map_err(|_| format!("the new quorum was not ready within {FOUNDED_WITHIN:?}"))??;
+    written.map_err(|_| StoreError::unavailable("timed out waiting for the new quorum"))??;
     coordination.go(Hint { generation, home, target: None, lost_before: generation });
     Ok(())
 }
 
-async fn write(quorum: &dyn Quorum, records: &[Record]) -> Result<(), String> {
+async fn write(quorum: &dyn Quorum, records: &[Record]) -> Result<(), StoreError> {
     let store = quorum.store();
     let mut leadership = store.leadership();
     let elected = leadership.wait_for(|now| now.leader.is_some()).await;
-    let epoch = elected.map_err(|_| "the new quorum has stopped")?.epoch;
+    let epoch = elected.map_err(|_| StoreError::unavailable("the new quorum has stopped"))?.epoch;
     for batch in codec::batches(records) {
-        store.commit(epoch, batch).await.map_err(|error| error.to_string())?;
+        store.commit(epoch, batch).await?;
     }
     Ok(())
-}
-
-fn to_wire(position: Position) -> MetadataPosition {
-    MetadataPosition { epoch: Some(epoch::to_wire(position.epoch)), offset: position.offset }
-}
-
-fn from_wire(position: Option<MetadataPosition>) -> Position {
-    let position = position.unwrap_or_default();
-    let epoch = epoch::from_wire(position.epoch).unwrap_or_default();
-    Position { epoch, offset: position.offset }
 }

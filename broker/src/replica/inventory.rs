@@ -1,0 +1,72 @@
+//! Every log of this broker, as a recovery needs to know it.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use metadata::log_report::{LogEnd, LogState, ReplicaLog};
+use metadata::{ClusterImage, Uuid};
+use partition_log::PartitionDirectory;
+
+use super::ReplicaError;
+use super::replicas::Replicas;
+
+type Logs = BTreeMap<(Uuid, i32), ReplicaLog>;
+
+impl Replicas {
+    /// `image` must have been applied. May read the disk.
+    pub fn inventory(&self, image: &ClusterImage) -> io::Result<Logs> {
+        let mut logs = Logs::new();
+        if !self.has_recovered() {
+            self.add_unopened(&mut logs)?;
+        }
+        self.add_strays(&mut logs);
+        for partition in image.partitions_on(self.options.me) {
+            let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
+            let state = match self.find(topic.id, partition.id.partition) {
+                Ok(replica) => replica.log_state(),
+                Err(ReplicaError::NotLeader) => None,
+                Err(_) => Some(LogState::Offline),
+            };
+            if let Some(state) = state {
+                logs.insert(
+                    (topic.id, partition.id.partition),
+                    ReplicaLog { topic: topic.name.clone(), state },
+                );
+            }
+        }
+        Ok(logs)
+    }
+
+    fn add_unopened(&self, logs: &mut Logs) -> io::Result<()> {
+        for directory in self.directories() {
+            for entry in std::fs::read_dir(&directory.path)? {
+                let entry = entry?;
+                let name = entry.file_name().to_str().and_then(PartitionDirectory::parse);
+                if let Some(PartitionDirectory::Partition { topic, partition }) = name
+                    && let Ok(Some(id)) = partition_log::topic_id_of(&entry.path())
+                {
+                    logs.insert(
+                        (id, partition),
+                        ReplicaLog { topic: topic.into(), state: LogState::Unopened },
+                    );
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Only those that return when the partition is assigned to this broker; of several, the most complete.
+    fn add_strays(&self, logs: &mut Logs) {
+        for stray in self.strays().into_iter().filter(|it| it.reason.returns()) {
+            let Some(id) = stray.topic_id else { continue };
+            let epoch = Some(stray.last_epoch).filter(|_| stray.start_offset < stray.end_offset);
+            let end = LogEnd { epoch, offset: stray.end_offset };
+            let log = ReplicaLog { topic: stray.topic.into(), state: LogState::Stray(end) };
+            if let LogState::Stray(best) =
+                &mut logs.entry((id, stray.partition)).or_insert(log).state
+            {
+                *best = end.max(*best);
+            }
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! The broker's side of a recovery: it sends its metadata when a controller asks, and its log ends while any partition
+//! awaits them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use metadata::Position;
+use metadata::log_report::{LogReport, LogState};
+use recovery::copy::{ImageCopy, Origin};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+use tonic::Status;
+
+use crate::blocking;
+use crate::broker::Broker;
+use crate::control::{OfferRequest, Published};
+
+/// An image of a million partitions takes seconds.
+const SEND_TIMEOUT: Duration = Duration::from_secs(30);
+/// A report is repeated even if the metadata does not change: it may have been lost, or an offline log may have opened.
+const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+/// Bounds the rate of reports, and keeps the search for awaiting partitions off the path of a failover.
+const REPORT_DELAY: Duration = Duration::from_millis(100);
+
+/// Responds to each collection once.
+pub(super) async fn offer_metadata(broker: Arc<Broker>, mut requests: watch::Receiver<Option<OfferRequest>>) {
+    let mut completed = None;
+    while requests.changed().await.is_ok() {
+        let request = requests.borrow_and_update().clone();
+        let is_new = |it: &OfferRequest| it.collection.is_none() || it.collection != completed;
+        let Some(request) = request.filter(is_new) else { continue };
+        let collection = request.collection;
+        match offer(&broker, request).await {
+            Ok(()) => {
+                tracing::info!("sent this broker's metadata to a controller for a recovery");
+                completed = collection;
+            }
+            Err(status) => tracing::warn!("cannot send metadata for a recovery: {}", status.message()),
+        }
+    }
+}
+
+async fn offer(broker: &Arc<Broker>, mut request: OfferRequest) -> Result<(), Status> {
+    let logs = Some(Arc::new(log_report(broker).await?));
+    let current = ImageCopy { logs, ..copy_of(broker, Origin::Broker, &request.known) };
+    request.client.offer_metadata(to_request(broker, current).await?).await.map(drop)
+}
+
+pub(super) async fn report_log_ends(broker: Arc<Broker>) {
+    let mut changes = broker.membership.images.changes();
+    loop {
+        changes.mark_unchanged();
+        if !broker.image().leaderless.is_empty() {
+            sleep(REPORT_DELAY).await;
+        }
+        if broker.image().awaiting_log_ends().next().is_none() {
+            changes.changed().await.ok();
+            continue;
+        }
+        if let Err(status) = report(&broker).await {
+            tracing::debug!("cannot report log ends: {}", status.message());
+        }
+        timeout(REPORT_INTERVAL, changes.changed()).await.ok();
+    }
+}
+
+async fn report(broker: &Arc<Broker>) -> Result<(), Status> {
+    let client = broker.membership.controller.client();
+    let mut client = client.ok_or_else(|| Status::unavailable("no controller is active"))?;
+    let (image, mut report) = (broker.image(), log_report(broker).await?);
+    report.logs.retain(|(_, index), log| {
+        matches!(log.state, LogState::Stray(_))
+            || image.partition(&log.topic, *index).is_none_or(|it| it.awaits_log_ends())
+    });
+    let logs = Some(Arc::new(report));
+    let copy = ImageCopy { logs, ..copy_of(broker, Origin::Broker, &Published::default()) };
+    client.report_logs(to_request(broker, copy).await?).await.map(drop)
+}
+
+async fn log_report(broker: &Arc<Broker>) -> Result<LogReport, Status> {
+    let (broker_epoch, broker) = (broker.membership.epoch(), broker.clone());
+    let logs = blocking::run(move || broker.replicas.inventory(&broker.image())).await;
+    Ok(LogReport { broker_epoch, logs: logs.map_err(internal)?.map_err(internal)? })
+}
+
+fn copy_of(broker: &Broker, origin: Origin, published: &Published) -> ImageCopy {
+    let position = Position { epoch: published.epoch, offset: published.offset };
+    ImageCopy::new(origin, broker.options.id, position, published.image.clone())
+}
+
+type Messages = tokio_stream::Iter<std::vec::IntoIter<grpc::MetadataCopy>>;
+
+async fn to_request(broker: &Broker, copy: ImageCopy) -> Result<tonic::Request<Messages>, Status> {
+    let cluster_id = broker.options.cluster_id.clone();
+    let messages = blocking::run(move || copy.to_messages(&cluster_id)).await.map_err(internal)?;
+    let mut request = tonic::Request::new(tokio_stream::iter(messages));
+    request.set_timeout(SEND_TIMEOUT);
+    Ok(request)
+}
+
+fn internal(error: impl std::fmt::Display) -> Status {
+    Status::internal(error.to_string())
+}

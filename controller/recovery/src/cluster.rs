@@ -1,0 +1,249 @@
+//! The requests that a recovery sends to controllers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use grpc::auth::Credentials;
+use grpc::change_quorum_request::Change;
+use grpc::client::ControllerClient;
+use grpc::{
+    ChangeQuorumRequest, CollectCopiesRequest, DescribeModeReply, DescribeModeRequest,
+    DescribeQuorumReply, DescribeQuorumRequest, FoundQuorumRequest, GiveUpStoresRequest,
+    MetadataCopy, ReadMetadataRequest, SubmitRequest,
+};
+use metadata::recovery::Step;
+use metadata::switch::Hint;
+use metadata::{Command, ControllerId, codec};
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Code, Status, Streaming};
+
+use crate::Error;
+use crate::copy::ImageCopy;
+
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// For requests that transfer or commit a whole image.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How to reach the controllers of a cluster.
+#[derive(Clone)]
+pub struct Cluster {
+    pub cluster_id: String,
+    pub credentials: Credentials,
+    /// host:port of every known controller, running or not.
+    pub controllers: BTreeMap<ControllerId, String>,
+}
+
+/// The responses of the running controllers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Quorum(
+    pub(crate) BTreeMap<ControllerId, (DescribeQuorumReply, DescribeModeReply)>,
+);
+
+impl Quorum {
+    pub(crate) fn running(&self) -> Vec<ControllerId> {
+        self.0.keys().copied().collect()
+    }
+
+    pub(crate) fn hints(&self) -> impl Iterator<Item = Hint> {
+        self.0.values().filter_map(|(_, mode)| serde_json::from_str(&mode.hint).ok())
+    }
+
+    /// The highest generation that a controller has used or reserved.
+    pub(crate) fn generation(&self) -> u32 {
+        self.hints().map(|hint| hint.generation.max(hint.lost_before)).max().unwrap_or(0)
+    }
+
+    pub(crate) fn active(&self) -> Option<&DescribeModeReply> {
+        let generation = self.generation();
+        let active =
+            self.0.values().filter(|(view, mode)| mode.active && view.generation >= generation);
+        active.max_by_key(|(view, _)| view.epoch.map(|it| it.term)).map(|(_, mode)| mode)
+    }
+
+    /// The leader that a majority of the voters follows. A minority may follow a failed one, and cannot elect another.
+    pub(crate) fn followed(&self) -> Option<ControllerId> {
+        let followers = || {
+            self.0.values().map(|(view, _)| view).filter(|view| {
+                view.active_id >= 0
+                    && view.members.iter().any(|it| it.voter && it.id == view.answered_by)
+            })
+        };
+        let has_majority = |view: &&DescribeQuorumReply| {
+            let voters = view.members.iter().filter(|it| it.voter).count();
+            2 * followers().filter(|it| it.active_id == view.active_id).count() > voters
+        };
+        followers().find(has_majority).map(|view| view.active_id)
+    }
+}
+
+impl Cluster {
+    async fn connect(&self, id: ControllerId) -> Result<ControllerClient, Status> {
+        let endpoint = self.controllers.get(&id);
+        let endpoint = endpoint.ok_or_else(|| Status::not_found("its address is not known"))?;
+        let client =
+            grpc::client::connect(endpoint, DESCRIBE_TIMEOUT, self.credentials.clone()).await;
+        client.map_err(|error| Status::unavailable(error.to_string()))
+    }
+
+    pub(crate) async fn describe(&self) -> Quorum {
+        let describe = |id: ControllerId| async move {
+            let mut client = self.connect(id).await.ok()?;
+            let cluster_id = self.cluster_id.clone();
+            let request =
+                DescribeQuorumRequest { cluster_id: cluster_id.clone(), ..Default::default() };
+            let view = client.describe_quorum(request).await.ok()?.into_inner();
+            let mode = client.describe_mode(DescribeModeRequest { cluster_id }).await.ok()?;
+            (view.answered_by == id).then_some((id, (view, mode.into_inner())))
+        };
+        let requests = self.controllers.keys().map(|id| timeout(DESCRIBE_TIMEOUT, describe(*id)));
+        Quorum(join_all(requests).await.into_iter().flatten().flatten().collect())
+    }
+
+    pub(crate) async fn wait_for_active(&self) -> Result<DescribeModeReply, Error> {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        while Instant::now() < deadline {
+            if let Some(active) = self.describe().await.active() {
+                return Ok(active.clone());
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Err(Error::NoActiveController)
+    }
+
+    /// The copies in the stores and the memory of a controller, and the newest one that a broker sends it within
+    /// `collect_ms`.
+    pub async fn read_copies(
+        &self,
+        id: ControllerId,
+        collect_ms: u32,
+        summary: bool,
+    ) -> Result<Vec<ImageCopy>, Error> {
+        let request =
+            ReadMetadataRequest { cluster_id: self.cluster_id.clone(), collect_ms, summary };
+        call(id, "send its metadata", async {
+            let messages = self.connect(id).await?.read_metadata(request).await?;
+            self.receive(id, messages.into_inner(), summary).await
+        })
+        .await
+    }
+
+    /// `None`: the controller is of an earlier release.
+    pub(crate) async fn collect_copies(
+        &self,
+        id: ControllerId,
+        request: CollectCopiesRequest,
+    ) -> Result<Option<Vec<ImageCopy>>, Error> {
+        let request = CollectCopiesRequest { cluster_id: self.cluster_id.clone(), ..request };
+        call(id, "collect the brokers' metadata", async {
+            match self.connect(id).await?.collect_copies(request).await {
+                Err(status) if status.code() == Code::Unimplemented => Ok(None),
+                response => self.receive(id, response?.into_inner(), false).await.map(Some),
+            }
+        })
+        .await
+    }
+
+    async fn receive(
+        &self,
+        id: ControllerId,
+        mut messages: Streaming<MetadataCopy>,
+        summary: bool,
+    ) -> Result<Vec<ImageCopy>, Status> {
+        let mut copies = Vec::new();
+        while let Some(copy) = ImageCopy::receive(&mut messages, &self.cluster_id, summary).await? {
+            let node = if copy.origin.is_broker() { copy.node } else { id };
+            copies.push(ImageCopy { node, ..copy });
+        }
+        Ok(copies)
+    }
+
+    /// Makes controllers reject every store of an older generation, also after a restart.
+    pub(crate) async fn abandon_stores(
+        &self,
+        ids: &[ControllerId],
+        before_generation: u32,
+    ) -> Result<(), Error> {
+        for &id in ids {
+            let request =
+                GiveUpStoresRequest { cluster_id: self.cluster_id.clone(), before_generation };
+            call(id, "abandon the old store", async {
+                self.connect(id).await?.give_up_stores(request).await
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    pub(crate) async fn bootstrap(
+        &self,
+        id: ControllerId,
+        generation: u32,
+        copy: &ImageCopy,
+    ) -> Result<(), Error> {
+        let messages = copy.to_messages(&self.cluster_id).into_iter();
+        let requests: Vec<_> =
+            messages.map(|it| FoundQuorumRequest { generation, metadata: Some(it) }).collect();
+        call(id, "bootstrap a new quorum", async {
+            self.connect(id).await?.found_quorum(futures::stream::iter(requests)).await.map(drop)
+        })
+        .await
+    }
+
+    pub(crate) async fn submit(&self, active: ControllerId, step: Step) -> Result<(), Error> {
+        let request = SubmitRequest {
+            cluster_id: self.cluster_id.clone(),
+            commands: vec![codec::encode_command(&Command::Recover(step)).into()],
+            principal: "janus mode recover".into(),
+            ..Default::default()
+        };
+        let outcome = call(active, "commit a step of the recovery", async {
+            let response = self.connect(active).await?.submit(request).await?.into_inner();
+            let outcome = response.outcomes.first().ok_or_else(no_longer_active)?;
+            codec::decode_outcome(outcome).map_err(|error| Status::internal(error.to_string()))
+        });
+        outcome.await?.map(drop).map_err(Error::Rejected)
+    }
+}
+
+/// Adds a running controller to the voters, as soon as it has learned of the active controller's quorum.
+pub async fn add_voter(cluster: &Cluster, id: ControllerId) -> Result<(), Error> {
+    let endpoint = cluster.controllers.get(&id).ok_or(Error::NoController)?.clone();
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
+    loop {
+        let active = cluster.wait_for_active().await?.answered_by;
+        let change = Some(Change::AddAt(endpoint.clone()));
+        let request = ChangeQuorumRequest { cluster_id: cluster.cluster_id.clone(), id, change };
+        let added = call(active, "add a voter", async {
+            let response = cluster.connect(active).await?.change_quorum(request).await?;
+            response.into_inner().not_active.map_or(Ok(()), |_| Err(no_longer_active()))
+        });
+        match added.await {
+            Err(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+            Err(Error::Request { reason, .. }) => {
+                return Err(Error::NotAdded { id, endpoint, reason });
+            }
+            result => return result,
+        }
+    }
+}
+
+async fn call<T>(
+    controller: ControllerId,
+    action: &'static str,
+    request: impl Future<Output = Result<T, Status>>,
+) -> Result<T, Error> {
+    let response = timeout(REQUEST_TIMEOUT, request).await;
+    let response =
+        response.unwrap_or_else(|_| Err(Status::deadline_exceeded("the request timed out")));
+    response.map_err(|status| Error::Request {
+        controller,
+        action,
+        reason: status.message().into(),
+    })
+}
+
+fn no_longer_active() -> Status {
+    Status::unavailable("it is no longer active")
+}

@@ -1,0 +1,201 @@
+//! A copy of the metadata, and how it travels between brokers, controllers and tools.
+
+use std::sync::Arc;
+
+use futures::{Stream, TryStreamExt};
+use grpc::{MetadataCopy, MetadataPosition};
+use metadata::identity::{self, ConflictKind, Mark, StoreState};
+use metadata::log_report::LogReport;
+use metadata::{ClusterImage, ControllerEpoch, Position, codec};
+use tonic::Status;
+
+/// A million partitions take a tenth of this.
+const BYTES_MAX: usize = 1 << 30;
+/// With the longest topic names, they take 1.5 MB.
+const LOGS_PER_MESSAGE: usize = 5000;
+
+/// Where a copy was found. Among equal copies, a recovery uses the last in this order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Origin {
+    /// What a broker had before the latest recovery.
+    Superseded,
+    Export,
+    /// The target of a mode switch.
+    NextStore,
+    Store,
+    /// What a controller published last.
+    Memory,
+    Broker,
+}
+
+impl Origin {
+    const ALL: [Self; 6] =
+        [Self::Superseded, Self::Export, Self::NextStore, Self::Store, Self::Memory, Self::Broker];
+
+    fn wire_name(self) -> &'static str {
+        match self {
+            Self::Superseded => "superseded",
+            Self::Export => "export",
+            Self::NextStore => "next store",
+            Self::Store => "store",
+            Self::Memory => "memory",
+            Self::Broker => "broker",
+        }
+    }
+
+    pub fn is_broker(self) -> bool {
+        matches!(self, Self::Broker | Self::Superseded)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct ImageCopy {
+    pub origin: Origin,
+    /// The broker or controller that has it; -1 for an export.
+    pub node: i32,
+    pub position: Position,
+    /// Of the whole image, also in a summary.
+    pub fingerprint: u64,
+    /// Empty in a summary, and from a broker that has no metadata.
+    pub image: Arc<ClusterImage>,
+    /// `None` unless it is from a broker whose release reports its logs.
+    pub logs: Option<Arc<LogReport>>,
+}
+
+impl ImageCopy {
+    pub fn new(origin: Origin, node: i32, position: Position, image: Arc<ClusterImage>) -> Self {
+        Self { origin, node, position, fingerprint: image.fingerprint.value(), image, logs: None }
+    }
+
+    /// The name by which an operator selects it.
+    pub fn name(&self) -> String {
+        let node = self.node;
+        match self.origin {
+            Origin::Superseded => format!("broker-{node}-superseded"),
+            Origin::Export => "export".into(),
+            Origin::NextStore => format!("controller-{node}-target"),
+            Origin::Store => format!("controller-{node}"),
+            Origin::Memory => format!("controller-{node}-memory"),
+            Origin::Broker => format!("broker-{node}"),
+        }
+    }
+
+    /// Where it was found, for a sentence.
+    pub(crate) fn owner(&self) -> String {
+        match self.origin {
+            Origin::Broker | Origin::Superseded => format!("broker {}", self.node),
+            origin => format!("the {} of controller {}", origin.wire_name(), self.node),
+        }
+    }
+
+    /// Whether this is `earlier`, or a later state of the same history.
+    pub(crate) fn continues(&self, earlier: &Self) -> bool {
+        let mark = Mark::of(earlier.position, &earlier.image);
+        match identity::check(&mark, StoreState::new(self.position, &self.image)) {
+            Ok(()) => {
+                identity::is_same_store(&earlier.image, &self.image)
+                    || earlier.image.brokers.is_empty()
+            }
+            // An export lacks the record of the mode, and so has another fingerprint.
+            Err(conflict) if conflict.kind == ConflictKind::Edited => {
+                [self.origin, earlier.origin].contains(&Origin::Export)
+                    && (self.position.offset != earlier.position.offset
+                        || self.image.hash() == earlier.image.hash())
+            }
+            Err(_) => false,
+        }
+    }
+
+    /// Shares the image of an equal copy: most brokers have the same one.
+    pub fn deduplicate<'a>(&mut self, mut others: impl Iterator<Item = &'a Self>) {
+        if let Some(equal) = others.find(|it| it.fingerprint == self.fingerprint) {
+            self.image = equal.image.clone();
+        }
+    }
+
+    /// At least one message.
+    pub fn to_messages(&self, cluster_id: &str) -> Vec<MetadataCopy> {
+        let head = MetadataCopy {
+            cluster_id: cluster_id.to_owned(),
+            origin: self.origin.wire_name().into(),
+            broker_id: if self.origin.is_broker() { self.node } else { -1 },
+            position: Some(position_to_wire(self.position)),
+            fingerprint: self.fingerprint,
+            records: codec::encode_records(&[]).into(),
+            ..Default::default()
+        };
+        let mut messages = Vec::new();
+        for batch in codec::batches(&self.image.records()) {
+            messages.push(MetadataCopy {
+                records: codec::encode_records(batch).into(),
+                ..head.clone()
+            });
+        }
+        if let Some(report) = &self.logs {
+            let mut logs = report.logs.iter().map(|(key, log)| (*key, log.clone()));
+            for _ in 0..report.logs.len().div_ceil(LOGS_PER_MESSAGE).max(1) {
+                let logs = logs.by_ref().take(LOGS_PER_MESSAGE).collect();
+                let part =
+                    codec::encode_logs(&LogReport { broker_epoch: report.broker_epoch, logs });
+                messages.push(MetadataCopy { logs: part.into(), ..head.clone() });
+            }
+        }
+        messages.push(MetadataCopy { last: true, ..head });
+        messages
+    }
+
+    /// Reads the next copy of a stream, and verifies its fingerprint unless it is a summary.
+    pub async fn receive(
+        messages: &mut (impl Stream<Item = Result<MetadataCopy, Status>> + Unpin),
+        cluster_id: &str,
+        summary: bool,
+    ) -> Result<Option<Self>, Status> {
+        let invalid = |error: codec::DecodeError| Status::invalid_argument(error.to_string());
+        let (mut image, mut logs, mut bytes) = (ClusterImage::default(), None::<LogReport>, 0);
+        while let Some(message) = messages.try_next().await? {
+            if message.cluster_id != cluster_id {
+                return Err(Status::failed_precondition(format!(
+                    "the copy belongs to cluster {}, not to {cluster_id}",
+                    message.cluster_id
+                )));
+            }
+            bytes += message.records.len() + message.logs.len();
+            if bytes > BYTES_MAX {
+                return Err(Status::resource_exhausted("the copy is larger than 1 GiB"));
+            }
+            for record in codec::decode_records(&message.records).map_err(invalid)? {
+                image.apply(&record);
+            }
+            if !message.logs.is_empty() {
+                let part = codec::decode_logs(&message.logs).map_err(invalid)?;
+                let report = logs.get_or_insert_default();
+                report.broker_epoch = part.broker_epoch;
+                report.logs.extend(part.logs);
+            }
+            if !message.last {
+                continue;
+            }
+            if !summary && message.fingerprint != image.fingerprint.value() {
+                return Err(Status::data_loss("the copy does not match its fingerprint"));
+            }
+            let origin = Origin::ALL.into_iter().find(|it| it.wire_name() == message.origin);
+            let MetadataPosition { epoch, offset } = message.position.unwrap_or_default();
+            let grpc::Epoch { generation, term } = epoch.unwrap_or_default();
+            return Ok(Some(Self {
+                // Earlier tools name no origin.
+                origin: origin.unwrap_or(Origin::Export),
+                node: message.broker_id,
+                position: Position { epoch: ControllerEpoch { generation, term }, offset },
+                fingerprint: message.fingerprint,
+                image: Arc::new(image),
+                logs: logs.map(Arc::new),
+            }));
+        }
+        if bytes == 0 { Ok(None) } else { Err(Status::invalid_argument("the copy is incomplete")) }
+    }
+}
+
+fn position_to_wire(Position { epoch, offset }: Position) -> MetadataPosition {
+    let ControllerEpoch { generation, term } = epoch;
+    MetadataPosition { epoch: Some(grpc::Epoch { generation, term }), offset }
+}

@@ -1,0 +1,24 @@
+//! The protocol behind `janus mode recover`.
+//!
+//! ```text
+//! survey: copies and logs --> plan (pure) --> operator confirms --> new quorum --> leaders from log ends
+//! ```
+//!
+//! Nothing changes before the operator has confirmed. If the store is intact, only the last step runs: that completes
+//! an earlier recovery, or continues after the loss of a broker's disk. `copy` is also used by the servers.
+
+mod cluster;
+pub mod copy;
+mod error;
+mod plan;
+mod run;
+mod survey;
+#[cfg(test)]
+mod tests;
+mod topics;
+
+pub use cluster::{Cluster, add_voter};
+pub use error::Error;
+pub use plan::{CopySummary, Export, Options, Plan, Waiting};
+pub use run::{Operator, Report, Unattended, recover};
+pub use topics::{OmittedTopic, RestoredTopic};

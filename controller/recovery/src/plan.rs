@@ -1,0 +1,270 @@
+//! Decides, without IO, what a recovery does with what was found.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use metadata::identity::is_same_store;
+use metadata::log_report::{LogReports, LogState};
+use metadata::{BrokerId, ClusterImage, ControllerId, Partition, Position, Record, Uuid};
+use mutants::Mutant;
+use serde::Serialize;
+
+use crate::Error;
+use crate::copy::{ImageCopy, Origin};
+use crate::survey::Survey;
+use crate::topics::{self, OmittedTopic, RestoredTopic};
+
+#[derive(Clone, Debug, Default)]
+pub struct Options {
+    pub export: Option<Export>,
+    /// The name of the copy to recover, instead of the best one. Replaces even an intact store.
+    pub copy: Option<String>,
+    /// Elect leaders without the replicas that are silent or offline.
+    pub accept_data_loss: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct Export {
+    pub name: String,
+    pub position: Position,
+    pub image: ClusterImage,
+}
+
+/// What was found, and what a recovery would do.
+#[derive(Clone, Debug, Serialize)]
+pub struct Plan {
+    /// False: the store is intact, and only partitions are recovered.
+    pub replaces_store: bool,
+    pub copies: Vec<CopySummary>,
+    pub silent_controllers: Vec<ControllerId>,
+    /// Registered brokers that did not report their logs.
+    pub silent_brokers: Vec<BrokerId>,
+    pub restored_topics: Vec<RestoredTopic>,
+    pub omitted_topics: Vec<OmittedTopic>,
+    /// Partitions that get no leader unless the operator accepts data loss.
+    pub waiting: Vec<Waiting>,
+    #[serde(skip)]
+    pub(crate) source: ImageCopy,
+    /// The source with the restored topics.
+    #[serde(skip)]
+    pub(crate) image: ClusterImage,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct CopySummary {
+    pub name: String,
+    pub generation: u32,
+    pub term: u64,
+    pub offset: u64,
+    pub topics: usize,
+    pub partitions: usize,
+    /// `chosen`, or how it relates to that copy: `same`, `older`, `newer`, `diverged` or `another store`.
+    pub status: &'static str,
+}
+
+/// A partition, and the brokers whose logs it waits for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct Waiting {
+    pub topic: Arc<str>,
+    pub partition: i32,
+    pub brokers: Vec<BrokerId>,
+}
+
+impl Waiting {
+    pub(crate) fn new(partition: &Partition, mut brokers: Vec<BrokerId>) -> Self {
+        brokers.sort_unstable();
+        Self { topic: partition.id.topic.clone(), partition: partition.id.partition, brokers }
+    }
+}
+
+impl Plan {
+    pub(crate) fn new(
+        survey: &Survey,
+        controllers: &[ControllerId],
+        copy: Option<&str>,
+    ) -> Result<Self, Error> {
+        let best = choose(survey, copy)?;
+        let intact =
+            survey.served().filter(|served| copy.is_none() && is_intact(survey, served, best));
+        let (source, replaces_store) = (intact.unwrap_or(best), intact.is_none());
+        let (restored_topics, omitted_topics) = topics::missing(survey, source, replaces_store);
+        let mut image = ClusterImage::clone(&source.image);
+        for topic in &restored_topics {
+            topic.request.records(&image).iter().for_each(|record| image.apply(record));
+        }
+        if replaces_store {
+            distrust_partitions(&mut image, survey, source);
+            raise_counters(&mut image, survey);
+        }
+        let reports = survey.reports();
+        let waiting = image.partitions.values().filter_map(|partition| {
+            let brokers =
+                blockers(&image, image.topics.get(&partition.id.topic)?.id, partition, &reports);
+            (!brokers.is_empty()).then(|| Waiting::new(partition, brokers))
+        });
+        Ok(Self {
+            replaces_store,
+            copies: survey.images().map(|copy| summary(copy, source)).collect(),
+            silent_controllers: controllers
+                .iter()
+                .copied()
+                .filter(|id| !survey.quorum.0.contains_key(id))
+                .collect(),
+            silent_brokers: image
+                .brokers
+                .keys()
+                .copied()
+                .filter(|id| !reports.contains_key(id))
+                .collect(),
+            restored_topics,
+            omitted_topics,
+            waiting: waiting.collect(),
+            source: source.clone(),
+            image,
+        })
+    }
+
+    /// Whether the confirmation of `confirmed` also holds for this plan.
+    pub(crate) fn is_covered_by(&self, confirmed: &Self) -> bool {
+        self.replaces_store == confirmed.replaces_store
+            && self.image.topics == confirmed.image.topics
+            && self.image.configs == confirmed.image.configs
+            && self.omitted_topics == confirmed.omitted_topics
+            && BTreeSet::from_iter(&self.waiting)
+                .is_subset(&BTreeSet::from_iter(&confirmed.waiting))
+    }
+}
+
+/// Positions of different histories cannot be compared: an empty or restored store may have the highest. So the best
+/// copy is the one that continues what most brokers have, because they have the data.
+fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, Error> {
+    if let Some(name) = name {
+        return survey.images().find(|it| it.name() == name).ok_or_else(|| Error::UnknownCopy {
+            name: name.to_owned(),
+            known: survey.images().map(ImageCopy::name).collect(),
+        });
+    }
+    let is_rejected = survey.store_rejected;
+    let rank = |copy: &&ImageCopy| {
+        // A server that has seen no topic has nothing to protect.
+        let witnesses = || survey.images().filter(|it| !it.image.topics.is_empty());
+        let continued =
+            |origin| witnesses().filter(|it| it.origin == origin && copy.continues(it)).count();
+        let votes = [Origin::Broker, Origin::Export, Origin::Memory].map(continued);
+        let is_trusted = !is_rejected || copy.origin != Origin::Store;
+        (votes, !copy.image.brokers.is_empty(), is_trusted, copy.position, copy.origin)
+    };
+    let best = survey.images().filter(|it| it.origin != Origin::Superseded).max_by_key(rank);
+    // A store that was just bootstrapped is no copy of the lost one.
+    let is_usable = |it: &&ImageCopy| {
+        !it.image.brokers.is_empty()
+            || it.origin == Origin::Export
+            || survey.brokers().next().is_some()
+    };
+    best.filter(is_usable).ok_or(Error::NoCopy)
+}
+
+fn is_intact(survey: &Survey, served: &ImageCopy, best: &ImageCopy) -> bool {
+    let stored = survey.copies.get(&(Origin::Store, served.node));
+    let is_edited = stored
+        .is_some_and(|it| it.position == served.position && it.fingerprint != served.fingerprint);
+    let mut exports = survey.images().filter(|it| it.origin == Origin::Export);
+    !is_edited && served.continues(best) && exports.all(|it| served.continues(it))
+}
+
+/// A new replica gets its records from a leader that knew of it. So an assignment is complete if none of its brokers has
+/// seen more than the source. Otherwise the partition loses its last known leader, and waits for all brokers.
+fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
+    let is_covered = |it: &&ImageCopy| {
+        it.position.epoch.generation == source.position.epoch.generation && source.continues(it)
+    };
+    let covered: BTreeSet<BrokerId> =
+        survey.brokers().filter(is_covered).map(|it| it.node).collect();
+    for before in image.partitions.clone().values() {
+        let mut after = before.without_isr();
+        if !after.replicas.iter().all(|id| covered.contains(id)) {
+            after.last_known_leader = None;
+        }
+        if mutants::active(Mutant::TrustOldIsr) {
+            after = Partition::clone(before);
+        }
+        for other in survey.images().filter_map(|it| it.image.partitions.get(&before.id)) {
+            after.leader_epoch = after.leader_epoch.max(other.leader_epoch);
+            after.partition_epoch = after.partition_epoch.max(other.partition_epoch);
+        }
+        image.apply(&Record::from(after));
+    }
+}
+
+/// What any copy has handed out is used up, and the feature level never goes down.
+fn raise_counters(image: &mut ClusterImage, survey: &Survey) {
+    let images = || survey.images().map(|it| &*it.image);
+    if let Some(ids) = images().filter_map(|it| it.producer_ids.as_deref()).max_by_key(|it| it.next)
+    {
+        image.apply(&Record::ProducerIds(ids.clone()));
+    }
+    if let Some(epoch) = images().map(metadata::recovery::last_broker_epoch).max() {
+        image.apply(&Record::LastBrokerEpoch(epoch));
+    }
+    let related: Vec<&ClusterImage> = images().filter(|it| is_same_store(it, image)).collect();
+    if let Some(levels) =
+        related.iter().filter_map(|it| it.feature_levels.as_deref()).max_by_key(|it| it.epoch)
+    {
+        image.apply(&Record::FeatureLevels(levels.clone()));
+    }
+}
+
+/// The brokers without whose logs a partition has no clean leader.
+fn blockers(
+    image: &ClusterImage,
+    topic_id: Uuid,
+    partition: &Partition,
+    reports: &LogReports,
+) -> Vec<BrokerId> {
+    let is_offline = |id: &BrokerId| {
+        let log = reports.get(id).and_then(|it| it.logs.get(&(topic_id, partition.id.partition)));
+        log.is_some_and(|log| log.state == LogState::Offline)
+    };
+    if partition.awaits_log_ends() {
+        let others = image.brokers.keys().filter(|_| partition.last_known_leader.is_none());
+        let needed: BTreeSet<BrokerId> = partition.replicas.iter().chain(others).copied().collect();
+        return needed
+            .into_iter()
+            .filter(|id| !reports.contains_key(id) || is_offline(id))
+            .collect();
+    }
+    match partition.leader {
+        Some(leader) => Some(leader).filter(is_offline).into_iter().collect(),
+        None => {
+            let eligible: Vec<BrokerId> =
+                partition.isr.iter().chain(&partition.elr).copied().collect();
+            let are_gone = eligible.iter().all(|id| !reports.contains_key(id) || is_offline(id));
+            if are_gone { eligible } else { Vec::new() }
+        }
+    }
+}
+
+fn summary(copy: &ImageCopy, source: &ImageCopy) -> CopySummary {
+    let status = if (copy.origin, copy.node) == (source.origin, source.node) {
+        "chosen"
+    } else if copy.fingerprint == source.fingerprint {
+        "same"
+    } else if source.continues(copy) {
+        "older"
+    } else if copy.continues(source) {
+        "newer"
+    } else if is_same_store(&copy.image, &source.image) {
+        "diverged"
+    } else {
+        "another store"
+    };
+    CopySummary {
+        name: copy.name(),
+        generation: copy.position.epoch.generation,
+        term: copy.position.epoch.term,
+        offset: copy.position.offset,
+        topics: copy.image.topics.len(),
+        partitions: copy.image.partitions.len(),
+        status,
+    }
+}

@@ -1,0 +1,307 @@
+//! The steps of a recovery, in order. After a failure at any of them it can be run again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use metadata::log_report::{self, LogReport, LogReports, Verdict};
+use metadata::recovery::{RestoreTopic, Step, first_epoch};
+use metadata::{BrokerId, ControllerId, Coordination, Uuid};
+use serde::Serialize;
+use tokio::time::Instant;
+
+use crate::Error;
+use crate::cluster::{Cluster, add_voter};
+use crate::copy::{ImageCopy, Origin};
+use crate::plan::{CopySummary, Options, Plan, Waiting};
+use crate::survey::{Survey, settled_quorum};
+use crate::topics::{OmittedTopic, RestoredTopic};
+
+/// The surviving servers may have missed one mode switch, and another one may have begun since.
+const GENERATIONS_SKIPPED: u32 = 2;
+/// How long running brokers may take to open their logs and report them. Leaders are also elected later.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
+const PARTITIONS_PER_REQUEST: usize = 500;
+
+/// The person or program that runs a recovery.
+pub trait Operator {
+    /// Called with every new plan, also one that changes nothing.
+    fn show(&mut self, _plan: &Plan) {}
+
+    /// Called before the first change, and again if a late copy changes the plan.
+    fn confirm(&mut self, plan: &Plan) -> bool;
+
+    fn progress(&mut self, _step: &str) {}
+}
+
+/// Confirms every plan.
+pub struct Unattended;
+
+impl Operator for Unattended {
+    fn confirm(&mut self, _: &Plan) -> bool {
+        true
+    }
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Report {
+    /// `recovered`, or `waiting` if nothing was changed and partitions wait for replicas.
+    pub result: &'static str,
+    pub mode: Coordination,
+    pub generation: u32,
+    pub store_replaced: bool,
+    /// Where the recovered copy was found, and its offset.
+    pub from: String,
+    pub offset: u64,
+    pub topics: usize,
+    pub partitions: usize,
+    pub leaderless_partitions: i64,
+    pub voters: Vec<ControllerId>,
+    /// Controllers that did not respond, and are not members of the new quorum.
+    pub given_up: Vec<ControllerId>,
+    pub may_be_missing: &'static str,
+    pub copies: Vec<CopySummary>,
+    pub silent_brokers: Vec<BrokerId>,
+    pub restored_topics: Vec<RestoredTopic>,
+    pub omitted_topics: Vec<OmittedTopic>,
+    /// Partitions that are still offline.
+    pub waiting: Vec<Waiting>,
+}
+
+/// Replaces a store that is lost or does not continue the brokers' metadata, and brings partitions back online.
+pub async fn recover(
+    cluster: &Cluster,
+    options: &Options,
+    operator: &mut impl Operator,
+) -> Result<Report, Error> {
+    let export = export_copy(cluster, options)?;
+    operator.progress("checking the controllers");
+    let mut recovery =
+        Recovery { cluster, options, operator, survey: Survey::take(cluster).await? };
+    export.into_iter().for_each(|copy| recovery.survey.add(copy));
+    recovery.operator.progress("collecting the brokers' metadata and logs");
+    let mut plan = recovery.plan(&[]).await?;
+    recovery.operator.show(&plan);
+    if !plan.replaces_store && plan.restored_topics.is_empty() {
+        if plan.waiting.is_empty() {
+            return Err(Error::NothingLost { active: plan.source.node });
+        }
+        if !options.accept_data_loss {
+            return Ok(Report { result: "waiting", ..recovery.report(plan) });
+        }
+    }
+    if !recovery.operator.confirm(&plan) {
+        return Err(Error::Declined);
+    }
+    // The operator may have taken a long time.
+    plan = recovery.refresh(&plan).await?;
+    if plan.replaces_store {
+        plan = recovery.replace_store(plan).await?;
+    } else {
+        recovery.repair_partitions(&plan).await?;
+    }
+    recovery.operator.progress("electing leaders from the replicas' logs");
+    let waiting = recovery.elect_leaders(&plan).await?;
+    Ok(Report { waiting, ..recovery.report(plan) })
+}
+
+fn export_copy(cluster: &Cluster, options: &Options) -> Result<Option<ImageCopy>, Error> {
+    let Some(export) = &options.export else { return Ok(None) };
+    let cluster_id = export.image.cluster_id.as_deref().unwrap_or_default();
+    if cluster_id != cluster.cluster_id {
+        return Err(Error::ForeignExport {
+            name: export.name.clone(),
+            cluster_id: cluster_id.into(),
+        });
+    }
+    Ok(Some(ImageCopy::new(Origin::Export, -1, export.position, Arc::new(export.image.clone()))))
+}
+
+struct Recovery<'a, O> {
+    cluster: &'a Cluster,
+    options: &'a Options,
+    operator: &'a mut O,
+    survey: Survey,
+}
+
+impl<O: Operator> Recovery<'_, O> {
+    async fn plan(&mut self, silent: &[BrokerId]) -> Result<Plan, Error> {
+        let was_active = self.survey.quorum.active().is_some();
+        self.survey.collect(self.cluster, silent).await?;
+        if was_active && self.survey.quorum.active().is_none() {
+            // An ordinary failover is not the loss of the store.
+            self.survey.quorum = settled_quorum(self.cluster).await?;
+            self.survey.collect(self.cluster, silent).await?;
+        }
+        let controllers: Vec<ControllerId> = self.cluster.controllers.keys().copied().collect();
+        Plan::new(&self.survey, &controllers, self.options.copy.as_deref())
+    }
+
+    /// Collects again, and asks again if that changes the plan.
+    async fn refresh(&mut self, confirmed: &Plan) -> Result<Plan, Error> {
+        let plan = self.plan(&confirmed.silent_brokers).await?;
+        if !plan.is_covered_by(confirmed) {
+            self.operator.show(&plan);
+            if !self.operator.confirm(&plan) {
+                return Err(Error::Declined);
+            }
+        }
+        Ok(plan)
+    }
+
+    async fn replace_store(&mut self, confirmed: Plan) -> Result<Plan, Error> {
+        let (cluster, running) = (self.cluster, self.survey.quorum.running());
+        let old = &self.survey.old_controllers;
+        let first = running.iter().map(|id| (old.contains(id), *id)).min();
+        let (is_old, first) = first.ok_or(Error::NoController)?;
+        if is_old && !self.options.accept_data_loss {
+            return Err(Error::OldControllers);
+        }
+        let used = self.survey.quorum.generation();
+        // From here on the old store decides nothing, even if it returns. So the next collection is final.
+        cluster.abandon_stores(&running, next_generation(&self.survey, used)).await?;
+        self.survey.quorum.0.values_mut().for_each(|(_, mode)| mode.active = false);
+        let plan = self.refresh(&confirmed).await?;
+        let (generation, running) =
+            (next_generation(&self.survey, used), self.survey.quorum.running());
+        cluster.abandon_stores(&running, generation).await?;
+
+        self.operator.progress(&format!("bootstrapping a new quorum on controller {first}"));
+        let image = if is_old { plan.source.image.clone() } else { Arc::new(plan.image.clone()) };
+        let copy = ImageCopy::new(Origin::Export, -1, plan.source.position, image);
+        cluster.bootstrap(first, generation, &copy).await?;
+        for id in running.into_iter().filter(|id| *id != first) {
+            self.operator.progress(&format!("adding controller {id} to the quorum"));
+            add_voter(cluster, id).await?;
+        }
+        Ok(plan)
+    }
+
+    async fn repair_partitions(&mut self, plan: &Plan) -> Result<(), Error> {
+        let (active, image) = (plan.source.node, &plan.image);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let epoch = first_epoch(plan.source.position.epoch.generation, now);
+        for topic in &plan.restored_topics {
+            let request = RestoreTopic { epoch, ..topic.request.clone() };
+            self.cluster.submit(active, Step::Restore(request)).await?;
+        }
+        if !self.options.accept_data_loss {
+            return Ok(());
+        }
+        let reports = self.survey.reports();
+        for Waiting { topic, partition, .. } in &plan.waiting {
+            // Without a running replica, the partition is better off with its ELR.
+            if let Some(state) = image.partition(topic, *partition)
+                && !state.awaits_log_ends()
+                && state.replicas.iter().any(|id| reports.contains_key(id))
+            {
+                let (topic_id, partition_epoch) = (image.topics[topic].id, state.partition_epoch);
+                let step = Step::ClearIsr { topic_id, partition: *partition, partition_epoch };
+                self.cluster.submit(active, step).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The controller elects clean leaders by itself. This waits for them, requests the unclean elections that the
+    /// operator has accepted, and returns the partitions that remain offline.
+    async fn elect_leaders(&mut self, plan: &Plan) -> Result<Vec<Waiting>, Error> {
+        let (accept, silent) = (self.options.accept_data_loss, &plan.silent_brokers);
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
+        loop {
+            self.cluster.wait_for_active().await?;
+            self.survey.collect(self.cluster, silent).await?;
+            let is_late = Instant::now() >= deadline;
+            let (active, image) = match self.survey.served() {
+                Some(served) => (served.node, served.image.clone()),
+                None if is_late => return Err(Error::NoActiveController),
+                None => continue,
+            };
+            let reports = self.survey.reports();
+            let (mut waiting, mut electable, mut is_pending) = (Vec::new(), Vec::new(), false);
+            for partition in image.leaderless.iter().filter_map(|id| image.partitions.get(id)) {
+                let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
+                let verdict = match partition.awaits_log_ends() {
+                    true => log_report::elect(&image, topic.id, partition, &reports, accept),
+                    false => Verdict::Blocked(
+                        partition.isr.iter().chain(&partition.elr).copied().collect(),
+                    ),
+                };
+                let brokers = match verdict {
+                    Verdict::Change(_) => {
+                        electable.push((topic.id, partition.id.partition));
+                        partition.replicas.clone()
+                    }
+                    Verdict::Pending(brokers) => {
+                        // An unclean election also waits until the silent brokers are fenced.
+                        is_pending |= accept || brokers.iter().any(|id| reports.contains_key(id));
+                        brokers
+                    }
+                    Verdict::Blocked(brokers) => brokers,
+                };
+                waiting.push(Waiting::new(partition, brokers.to_vec()));
+            }
+            if is_late || (electable.is_empty() && !is_pending) {
+                return Ok(waiting);
+            }
+            if accept {
+                for partitions in electable.chunks(PARTITIONS_PER_REQUEST) {
+                    self.cluster.submit(active, unclean_election(partitions, &reports)).await?;
+                }
+            }
+        }
+    }
+
+    fn report(&self, plan: Plan) -> Report {
+        let (quorum, source) = (&self.survey.quorum, &plan.source);
+        let export = self.options.export.as_ref().filter(|_| source.origin == Origin::Export);
+        let hint = quorum.hints().max_by_key(|hint| hint.generation);
+        let active = quorum.active();
+        let members =
+            active.and_then(|it| quorum.0.get(&it.answered_by)).map(|(view, _)| &view.members);
+        Report {
+            result: "recovered",
+            mode: hint.map_or(Coordination::Raft, |hint| hint.home.mode()),
+            generation: quorum.generation(),
+            store_replaced: plan.replaces_store,
+            from: export.map_or_else(|| source.owner(), |it| it.name.clone()),
+            offset: source.position.offset,
+            topics: plan.image.topics.len(),
+            partitions: plan.image.partitions.len(),
+            leaderless_partitions: active.map_or(-1, |it| it.leaderless_partitions),
+            voters: members.into_iter().flatten().filter(|it| it.voter).map(|it| it.id).collect(),
+            given_up: if plan.replaces_store { plan.silent_controllers } else { Vec::new() },
+            may_be_missing: match source.origin {
+                _ if !plan.replaces_store => "no metadata: the store was kept",
+                Origin::Broker => "metadata changes that no responding broker had received",
+                Origin::Export => "metadata changes since the export was made",
+                _ => "metadata changes that only lost or silent servers had",
+            },
+            copies: plan.copies,
+            silent_brokers: plan.silent_brokers,
+            restored_topics: plan.restored_topics,
+            omitted_topics: plan.omitted_topics,
+            waiting: plan.waiting,
+        }
+    }
+}
+
+/// `used`: the highest generation that the controllers knew before this recovery.
+pub(crate) fn next_generation(survey: &Survey, used: u32) -> u32 {
+    let generations = survey.images().flat_map(|copy| {
+        [copy.position.epoch.generation, copy.image.mode.as_ref().map_or(0, |it| it.generation)]
+    });
+    generations.fold(used, u32::max).saturating_add(GENERATIONS_SKIPPED)
+}
+
+fn unclean_election(partitions: &[(Uuid, i32)], reports: &LogReports) -> Step {
+    let excerpt = |report: &LogReport| {
+        let logs = partitions.iter().filter_map(|key| Some((*key, report.logs.get(key)?.clone())));
+        Arc::new(LogReport { broker_epoch: report.broker_epoch, logs: BTreeMap::from_iter(logs) })
+    };
+    Step::Elect {
+        partitions: BTreeSet::from_iter(partitions.iter().copied()),
+        reports: reports.iter().map(|(id, report)| (*id, excerpt(report))).collect(),
+        accept_data_loss: true,
+    }
+}

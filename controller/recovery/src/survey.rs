@@ -1,0 +1,151 @@
+//! Collects what is left: the copies of the metadata, and the brokers' logs. Changes nothing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use grpc::CollectCopiesRequest;
+use metadata::log_report::LogReports;
+use metadata::{BrokerId, ControllerId};
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use crate::Error;
+use crate::cluster::{Cluster, POLL_INTERVAL, Quorum};
+use crate::copy::{ImageCopy, Origin};
+
+/// An intact store has an active controller within this time, and the controller of a lost one has resigned.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
+/// A broker is silent if it has sent nothing this long after the previous one did.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
+/// For controllers of an earlier release, which collect for a fixed time.
+const COLLECT_MS: u32 = 2000;
+
+#[derive(Debug, Default)]
+pub(crate) struct Survey {
+    pub(crate) quorum: Quorum,
+    /// The latest copy from each place.
+    pub(crate) copies: BTreeMap<(Origin, i32), ImageCopy>,
+    /// A controller has found that its store does not continue what servers have seen.
+    pub(crate) store_rejected: bool,
+    /// Controllers of a release that does not elect from log ends.
+    pub(crate) old_controllers: BTreeSet<ControllerId>,
+}
+
+impl Survey {
+    pub(crate) async fn take(cluster: &Cluster) -> Result<Self, Error> {
+        let mut survey = Self { quorum: settled_quorum(cluster).await?, ..Self::default() };
+        survey.store_rejected =
+            survey.quorum.0.values().any(|(view, _)| view.store_conflict.is_some());
+        let stores =
+            survey.quorum.running().into_iter().map(|id| cluster.read_copies(id, 0, false));
+        for copy in try_join_all(stores).await?.into_iter().flatten() {
+            survey.add(copy);
+        }
+        Ok(survey)
+    }
+
+    pub(crate) fn add(&mut self, mut copy: ImageCopy) {
+        copy.deduplicate(self.copies.values());
+        self.copies.insert((copy.origin, copy.node), copy);
+    }
+
+    /// The copies that are not empty.
+    pub(crate) fn images(&self) -> impl Iterator<Item = &ImageCopy> {
+        self.copies.values().filter(|it| it.image.cluster_id.is_some())
+    }
+
+    pub(crate) fn brokers(&self) -> impl Iterator<Item = &ImageCopy> {
+        self.copies.values().filter(|it| it.origin == Origin::Broker)
+    }
+
+    pub(crate) fn reports(&self) -> LogReports {
+        self.brokers().filter_map(|it| Some((it.node, it.logs.clone()?))).collect()
+    }
+
+    /// What the active controller serves.
+    pub(crate) fn served(&self) -> Option<&ImageCopy> {
+        self.copies.get(&(Origin::Memory, self.quorum.active()?.answered_by))
+    }
+
+    /// Asks all brokers, and waits for those that are not known to be `silent`.
+    pub(crate) async fn collect(
+        &mut self,
+        cluster: &Cluster,
+        silent: &[BrokerId],
+    ) -> Result<(), Error> {
+        let collection = Uuid::new_v4().as_u64_pair().1;
+        let mut received: Vec<BrokerId> = Vec::new();
+        let mut deadline = Instant::now() + BROKER_TIMEOUT;
+        // Every broker that is looking for a controller asks within this time, also one that no copy lists.
+        let earliest = Instant::now() + 5 * POLL_INTERVAL;
+        while Instant::now() < deadline {
+            for id in self.quorum.running() {
+                let request = CollectCopiesRequest {
+                    collection,
+                    received: received.clone(),
+                    ..Default::default()
+                };
+                for copy in self.request(cluster, id, request).await? {
+                    if copy.origin == Origin::Broker && !received.contains(&copy.node) {
+                        received.push(copy.node);
+                        deadline = Instant::now() + BROKER_TIMEOUT;
+                    }
+                    self.add(copy);
+                }
+            }
+            let expected: BTreeSet<BrokerId> =
+                self.images().flat_map(|it| it.image.brokers.keys().copied()).collect();
+            let is_complete =
+                expected.iter().all(|id| received.contains(id) || silent.contains(id));
+            if is_complete && !expected.is_empty() && Instant::now() >= earliest {
+                break;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        // Last, so that an intact store is not behind any broker's copy.
+        self.quorum = cluster.describe().await;
+        if let Some(active) = self.quorum.active().map(|it| it.answered_by) {
+            let request = CollectCopiesRequest { published: true, ..Default::default() };
+            for copy in self.request(cluster, active, request).await? {
+                self.add(copy);
+            }
+        }
+        Ok(())
+    }
+
+    async fn request(
+        &mut self,
+        cluster: &Cluster,
+        id: ControllerId,
+        request: CollectCopiesRequest,
+    ) -> Result<Vec<ImageCopy>, Error> {
+        let collect_ms = if request.published { 0 } else { COLLECT_MS };
+        if let Some(copies) = cluster.collect_copies(id, request).await? {
+            return Ok(copies);
+        }
+        if !self.old_controllers.insert(id) && collect_ms > 0 {
+            return Ok(Vec::new());
+        }
+        cluster.read_copies(id, collect_ms, false).await
+    }
+}
+
+/// Waits until it is clear whether a controller is active. One that has just lost its store may still claim to be.
+pub(crate) async fn settled_quorum(cluster: &Cluster) -> Result<Quorum, Error> {
+    let start = Instant::now();
+    let mut leaderless_since = start;
+    loop {
+        let quorum = cluster.describe().await;
+        let unreachable = quorum.followed().filter(|id| !quorum.0.contains_key(id));
+        if quorum.active().is_some() || unreachable.is_some() {
+            leaderless_since = Instant::now();
+            if start.elapsed() >= ELECTION_TIMEOUT {
+                return unreachable.map_or(Ok(quorum), |id| Err(Error::LeaderUnreachable(id)));
+            }
+        } else if leaderless_since.elapsed() >= ELECTION_TIMEOUT {
+            return if quorum.0.is_empty() { Err(Error::NoController) } else { Ok(quorum) };
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}

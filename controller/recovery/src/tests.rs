@@ -1,0 +1,295 @@
+//! Plans for what a survey may find, and the elections that follow.
+
+use std::sync::Arc;
+
+use grpc::{DescribeModeReply, DescribeQuorumReply, QuorumMember};
+use metadata::contract::partition;
+use metadata::log_report::{self, LogEnd, LogReport, LogReports, LogState, ReplicaLog, Verdict};
+use metadata::{
+    Broker, ClusterImage, Command, Config, ConfigResource, ControllerEpoch, Defaults, Partition,
+    Position, ProducerIds, Record, Tombstone, TombstoneCause, Topic, Uuid, decide,
+};
+
+use crate::cluster::Quorum;
+use crate::copy::{ImageCopy, Origin};
+use crate::run::next_generation;
+use crate::survey::Survey;
+use crate::{Error, Plan};
+
+/// Name and id.
+type TestTopic = (&'static str, u128);
+const ORDERS: TestTopic = ("orders", 1);
+const LATER: TestTopic = ("later", 2);
+
+fn broker(id: i32, fenced: bool) -> Record {
+    let uuid = Uuid::from_u128(100 + id as u128);
+    Record::Broker(Broker {
+        id,
+        epoch: id.into(),
+        incarnation: uuid,
+        listeners: Vec::new(),
+        rack: None,
+        log_dirs: vec![uuid],
+        fenced,
+        in_controlled_shutdown: false,
+    })
+}
+
+fn bootstrapped() -> ClusterImage {
+    ClusterImage::from_records(&[Record::Cluster(metadata::Cluster { id: "id".into() })])
+}
+
+/// Brokers 1 to 3; every topic has one partition on brokers 1 and 2.
+fn image(topics: &[TestTopic]) -> ClusterImage {
+    let mut image = bootstrapped();
+    (1..=3).for_each(|id| image.apply(&broker(id, false)));
+    for (name, id) in topics {
+        image.apply(&Record::from(partition(name, 0, &[1, 2])));
+        image.apply(&Record::Topic(Topic {
+            name: (*name).into(),
+            id: Uuid::from_u128(*id),
+            partitions: 1,
+        }));
+    }
+    image
+}
+
+fn copy(origin: Origin, node: i32, offset: u64, image: ClusterImage) -> ImageCopy {
+    let position = Position { epoch: ControllerEpoch { generation: 1, term: 1 }, offset };
+    ImageCopy::new(origin, node, position, Arc::new(image))
+}
+
+fn report(broker: i32, logs: &[(TestTopic, i32, LogState)]) -> Arc<LogReport> {
+    let logs = logs.iter().map(|&((name, id), index, state)| {
+        ((Uuid::from_u128(id), index), ReplicaLog { topic: name.into(), state })
+    });
+    Arc::new(LogReport { broker_epoch: broker.into(), logs: logs.collect() })
+}
+
+fn of_broker(id: i32, offset: u64, known: &[TestTopic], on_disk: &[(TestTopic, i32)]) -> ImageCopy {
+    let logs: Vec<_> =
+        on_disk.iter().map(|&(topic, index)| (topic, index, LogState::Unopened)).collect();
+    ImageCopy { logs: Some(report(id, &logs)), ..copy(Origin::Broker, id, offset, image(known)) }
+}
+
+/// A controller with a copy in memory is active.
+fn survey(copies: impl IntoIterator<Item = ImageCopy>) -> Survey {
+    let mut survey = Survey::default();
+    for copy in copies {
+        if copy.origin == Origin::Memory {
+            let mode =
+                DescribeModeReply { answered_by: copy.node, active: true, ..Default::default() };
+            survey.quorum.0.insert(copy.node, (DescribeQuorumReply::default(), mode));
+        }
+        survey.add(copy);
+    }
+    survey
+}
+
+fn plan(copies: impl IntoIterator<Item = ImageCopy>) -> Plan {
+    Plan::new(&survey(copies), &[101], None).unwrap()
+}
+
+#[test]
+fn the_newest_copy_of_the_brokers_history_is_chosen() {
+    let ours = |origin, node, offset| copy(origin, node, offset, image(&[ORDERS]));
+    let empty = || copy(Origin::Memory, 101, 900, bootstrapped());
+    let edited = || copy(Origin::Store, 101, 9, image(&[]));
+    let cases = [
+        (vec![ours(Origin::Store, 101, 9), ours(Origin::Export, -1, 8)], "controller-101"),
+        (vec![ours(Origin::Store, 101, 7), ours(Origin::Export, -1, 8)], "export"),
+        (vec![empty(), ours(Origin::Export, -1, 8)], "export"),
+        (vec![empty(), ours(Origin::Broker, 1, 9), ours(Origin::Broker, 2, 8)], "broker-1"),
+        (vec![ours(Origin::Memory, 101, 5), ours(Origin::Broker, 1, 9)], "broker-1"),
+        (vec![edited(), ours(Origin::Memory, 101, 9), ours(Origin::Broker, 1, 9)], "broker-1"),
+        (vec![edited(), ours(Origin::Export, -1, 9)], "export"),
+    ];
+    for (index, (copies, expected)) in cases.into_iter().enumerate() {
+        let plan = plan(copies);
+        assert_eq!((plan.source.name().as_str(), plan.replaces_store), (expected, true), "{index}");
+    }
+    assert!(!plan([ours(Origin::Memory, 101, 9), ours(Origin::Broker, 1, 8)]).replaces_store);
+    assert!(matches!(Plan::new(&survey([empty()]), &[], None), Err(Error::NoCopy)));
+}
+
+#[test]
+fn counters_and_generations_of_copies_that_are_not_chosen_are_skipped() {
+    let mut newer = image(&[ORDERS]);
+    newer.apply(&Record::ProducerIds(ProducerIds { next: 7000, broker: 1, broker_epoch: 1 }));
+    newer.apply(&Record::from(Partition { leader_epoch: 70, ..partition("orders", 0, &[1, 2]) }));
+    let mut newer = copy(Origin::Export, -1, 9, newer);
+    newer.position.epoch.generation = 5;
+    let survey = survey([newer, copy(Origin::Store, 101, 5, image(&[ORDERS]))]);
+    let plan = Plan::new(&survey, &[], Some("controller-101")).unwrap();
+    assert_eq!(plan.image.awaiting_log_ends().next().unwrap().1.leader_epoch, 70);
+    assert_eq!(plan.image.producer_ids.unwrap().next, 7000);
+    assert_eq!(next_generation(&survey, 1), 7);
+    assert!(matches!(Plan::new(&survey, &[], Some("broker-9")), Err(Error::UnknownCopy { .. })));
+}
+
+#[test]
+fn topics_and_partitions_that_only_disks_know_are_restored() {
+    let plan = plan([of_broker(1, 9, &[ORDERS], &[(ORDERS, 0), (ORDERS, 2), (LATER, 0)])]);
+    assert_eq!(plan.image.topics["orders"].partitions, 3);
+    assert_eq!(plan.image.topics["later"].id, Uuid::from_u128(LATER.1));
+    assert_eq!(plan.image.configs[&ConfigResource::Topic("later".into())]["retention.ms"], "-1");
+    assert_eq!(plan.waiting.len(), 4);
+    assert!(plan.waiting.iter().all(|it| it.brokers == [2, 3]));
+}
+
+#[test]
+fn a_deleted_topic_is_not_restored() {
+    let stale = || of_broker(2, 5, &[ORDERS, LATER], &[(LATER, 0)]);
+    let without_tombstone = plan([stale(), of_broker(1, 9, &[ORDERS], &[])]);
+    assert_eq!(
+        (without_tombstone.restored_topics.len(), without_tombstone.omitted_topics.len()),
+        (0, 1)
+    );
+
+    let mut deleted = image(&[ORDERS]);
+    let topic_id = Uuid::from_u128(LATER.1);
+    deleted.apply(&Record::Tombstone(Tombstone {
+        sequence: 1,
+        topic_id,
+        cause: TombstoneCause::TopicDeleted,
+    }));
+    let export = copy(Origin::Export, -1, 5, image(&[ORDERS, LATER]));
+    let plan = plan([stale(), export, copy(Origin::Store, 101, 9, deleted)]);
+    assert!(plan.restored_topics.is_empty() && plan.omitted_topics.is_empty());
+}
+
+#[test]
+fn topics_of_an_export_are_restored_or_reported() {
+    let export = || copy(Origin::Export, -1, 5, image(&[ORDERS, LATER]));
+    let with_logs = plan([export(), of_broker(1, 9, &[ORDERS], &[(LATER, 0)])]);
+    assert_eq!(with_logs.restored_topics[0].configuration_from.as_deref(), Some("export"));
+    let without = plan([export(), of_broker(1, 9, &[ORDERS], &[])]);
+    assert!(without.omitted_topics[0].reason.contains("--use export"));
+    assert!(!with_logs.is_covered_by(&without), "a late copy needs a new confirmation");
+}
+
+#[test]
+fn a_recreated_topic_takes_its_name_only_if_the_old_one_has_no_logs() {
+    let recreated = |id| of_broker(id, 9, &[ORDERS], &[(("orders", 7), 0)]);
+    assert_eq!(plan([recreated(1), recreated(2)]).image.topics["orders"].id, Uuid::from_u128(7));
+    assert!(plan([recreated(1)]).omitted_topics[0].reason.contains("--as NAME"));
+}
+
+#[test]
+fn a_silent_broker_does_not_block_a_verified_assignment() {
+    let plan = plan([1, 2].map(|id| of_broker(id, 9, &[ORDERS], &[(ORDERS, 0)])));
+    assert_eq!((plan.silent_brokers, plan.waiting), (vec![3], vec![]));
+}
+
+fn awaiting() -> Partition {
+    Partition { leader_epoch: 50, ..partition("orders", 0, &[1, 2]).without_isr() }
+}
+
+fn open(epoch: impl Into<Option<i32>>, offset: i64) -> LogState {
+    LogState::Open { leader_epoch: 50, end: LogEnd { epoch: epoch.into(), offset }, corrupt: false }
+}
+
+/// `states`: of brokers 1, 2 and so on. The other brokers are fenced.
+fn elect(partition: &Partition, states: &[LogState], accept_data_loss: bool) -> Verdict {
+    let reports: LogReports =
+        (1..).zip(states).map(|(id, it)| (id, report(id, &[(ORDERS, 0, *it)]))).collect();
+    let mut image = image(&[ORDERS]);
+    (1..=3).for_each(|id| image.apply(&broker(id, !reports.contains_key(&id))));
+    log_report::elect(&image, Uuid::from_u128(ORDERS.1), partition, &reports, accept_data_loss)
+}
+
+fn changed(verdict: Verdict) -> Partition {
+    let Verdict::Change(after) = verdict else { panic!("{verdict:?}") };
+    after
+}
+
+#[test]
+fn the_most_complete_log_leads() {
+    let corrupt = LogState::Open {
+        leader_epoch: 50,
+        end: LogEnd { epoch: Some(1), offset: 10 },
+        corrupt: true,
+    };
+    let cases: [(_, &[i32]); 6] = [
+        ([open(0, 10), open(0, 110)], &[2]),
+        ([open(0, 110), open(1, 20)], &[2]),
+        ([open(1, 10), open(1, 10)], &[1, 2]),
+        ([open(None, 0), open(0, 1)], &[2]),
+        ([open(0, 10), open(None, 110)], &[2]),
+        ([corrupt, open(1, 10)], &[2]),
+    ];
+    for (states, isr) in cases {
+        let after = changed(elect(&awaiting(), &states, false));
+        assert_eq!((after.leader, &*after.isr), (Some(isr[0]), isr), "{states:?}");
+        assert_eq!((after.leader_epoch, after.recovering), (51, false));
+    }
+}
+
+#[test]
+fn a_missing_replica_blocks_the_election_until_the_loss_is_accepted() {
+    for states in [&[open(0, 10)][..], &[open(0, 10), LogState::Offline]] {
+        assert_eq!(elect(&awaiting(), states, false), Verdict::Blocked([2][..].into()));
+        let after = changed(elect(&awaiting(), states, true));
+        assert_eq!((after.leader, after.recovering), (Some(1), true));
+    }
+    let mut image = image(&[ORDERS]);
+    let values = [("unclean.leader.election.enable".into(), "true".into())].into();
+    image.apply(&Record::Config(Config { resource: ConfigResource::BrokerDefault, values }));
+    image.apply(&Record::from(awaiting()));
+    assert_eq!(decide(&Defaults::default(), &image, &Command::Reconcile), Ok(Vec::new()));
+}
+
+#[test]
+fn only_a_replica_that_has_stopped_writing_is_believed() {
+    let end = LogEnd { epoch: Some(0), offset: 10 };
+    let at = |leader_epoch| [open(0, 10), LogState::Open { leader_epoch, end, corrupt: false }];
+    assert_eq!(elect(&awaiting(), &at(49), true), Verdict::Pending([2][..].into()));
+    let after = changed(elect(&awaiting(), &at(90), false));
+    assert_eq!((after.leader, after.leader_epoch), (None, 91));
+}
+
+#[test]
+fn a_partition_that_was_reassigned_after_the_copy_follows_its_log() {
+    let doubtful = Partition { last_known_leader: None, ..awaiting() };
+    let states =
+        [open(None, 0), open(0, 10), LogState::Stray(LogEnd { epoch: Some(3), offset: 110 })];
+    assert_eq!(elect(&doubtful, &states[..2], false), Verdict::Blocked([3][..].into()));
+    let after = changed(elect(&doubtful, &states, false));
+    assert_eq!((after.leader, &*after.replicas), (None, &[1, 2, 3][..]));
+}
+
+#[tokio::test]
+async fn a_copy_arrives_whole_or_not_at_all() {
+    let on_disk: Vec<_> = (0..6000).map(|index| (ORDERS, index)).collect();
+    let sent = of_broker(1, 9, &[ORDERS], &on_disk);
+    let messages = sent.to_messages("id");
+    let receive = async |part: &[grpc::MetadataCopy]| {
+        ImageCopy::receive(&mut futures::stream::iter(part.iter().cloned().map(Ok)), "id", false)
+            .await
+    };
+    let received = receive(&messages).await.unwrap().unwrap();
+    assert_eq!(
+        (received.position, received.image, received.logs),
+        (sent.position, sent.image, sent.logs)
+    );
+    assert!(receive(&messages[1..]).await.is_err() && receive(&messages[..2]).await.is_err());
+}
+
+/// A restarted controller remembers whom it followed.
+#[test]
+fn a_leader_counts_only_if_a_majority_of_the_voters_follows_it() {
+    let followed = |views: &[(i32, i32)]| {
+        let responses = views.iter().map(|&(answered_by, active_id)| {
+            let member = |id| QuorumMember { id, voter: id <= 103, ..Default::default() };
+            let members = (101..=104).map(member).collect();
+            let view =
+                DescribeQuorumReply { answered_by, active_id, members, ..Default::default() };
+            (answered_by, (view, DescribeModeReply::default()))
+        });
+        Quorum(responses.collect()).followed()
+    };
+    assert_eq!(followed(&[(101, 103)]), None);
+    assert_eq!(followed(&[(101, 103), (104, 103)]), None, "104 is an observer");
+    assert_eq!(followed(&[(101, 103), (102, 103)]), Some(103));
+    assert_eq!(followed(&[(101, -1), (102, -1)]), None);
+}

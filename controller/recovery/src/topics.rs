@@ -1,0 +1,170 @@
+//! Topics and partitions that the chosen copy lacks: which of them are restored, and with what assignment.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use metadata::log_report::{LogReports, LogState};
+use metadata::recovery::RestoreTopic;
+use metadata::{BrokerId, ClusterImage, ConfigResource, TombstoneCause, Uuid};
+use serde::Serialize;
+
+use crate::copy::{ImageCopy, Origin};
+use crate::survey::Survey;
+
+/// No topic has this many partitions. The number comes from the name of a directory.
+const PARTITIONS_MAX: i32 = 100_000;
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct RestoredTopic {
+    pub topic: Arc<str>,
+    pub partitions: usize,
+    /// The copy that has its configuration. `None`: it gets unlimited retention.
+    pub configuration_from: Option<String>,
+    #[serde(skip)]
+    pub(crate) request: RestoreTopic,
+}
+
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct OmittedTopic {
+    pub topic: Arc<str>,
+    /// Why, and how to get it back.
+    pub reason: String,
+}
+
+/// The logs of one topic id on all brokers.
+#[derive(Default)]
+struct Logs {
+    name: Arc<str>,
+    holders: BTreeMap<i32, Vec<BrokerId>>,
+    /// Not all of them are strays.
+    in_use: bool,
+}
+
+pub(crate) fn missing(
+    survey: &Survey,
+    source: &ImageCopy,
+    replaces_store: bool,
+) -> (Vec<RestoredTopic>, Vec<OmittedTopic>) {
+    let (image, reports) = (&source.image, survey.reports());
+    let on_disk = logs_by_topic(&reports);
+    let tombstones =
+        image.tombstones.values().filter(|it| it.cause == TombstoneCause::TopicDeleted);
+    let deleted: BTreeSet<Uuid> = tombstones.map(|it| it.topic_id).collect();
+    let was_recovered =
+        survey.quorum.hints().any(|it| (1..=it.generation).contains(&it.lost_before));
+    let (mut restored, mut omitted) = (Vec::<RestoredTopic>::new(), Vec::new());
+    for (id, logs) in on_disk.iter().filter(|(id, _)| !deleted.contains(id)) {
+        let known = image.topic_by_id(id);
+        if known.is_some_and(|topic| logs.holders.keys().all(|index| *index < topic.partitions)) {
+            continue;
+        }
+        let name = known.map_or(&logs.name, |topic| &topic.name);
+        let knowing = || survey.images().filter(|it| it.image.topic_names.contains_key(id));
+        let definition = knowing()
+            .max_by_key(|it| (it.image.topic_by_id(id).map(|it| it.partitions), it.position));
+        // Before feature level 2 a deletion leaves no tombstone, and a broker that was down keeps its logs.
+        let seems_deleted = match definition {
+            _ if known.is_some() => false,
+            Some(_) => knowing().all(|it| {
+                it.origin != Origin::Export
+                    && it.origin != Origin::Superseded
+                    && it.position.epoch.generation + 1 >= source.position.epoch.generation
+                    && source.continues(it)
+            }),
+            None => !logs.in_use && !was_recovered,
+        };
+        // The topic was deleted and created again after the copy was made.
+        let is_obsolete = |other: &Uuid| {
+            let mut replicas = image.partitions_of(name).flat_map(|it| &it.replicas);
+            replaces_store
+                && !on_disk.contains_key(other)
+                && replicas.all(|it| reports.contains_key(it))
+        };
+        let is_taken =
+            image.topics.get(name).is_some_and(|it| it.id != *id && !is_obsolete(&it.id))
+                || restored.iter().any(|it| it.topic == *name);
+        let reason = if is_taken {
+            format!("another topic has its name; run `janus strays restore {name} --as NAME`")
+        } else if seems_deleted {
+            format!("it seems to have been deleted; if not, run `janus strays restore {name}`")
+        } else {
+            let request = restore(name, *id, logs, definition.map(|it| &*it.image));
+            let (partitions, configuration_from) =
+                (request.replicas.len(), definition.map(ImageCopy::name));
+            restored.push(RestoredTopic {
+                topic: name.clone(),
+                partitions,
+                configuration_from,
+                request,
+            });
+            continue;
+        };
+        omitted.push(OmittedTopic { topic: name.clone(), reason });
+    }
+    let mut listed = deleted;
+    for copy in survey.images().filter(|it| it.origin == Origin::Export || !source.continues(it)) {
+        for (id, name) in &copy.image.topic_names {
+            if !image.topic_names.contains_key(id)
+                && !on_disk.contains_key(id)
+                && listed.insert(*id)
+            {
+                let reason = format!(
+                    "copy {0} has it, but no responding broker has its logs; `--use {0}` recovers that copy",
+                    copy.name()
+                );
+                omitted.push(OmittedTopic { topic: name.clone(), reason });
+            }
+        }
+    }
+    (restored, omitted)
+}
+
+fn logs_by_topic(reports: &LogReports) -> BTreeMap<Uuid, Logs> {
+    let mut topics: BTreeMap<Uuid, Logs> = BTreeMap::new();
+    for (broker, report) in reports {
+        for ((id, index), log) in &report.logs {
+            if (0..PARTITIONS_MAX).contains(index) {
+                let logs = topics.entry(*id).or_default();
+                logs.name = log.topic.clone();
+                logs.holders.entry(*index).or_default().push(*broker);
+                logs.in_use |= !matches!(log.state, LogState::Stray(_));
+            }
+        }
+    }
+    topics
+}
+
+fn restore(
+    name: &Arc<str>,
+    id: Uuid,
+    logs: &Logs,
+    definition: Option<&ClusterImage>,
+) -> RestoreTopic {
+    let defined = definition.and_then(|it| it.topic_by_id(&id)).map_or(0, |it| it.partitions);
+    let count = logs.holders.keys().map(|index| index + 1).fold(defined, i32::max);
+    let widest = logs.holders.values().max_by_key(|it| it.len());
+    let replicas = |index| match definition.and_then(|it| it.partition(name, index)) {
+        Some(partition) => partition.replicas.to_vec(),
+        None => logs.holders.get(&index).or(widest).cloned().unwrap_or_default(),
+    };
+    let configs = match definition {
+        Some(image) => {
+            let configs = image.configs.get(&ConfigResource::Topic(name.clone()));
+            configs.map(|it| (**it).clone()).unwrap_or_default()
+        }
+        None => {
+            // The cluster's defaults might delete what the topic's own configuration kept.
+            let policy = if &**name == "__consumer_offsets" { "compact" } else { "delete" };
+            let configs =
+                [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+            configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
+        }
+    };
+    RestoreTopic {
+        name: name.clone(),
+        id,
+        replicas: (0..count).map(replicas).collect(),
+        configs,
+        epoch: 0,
+    }
+}

@@ -1,0 +1,191 @@
+//! What brokers report about their logs, and the election of a leader from those reports.
+//!
+//! A recovered copy of the metadata may be older than the logs, so its ISRs prove nothing. A recovery leaves every
+//! partition without leader, ISR and ELR, a state that no other decision produces. Replicas stop writing when they see
+//! it, and report where their logs end. The log with the latest leader epoch and, within it, the highest end offset has
+//! every committed record that any of them has.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::{BrokerId, BrokerIds, ClusterImage, Partition};
+
+/// The logs of one broker process.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub struct LogReport {
+    pub broker_epoch: i64,
+    /// By topic id and partition.
+    pub logs: BTreeMap<(Uuid, i32), ReplicaLog>,
+}
+
+/// The latest report of each broker.
+pub type LogReports = BTreeMap<BrokerId, Arc<LogReport>>;
+
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ReplicaLog {
+    pub topic: Arc<str>,
+    pub state: LogState,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LogState {
+    /// The replica has applied `leader_epoch`.
+    Open { leader_epoch: i32, end: LogEnd, corrupt: bool },
+    /// The broker is a replica, but its log is missing or does not open.
+    Offline,
+    /// On the disk of a broker that has not accepted any metadata since it started.
+    Unopened,
+    /// On the disk of a broker that is not a replica.
+    Stray(LogEnd),
+}
+
+/// Ordered from the least to the most complete log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LogEnd {
+    /// Of the last batch; `None` if the log has no batch.
+    pub epoch: Option<i32>,
+    pub offset: i64,
+}
+
+/// The next step for a partition that awaits log ends.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Verdict {
+    Change(Partition),
+    /// These brokers seem to be running, but are not ready yet.
+    Pending(BrokerIds),
+    /// These brokers are down or their log is offline, and they may have records that the others lack.
+    Blocked(BrokerIds),
+}
+
+impl Partition {
+    /// Whether no replica is known to have all committed records.
+    pub fn awaits_log_ends(&self) -> bool {
+        self.leader.is_none() && self.isr.is_empty() && self.elr.is_empty()
+    }
+
+    /// The same partition, awaiting log ends. The caller raises the epochs.
+    pub fn without_isr(&self) -> Self {
+        Self {
+            last_known_leader: self.leader.or(self.last_known_leader),
+            leader: None,
+            isr: BrokerIds::new(),
+            elr: BrokerIds::new(),
+            recovering: false,
+            ..self.clone()
+        }
+    }
+
+    /// The same partition with a higher partition epoch, and a leader epoch above its own and `leader_epoch`.
+    pub(crate) fn after_epoch(&self, leader_epoch: i32) -> Self {
+        Self {
+            leader_epoch: self.leader_epoch.max(leader_epoch).saturating_add(1),
+            partition_epoch: self.partition_epoch.saturating_add(1),
+            ..self.clone()
+        }
+    }
+}
+
+impl ClusterImage {
+    /// The partitions that await log ends, with their topic ids.
+    pub fn awaiting_log_ends(&self) -> impl Iterator<Item = (Uuid, &Arc<Partition>)> {
+        self.leaderless.iter().filter_map(|id| {
+            let partition = self.partitions.get(id).filter(|it| it.awaits_log_ends())?;
+            Some((self.topics.get(&id.topic)?.id, partition))
+        })
+    }
+}
+
+/// Elects the most complete log once every replica has reported.
+///
+/// Without a last known leader the assignment is in doubt too, and every registered broker must report.
+/// `accept_data_loss` turns [`Verdict::Blocked`] into an unclean election, if any replica is running.
+pub fn elect(
+    image: &ClusterImage,
+    topic_id: Uuid,
+    partition: &Partition,
+    reports: &LogReports,
+    accept_data_loss: bool,
+) -> Verdict {
+    let (mut pending, mut blocked) = (BrokerIds::new(), BrokerIds::new());
+    let mut candidates = Vec::new();
+    let others = image.brokers.keys().filter(|id| !partition.replicas.contains(id));
+    for &id in partition.replicas.iter().chain(others) {
+        let is_replica = partition.replicas.contains(&id);
+        let broker = image.brokers.get(&id);
+        // A process that has restarted since its report may have lost the end of its log.
+        let report =
+            reports.get(&id).filter(|it| Some(it.broker_epoch) == broker.map(|it| it.epoch));
+        let Some(report) = report else {
+            if is_replica || partition.last_known_leader.is_none() {
+                let is_running = reports.contains_key(&id) || broker.is_some_and(|it| !it.fenced);
+                if is_running { pending.push(id) } else { blocked.push(id) }
+            }
+            continue;
+        };
+        match report.logs.get(&(topic_id, partition.id.partition)).map(|log| log.state) {
+            // The replica ignores an epoch below its own, and may still be writing.
+            Some(LogState::Open { leader_epoch, .. }) if leader_epoch > partition.leader_epoch => {
+                return Verdict::Change(partition.after_epoch(leader_epoch));
+            }
+            Some(LogState::Open { leader_epoch, end, corrupt })
+                if is_replica && leader_epoch == partition.leader_epoch =>
+            {
+                candidates.push(Candidate { id, end, corrupt });
+            }
+            Some(LogState::Offline) if is_replica => blocked.push(id),
+            Some(LogState::Stray(end)) if !is_replica => {
+                candidates.push(Candidate { id, end, corrupt: false });
+            }
+            None if !is_replica => {}
+            _ => pending.push(id),
+        }
+    }
+    if !pending.is_empty() {
+        return Verdict::Pending(pending);
+    }
+    let unclean = !blocked.is_empty();
+    if unclean && !accept_data_loss {
+        return Verdict::Blocked(blocked);
+    }
+    let last_epoch = candidates.iter().filter_map(|it| it.end.epoch).max();
+    let mut after = partition.after_epoch(last_epoch.unwrap_or(0));
+    let best = most_complete(&candidates);
+    if !best.is_empty() && best.iter().all(|id| !partition.replicas.contains(id)) {
+        // The partition was reassigned after the copy was made. The strays return, and are reported again.
+        after.replicas.extend(best);
+        return Verdict::Change(after);
+    }
+    let may_lead = |id: &BrokerId| image.is_active(*id) && (best.is_empty() || best.contains(id));
+    after.isr = partition.replicas.iter().copied().filter(may_lead).collect();
+    let Some(&leader) = after.isr.first() else {
+        return if best.is_empty() { Verdict::Blocked(blocked) } else { Verdict::Pending(best) };
+    };
+    if unclean {
+        after.isr.truncate(1);
+    }
+    Verdict::Change(Partition {
+        leader: Some(leader),
+        last_known_leader: None,
+        recovering: unclean,
+        ..after
+    })
+}
+
+struct Candidate {
+    id: BrokerId,
+    end: LogEnd,
+    corrupt: bool,
+}
+
+fn most_complete(candidates: &[Candidate]) -> BrokerIds {
+    let Some(latest) = candidates.iter().map(|it| it.end).max() else { return BrokerIds::new() };
+    // A log that retention has emptied has no epoch, but its offsets have been used.
+    let emptied = candidates.iter().map(|it| it.end).filter(|end| end.epoch.is_none()).max();
+    let end = emptied.filter(|it| it.offset > latest.offset).unwrap_or(latest);
+    let best = || candidates.iter().filter(|it| it.end == end);
+    let all_corrupt = best().all(|it| it.corrupt);
+    best().filter(|it| all_corrupt || !it.corrupt).map(|it| it.id).collect()
+}
