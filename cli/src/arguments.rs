@@ -158,6 +158,10 @@ impl Arguments {
 }
 
 impl Common {
+    pub(crate) fn timeout(&self) -> Duration {
+        Duration::from_secs(self.timeout)
+    }
+
     pub(crate) fn output(&self) -> Output {
         Output::new(self.output, self.quiet)
     }

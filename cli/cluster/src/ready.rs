@@ -9,7 +9,7 @@ use kafka::ErrorCode;
 use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::{CreateTopicsRequest, MetadataRequest};
 
-use super::controllers::describe_quorum;
+use super::controllers::{Quorum, describe_quorum};
 use super::state::{ClusterState, Role, ServerId};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
 use client::{Client, ClientError, Connection};
@@ -18,6 +18,9 @@ use client::{Client, ClientError, Connection};
 const READY_TIMEOUT: Duration = Duration::from_secs(60);
 /// For one question. A server that starts up may accept and not answer yet.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// How often to ask the controllers why servers are not ready.
+const DIAGNOSIS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A server whose process is gone.
 #[derive(Debug, thiserror::Error)]
@@ -40,26 +43,62 @@ impl LocalCluster {
 
     /// Returns once these servers serve: a broker is unfenced, a controller knows the active one.
     pub async fn wait_until_serving(&self, servers: &[ServerId]) -> Result<()> {
+        self.wait_for_servers(servers, READY_TIMEOUT).await.map(drop)
+    }
+
+    /// The same with a timeout. Returns advice for controllers that run but are not members of the quorum, and fails
+    /// early if the controllers have rejected their store.
+    pub async fn wait_for_servers(
+        &self,
+        servers: &[ServerId],
+        timeout: Duration,
+    ) -> Result<Vec<String>> {
         let state = self.state()?;
-        let deadline = Instant::now() + READY_TIMEOUT;
+        let start = Instant::now();
         let mut probe = Probe::new(self, &state, servers)?;
+        let (mut advice, mut diagnosed_at, mut was_halted) = (Vec::new(), start, false);
         loop {
             probe.ask().await;
-            let Some(first) = probe.waiting.keys().next().copied() else { return Ok(()) };
+            if !probe.waiting.is_empty() && diagnosed_at.elapsed() >= DIAGNOSIS_INTERVAL {
+                let quorum = self.describe_quorum().await?;
+                let conflict = quorum.view.as_ref().and_then(|it| it.store_conflict.as_ref());
+                match conflict.filter(|it| it.halted) {
+                    Some(conflict) if was_halted => bail!("{}", conflict.message),
+                    conflict => was_halted = conflict.is_some(),
+                }
+                let outsiders = probe.waiting.extract_if(.., |id, _| is_outside(*id, &quorum));
+                advice.extend(outsiders.map(|(id, (endpoint, _))| {
+                    format!(
+                        "{id} is running but is not a voter; run `janus quorum add {}@{endpoint}`",
+                        id.id
+                    )
+                }));
+                diagnosed_at = Instant::now();
+            }
+            let Some(first) = probe.waiting.keys().next().copied() else { return Ok(advice) };
             for id in probe.waiting.keys() {
                 if !state.server(*id)?.is_alive() {
                     return Err(Ended { id: *id, log: self.log_tail(*id) }.into());
                 }
             }
-            if Instant::now() >= deadline {
+            if start.elapsed() >= timeout {
                 let names: Vec<String> = probe.waiting.keys().map(ServerId::to_string).collect();
-                let seconds = READY_TIMEOUT.as_secs();
+                let seconds = timeout.as_secs();
                 let log = self.log_tail(first);
                 bail!("{} not ready after {seconds} s\n{log}", names.join(", "));
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+/// A raft leader never contacts a controller that is not a member, so that controller cannot name it.
+fn is_outside(id: ServerId, quorum: &Quorum) -> bool {
+    let view =
+        quorum.view.as_ref().filter(|it| it.active_id >= 0 && it.zookeeper_connect.is_empty());
+    id.role == Role::Controller
+        && quorum.answered.contains(&id.id)
+        && view.is_some_and(|view| view.members.iter().all(|member| member.id != id.id))
 }
 
 /// The servers that do not serve yet, and the connections to those that answer.

@@ -62,6 +62,11 @@ impl Quorum {
         active.max_by_key(|(view, _)| view.epoch.map(|it| it.term)).map(|(_, mode)| mode)
     }
 
+    /// Whether a controller has stopped serving because its store does not continue what servers have seen.
+    pub(crate) fn is_halted(&self) -> bool {
+        self.0.values().any(|(view, _)| view.store_conflict.as_ref().is_some_and(|it| it.halted))
+    }
+
     /// The leader that a majority of the voters follows. A minority may follow a failed one, and cannot elect another.
     pub(crate) fn followed(&self) -> Option<ControllerId> {
         let followers = || {

@@ -35,8 +35,7 @@ pub(crate) struct Survey {
 impl Survey {
     pub(crate) async fn take(cluster: &Cluster) -> Result<Self, Error> {
         let mut survey = Self { quorum: settled_quorum(cluster).await?, ..Self::default() };
-        survey.store_rejected =
-            survey.quorum.0.values().any(|(view, _)| view.store_conflict.is_some());
+        survey.store_rejected = survey.quorum.is_halted();
         let stores =
             survey.quorum.running().into_iter().map(|id| cluster.read_copies(id, 0, false));
         for copy in try_join_all(stores).await?.into_iter().flatten() {
@@ -143,6 +142,8 @@ pub(crate) async fn settled_quorum(cluster: &Cluster) -> Result<Quorum, Error> {
             if start.elapsed() >= ELECTION_TIMEOUT {
                 return unreachable.map_or(Ok(quorum), |id| Err(Error::LeaderUnreachable(id)));
             }
+        } else if quorum.is_halted() && quorum.0.len() == cluster.controllers.len() {
+            return Ok(quorum);
         } else if leaderless_since.elapsed() >= ELECTION_TIMEOUT {
             return if quorum.0.is_empty() { Err(Error::NoController) } else { Ok(quorum) };
         }

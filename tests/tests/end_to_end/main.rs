@@ -26,6 +26,7 @@ mod outages;
 mod proxies;
 mod recovery;
 mod restarts;
+mod runbooks;
 mod shipped;
 mod shop;
 mod storage;

@@ -32,8 +32,9 @@ impl Start {
         }
         if !self.no_wait {
             let progress = output.progress("waiting for startup to complete");
-            cluster.wait_until_serving(&ids).await?;
+            let advice = cluster.wait_for_servers(&ids, common.timeout()).await?;
             progress.finish_and_clear();
+            advice.iter().for_each(|line| output.note(line));
         }
         say(&output, "started", &started)
     }

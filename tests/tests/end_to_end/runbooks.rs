@@ -1,0 +1,253 @@
+//! Breaks a cluster, runs the commands of `docs/operations/recovery.md`, and reads every record back at its offset.
+
+use std::fs;
+use std::ops::Range;
+use std::path::PathBuf;
+
+use serde_json::json;
+use tests::{Cluster, Mode, Program, with_cluster, with_cluster_in};
+
+const PAGE: &str = include_str!("../../../docs/operations/recovery.md");
+const CONTROLLERS: [&str; 3] = ["controller 101", "controller 102", "controller 103"];
+const REJECTED: &str = "metadata store rejected";
+
+/// The shell blocks under a heading.
+fn runbook(cluster: &Cluster, heading: &str) -> Program {
+    let section = PAGE.split("\n## ").find(|it| it.starts_with(heading)).unwrap();
+    let script: String =
+        section.split("```sh\n").skip(1).map(|it| it.split_once("```").unwrap().0).collect();
+    let variable = |name| std::env::var(name).unwrap();
+    Program::new("bash")
+        .words("-euxc")
+        .argument(script)
+        .variable("PATH", &format!("{}:{}", variable("JANUS_BIN_DIR"), variable("PATH")))
+        .variable("JANUS_BOOTSTRAP", "")
+        .variable("JANUS_DATA", cluster.data().to_str().unwrap())
+        .variable(
+            "CLUSTER_ID",
+            &property(cluster, "broker 3", "data/meta.properties", "cluster.id"),
+        )
+}
+
+fn path(cluster: &Cluster, server: &str, name: &str) -> PathBuf {
+    cluster.data().join(server.replace(' ', "-")).join(name)
+}
+
+fn property(cluster: &Cluster, server: &str, file: &str, key: &str) -> String {
+    let text = fs::read_to_string(path(cluster, server, file)).unwrap();
+    text.lines().find_map(|line| line.strip_prefix(&format!("{key}="))).unwrap().to_owned()
+}
+
+fn each(cluster: &Cluster, command: &str, servers: &[&str]) {
+    for server in servers {
+        cluster.json(&format!("{command} {server}"));
+    }
+}
+
+/// The servers that hold the metadata.
+fn store(cluster: &Cluster) -> &'static [&'static str] {
+    match cluster.mode {
+        Mode::Raft => &CONTROLLERS,
+        Mode::ZooKeeper => &["zookeeper 1"],
+    }
+}
+
+fn wipe(cluster: &Cluster, servers: &[&str]) {
+    for server in servers {
+        let name = if server.starts_with("zookeeper") { "data/version-2" } else { "data" };
+        fs::remove_dir_all(path(cluster, server, name)).unwrap();
+    }
+}
+
+/// Each value is the offset that it should get. A reused producer id would make the broker drop them as duplicates.
+fn produce(cluster: &Cluster, topic: &str, partition: i32, offsets: Range<u32>) {
+    let values: String = offsets.map(|it| format!("{it}\n")).collect();
+    cluster
+        .kcat(&format!("-P -t {topic} -p {partition} -X enable.idempotence=true"))
+        .input(values)
+        .success();
+}
+
+/// Checks that the partition has `count` records at their offsets, and continues after them.
+fn verify(cluster: &Cluster, topic: &str, partition: i32, count: u32) {
+    cluster.wait_until_in_sync();
+    produce(cluster, topic, partition, count..count + 10);
+    let read = cluster.kcat(&format!("-C -t {topic} -p {partition} -o beginning -e -q -f %o=%s,"));
+    let expected: String = (0..count + 10).map(|it| format!("{it}={it},")).collect();
+    assert_eq!(read.success(), expected, "{topic}-{partition}");
+}
+
+fn create_orders(cluster: &Cluster, configs: &[&str]) {
+    cluster.create_topic("orders", 1, configs);
+    cluster.json("topics move orders --to 1,2,3");
+    cluster.json("topics elect orders");
+}
+
+/// Ten records in `orders`, which broker 1 leads.
+fn begin(cluster: &Cluster) {
+    cluster.expect_error(REJECTED);
+    create_orders(cluster, &[]);
+    produce(cluster, "orders", 0, 0..10);
+}
+
+/// What broker 1 and an older copy of the metadata miss.
+fn continue_without_broker_1(cluster: &Cluster) {
+    cluster.json("kill broker 1");
+    produce(cluster, "orders", 0, 10..110);
+    cluster.json("topics create later --partitions 1 --replication-factor 2 --config retention.ms=987654321");
+    produce(cluster, "later", 0, 0..20);
+}
+
+fn verify_both_topics(cluster: &Cluster) {
+    verify(cluster, "orders", 0, 110);
+    verify(cluster, "later", 0, 20);
+    assert!(cluster.json("topics describe later").to_string().contains("987654321"));
+}
+
+#[test]
+fn lost_store() {
+    with_cluster(&[], |cluster| {
+        begin(cluster);
+        continue_without_broker_1(cluster);
+        each(cluster, "kill", &CONTROLLERS);
+        if cluster.mode == Mode::ZooKeeper {
+            each(cluster, "kill", store(cluster));
+        }
+        wipe(cluster, store(cluster));
+        runbook(cluster, "Lost store").success();
+        verify_both_topics(cluster);
+    });
+}
+
+#[test]
+fn restored_backup() {
+    with_cluster(&[], |cluster| {
+        begin(cluster);
+        each(cluster, "pause", store(cluster));
+        for server in store(cluster) {
+            let (data, backup) = (path(cluster, server, "data"), path(cluster, server, "backup"));
+            Program::new("cp").words("-a").argument(data).argument(backup).success();
+        }
+        each(cluster, "resume", store(cluster));
+        continue_without_broker_1(cluster);
+        cluster.json("kill all");
+        for server in store(cluster) {
+            fs::remove_dir_all(path(cluster, server, "data")).unwrap();
+            fs::rename(path(cluster, server, "backup"), path(cluster, server, "data")).unwrap();
+        }
+        runbook(cluster, "Restored backup").success();
+        verify_both_topics(cluster);
+    });
+}
+
+/// Only controller 101 keeps its disk, and in its copy broker 1 still leads.
+fn lose_quorum(cluster: &Cluster) {
+    begin(cluster);
+    cluster.json("stop controller 101");
+    continue_without_broker_1(cluster);
+    cluster.json("kill all");
+    wipe(cluster, &CONTROLLERS[1..]);
+}
+
+#[test]
+fn lost_quorum() {
+    with_cluster_in(Mode::Raft, &[], |cluster| {
+        lose_quorum(cluster);
+        let finished = runbook(cluster, "Lost quorum").run().success();
+        assert!(
+            finished.stderr.contains("is not a voter; run `janus quorum add 102@"),
+            "{finished}"
+        );
+        cluster.json("kill controller 101");
+        verify_both_topics(cluster);
+    });
+}
+
+#[test]
+fn silent_brokers() {
+    with_cluster_in(Mode::Raft, &[], |cluster| {
+        lose_quorum(cluster);
+        each(cluster, "start --no-wait", &["controller 101", "broker 1"]);
+        let report = cluster.json("quorum recover --yes");
+        assert_eq!(
+            report["waiting"],
+            json!([{ "topic": "orders", "partition": 0, "brokers": [2, 3] }])
+        );
+        let id = property(cluster, "broker 3", "data/meta.properties", "cluster.id");
+        for server in &CONTROLLERS[1..] {
+            let format = cluster.janus(&format!("format --cluster-id {id} --config"));
+            format.argument(path(cluster, server, "server.properties")).success();
+        }
+        runbook(cluster, "Silent brokers").success();
+        verify_both_topics(cluster);
+    });
+}
+
+#[test]
+fn wrong_chroot() {
+    with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
+        begin(cluster);
+        let right = property(cluster, CONTROLLERS[0], "server.properties", "zookeeper.connect");
+        each(cluster, "stop", &["broker 1", "broker 2", "broker 3"]);
+        each(cluster, "stop", &CONTROLLERS);
+        for server in CONTROLLERS {
+            let file = path(cluster, server, "server.properties");
+            let text = fs::read_to_string(&file).unwrap();
+            fs::write(file, text.replace(&right, &format!("{right}/mistyped"))).unwrap();
+        }
+        let error = cluster.janus("start all").run().failure(1);
+        assert!(error.contains("janus mode recover"), "{error}");
+        runbook(cluster, "Wrong chroot").variable("ZOOKEEPER_CONNECT", &right).success();
+        verify(cluster, "orders", 0, 10);
+        assert_eq!(cluster.json("mode status")["mode"], "zookeeper");
+    });
+}
+
+#[test]
+fn lost_disk() {
+    with_cluster(&[], |cluster| {
+        cluster.expect_error("orders-0");
+        create_orders(cluster, &["min.insync.replicas=1"]);
+        produce(cluster, "orders", 0, 0..10);
+        // Broker 2 comes first in the assignment, but broker 3 has more.
+        cluster.json("stop broker 2");
+        produce(cluster, "orders", 0, 10..110);
+        each(cluster, "stop", &["broker 3", "broker 1"]);
+        wipe(cluster, &["broker 1"]);
+        let finished = runbook(cluster, "Lost disk").run().success();
+        assert!(finished.stderr.contains("only on brokers [1]: orders-0"), "{finished}");
+        verify(cluster, "orders", 0, 110);
+        assert_eq!(cluster.json("mode status")["generation"], 1);
+    });
+}
+
+/// No server remembers the first recovery or the newer topic: only the logs are left.
+#[test]
+#[ignore = "make soak"]
+fn soak_repeated_recoveries_from_one_export() {
+    with_cluster_in(Mode::Raft, &[], |cluster| {
+        begin(cluster);
+        let export = cluster.folder().join("cluster.json");
+        cluster.janus("metadata export").argument(&export).success();
+        cluster.json("topics alter orders --partitions 2");
+        produce(cluster, "orders", 1, 0..30);
+        continue_without_broker_1(cluster);
+        let id = property(cluster, "broker 3", "data/meta.properties", "cluster.id");
+        for added in [0, 10] {
+            cluster.json("kill all");
+            wipe(cluster, &CONTROLLERS);
+            for server in CONTROLLERS {
+                let format = cluster.janus(&format!("format --cluster-id {id} --config"));
+                format.argument(path(cluster, server, "server.properties")).success();
+            }
+            for broker in 1..=3 {
+                fs::remove_file(cluster.log_dir(broker).join("janus-metadata-checkpoint")).unwrap();
+            }
+            cluster.json("start --no-wait all");
+            cluster.janus("mode recover --yes --from").argument(&export).success();
+            verify(cluster, "orders", 0, 110 + added);
+            verify(cluster, "orders", 1, 30 + added);
+            verify(cluster, "later", 0, 20 + added);
+        }
+    });
+}
