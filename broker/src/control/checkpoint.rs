@@ -51,6 +51,11 @@ impl MetadataCheckpoint {
         (Self(Arc::new(Mutex::new(journals))), found.into_iter().max_by_key(Published::position))
     }
 
+    /// The last image from before the latest recovery. Reads the disk.
+    pub fn superseded<'a>(directories: impl Iterator<Item = &'a Path>) -> Option<Published> {
+        directories.filter_map(|it| read(&it.join(PREVIOUS_FILE))).max_by_key(Published::position)
+    }
+
     /// Writes the images that the broker applies.
     pub async fn run(self, images: Images) {
         let mut changes = images.changes();

@@ -33,6 +33,7 @@ pub use checkpoint::MetadataCheckpoint;
 pub use images::{Images, Published};
 pub use lease::Lease;
 pub use membership::Membership;
+pub use offer::OfferRequest;
 pub use received::{Received, Update};
 pub use rejection::StoreRejection;
 pub use search::Controllers;

@@ -13,7 +13,7 @@ use metadata::{ClusterImage, ControllerEpoch, ControllerId};
 use tokio::task::JoinSet;
 
 use super::session::SessionOptions;
-use super::{Received, StoreRejection, epoch, offer};
+use super::{Received, StoreRejection, epoch};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
@@ -139,7 +139,6 @@ pub(super) async fn find_active(
     let mut asked = JoinSet::new();
     let mut tries: BTreeMap<String, u32> = BTreeMap::new();
     let mut refusals = BTreeSet::new();
-    let mut offers = JoinSet::new();
     let mut answers = 0;
     loop {
         for endpoint in controllers.endpoints(received.image()) {
@@ -153,16 +152,15 @@ pub(super) async fn find_active(
         };
         // A task that panicked has said so; the others go on.
         let Ok(answer) = answer else { continue };
+        if let Ok((client, reply)) = &answer.said {
+            options.offers.notice(reply, client, known);
+        }
         let is_active = answer.active().is_some_and(|epoch| epoch >= newest);
         let problem = match answer.said {
             Ok((client, _)) if is_active => return Ok((answer.endpoint, client)),
-            Ok((client, reply)) => {
+            Ok((_, reply)) => {
                 controllers.hear(&reply.members);
                 rejection.note(&reply);
-                while offers.try_join_next().is_some() {}
-                if offer::is_wanted(&reply, known) && offers.is_empty() {
-                    offers.spawn(offer::send(options.clone(), client, known.clone()));
-                }
                 refusals.remove(&answer.endpoint);
                 format!("{} is not active", answer.endpoint)
             }

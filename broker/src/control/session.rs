@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 
 use super::lease::Witness;
+use super::offer::Offers;
 use super::received::{Received, StreamError, Update};
 use super::search::{self, Controllers};
 use super::{Images, Lease, StoreRejection, Znodes, epoch};
@@ -50,6 +51,7 @@ pub struct SessionOptions {
     pub cluster_id: Arc<str>,
     pub credentials: Credentials,
     pub registration: Registration,
+    pub offers: Offers,
 }
 
 /// What the broker wants of the controller; sent with every heartbeat, at once when it changes.
@@ -297,6 +299,13 @@ impl Session {
                     let caught_up = self.images.published().position() >= decided;
                     if caught_up {
                         self.lease.caught_up();
+                    }
+                    if reply.collection.is_some() {
+                        self.options.offers.request(
+                            reply.collection,
+                            client,
+                            &self.images.published(),
+                        );
                     }
                     if reply.may_shutdown {
                         self.may_shutdown.send_replace(true);

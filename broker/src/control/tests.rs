@@ -33,6 +33,7 @@ fn join(named: &TestController) -> Joined {
     let options = SessionOptions {
         cluster_id: CLUSTER.into(),
         credentials: Credentials::none(),
+        offers: Default::default(),
         registration: Registration {
             build: Default::default(),
             id: 1,

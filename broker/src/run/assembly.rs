@@ -67,7 +67,12 @@ pub(super) fn assemble(
     };
     let lease_addresses = settings.zookeeper_addresses();
     let (membership, session, updates) = Membership::new(
-        SessionOptions { cluster_id: cluster_id.clone(), credentials, registration },
+        SessionOptions {
+            cluster_id: cluster_id.clone(),
+            credentials,
+            registration,
+            offers: Default::default(),
+        },
         Controllers::new(controllers(&settings), settings.peer_addresses()),
         lease_addresses,
         received,

@@ -3,6 +3,7 @@
 mod applier;
 mod assembly;
 mod ports;
+mod reporter;
 mod storage;
 
 use std::sync::Arc;
@@ -57,6 +58,8 @@ pub async fn run(
     let assembly = assemble(settings, build, &listeners, ports.advertised, &mut storage)?;
     let Assembly { broker, session, updates, leaderships, .. } = assembly;
 
+    tokio::spawn(reporter::offer_metadata(broker.clone(), session.options.offers.subscribe()));
+    tokio::spawn(reporter::report_log_ends(broker.clone()));
     // Heartbeats and leases go on while everything else waits for a disk.
     let membership = Unhindered::new("membership")
         .map_err(|error| failed(format!("start the membership thread: {error}")))?;

@@ -13,7 +13,7 @@ use tonic::Status;
 
 use crate::blocking;
 use crate::broker::Broker;
-use crate::control::{OfferRequest, Published};
+use crate::control::{MetadataCheckpoint, OfferRequest, Published};
 
 /// An image of a million partitions takes seconds.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,7 +23,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 const REPORT_DELAY: Duration = Duration::from_millis(100);
 
 /// Responds to each collection once.
-pub(super) async fn offer_metadata(broker: Arc<Broker>, mut requests: watch::Receiver<Option<OfferRequest>>) {
+pub(super) async fn offer_metadata(
+    broker: Arc<Broker>,
+    mut requests: watch::Receiver<Option<OfferRequest>>,
+) {
     let mut completed = None;
     while requests.changed().await.is_ok() {
         let request = requests.borrow_and_update().clone();
@@ -35,12 +38,24 @@ pub(super) async fn offer_metadata(broker: Arc<Broker>, mut requests: watch::Rec
                 tracing::info!("sent this broker's metadata to a controller for a recovery");
                 completed = collection;
             }
-            Err(status) => tracing::warn!("cannot send metadata for a recovery: {}", status.message()),
+            Err(status) => {
+                tracing::warn!("cannot send metadata for a recovery: {}", status.message())
+            }
         }
     }
 }
 
 async fn offer(broker: &Arc<Broker>, mut request: OfferRequest) -> Result<(), Status> {
+    if request.collection.is_some() {
+        let replicas = broker.replicas.clone();
+        let read = move || {
+            MetadataCheckpoint::superseded(replicas.directories().iter().map(|it| &*it.path))
+        };
+        if let Some(superseded) = blocking::run(read).await.map_err(internal)? {
+            let copy = copy_of(broker, Origin::Superseded, &superseded);
+            request.client.offer_metadata(to_request(broker, copy).await?).await?;
+        }
+    }
     let logs = Some(Arc::new(log_report(broker).await?));
     let current = ImageCopy { logs, ..copy_of(broker, Origin::Broker, &request.known) };
     request.client.offer_metadata(to_request(broker, current).await?).await.map(drop)

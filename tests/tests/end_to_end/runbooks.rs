@@ -94,7 +94,9 @@ fn begin(cluster: &Cluster) {
 fn continue_without_broker_1(cluster: &Cluster) {
     cluster.json("kill broker 1");
     produce(cluster, "orders", 0, 10..110);
-    cluster.json("topics create later --partitions 1 --replication-factor 2 --config retention.ms=987654321");
+    cluster.json(
+        "topics create later --partitions 1 --replication-factor 2 --config retention.ms=987654321",
+    );
     produce(cluster, "later", 0, 0..20);
 }
 
