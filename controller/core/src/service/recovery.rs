@@ -8,7 +8,7 @@ use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use metadata::recovery::{Step, carry_on, position};
 use metadata::switch::Hint;
-use metadata::{Command, Mode, Position, Record, Uuid, codec};
+use metadata::{Command, Mode, Record, Uuid, codec};
 use recovery::copy::{ImageCopy, Origin};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, Streaming};
@@ -24,6 +24,7 @@ use super::ControllerService;
 use super::mode::ONE_STORE;
 use crate::quorum::{Quorum, StoreError};
 use crate::switch::coordination::{Coordination, Opened};
+use crate::watch::Snapshot;
 
 /// A lost ensemble never responds.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
@@ -74,9 +75,9 @@ impl ControllerService {
     }
 
     fn published_copy(&self) -> Option<ImageCopy> {
-        let published = self.publication.current().or_else(|| self.publication.newest())?;
-        let position = Position { epoch: published.epoch, offset: published.offset };
-        Some(ImageCopy::new(Origin::Memory, self.id, position, published.image))
+        let current = self.publication.current().map(|it| Snapshot::clone(&it));
+        let published = current.or_else(|| self.publication.newest())?;
+        Some(ImageCopy::new(Origin::Memory, self.id, published.position(), published.image))
     }
 
     /// For tools of earlier releases.
