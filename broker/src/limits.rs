@@ -38,9 +38,6 @@ pub const WRITE_SLICES: usize = 64;
 /// In-memory tails of all logs together.
 pub const TAIL_CACHE_BYTES: usize = 32 << 20;
 
-/// Open segment files; the process limit is commonly 20,000 and sockets need some too.
-pub const OPEN_FILES: usize = 4_000;
-
 /// Partitions waiting for the ISR task; where more have something for it, it looks at all.
 pub const ISR_QUEUE: usize = 4_096;
 
@@ -59,3 +56,22 @@ pub const MEASURED_GROUPS: usize = 1_000;
 
 /// Memory that a decompressed batch may take when the broker has to look inside.
 pub const DECOMPRESSED_BYTES: usize = 64 << 20;
+
+/// How the open file limit is divided. The remainder is for outgoing connections and for files that
+/// are open only briefly.
+#[derive(Clone, Copy, Debug)]
+pub struct Descriptors {
+    /// Segment and index files that stay open.
+    pub segment_files: usize,
+    /// Accepted connections of all listeners.
+    pub connections: usize,
+}
+
+impl Descriptors {
+    pub fn of_process() -> Self {
+        let limit = procinfo::open_file_limit().unwrap_or(usize::MAX);
+        let segment_files = (limit / 4).min(4_000);
+        let reserved = (limit / 8).clamp(64, 1_024);
+        Self { segment_files, connections: limit.saturating_sub(segment_files + reserved).max(16) }
+    }
+}

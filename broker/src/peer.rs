@@ -1,30 +1,41 @@
 //! A connection to another broker's inter-broker listener.
 //!
-//! It opens with a SASL exchange of one mechanism, `JANUS`, whose token proves membership of the
-//! cluster and names the broker: only such a connection may fetch as a replica.
+//! It first verifies the cluster id and node id of the peer, since a stale name can lead to another
+//! broker. Then follows a SASL exchange of one mechanism, `JANUS`, whose token proves membership
+//! of the cluster and names the broker: only such a connection may fetch as a replica.
 
 use std::collections::BTreeMap;
 use std::io;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use kafka::messages::{SaslAuthenticateRequest, SaslHandshakeRequest};
+use kafka::messages::describe_configs::DescribeConfigsResource;
+use kafka::messages::{
+    DescribeClusterRequest, DescribeConfigsRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
 use kafka::{ErrorCode, Request, Str};
 use metadata::{BrokerId, ClusterImage};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::control::Images;
+
 /// The mechanism that only brokers use.
 pub const MECHANISM: &str = "JANUS";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
+const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The resource type of a broker in DescribeConfigs.
+const BROKER_RESOURCE: i8 = 4;
 /// Larger than any fetch answer that a broker asks for.
 const FRAME_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Clone, Debug)]
 pub struct PeerOptions {
     pub me: BrokerId,
+    pub cluster_id: Arc<str>,
     pub inter_broker_listener: String,
     /// The token of `grpc::auth`, as text.
     pub token: String,
@@ -45,6 +56,10 @@ pub enum PeerError {
     Refused(ErrorCode),
     #[error("cannot decode the response: {0}")]
     Garbled(String),
+    #[error(
+        "{endpoint} leads to the wrong broker ({found}); closing the connection and resolving the address again"
+    )]
+    WrongPeer { endpoint: String, found: String },
 }
 
 pub struct PeerConnection {
@@ -63,24 +78,54 @@ impl PeerConnection {
         image: &ClusterImage,
         to: BrokerId,
     ) -> Result<Self, PeerError> {
-        let dial = async {
-            match options.addresses.get(&to) {
-                Some(address) => TcpStream::connect(address).await,
-                None => TcpStream::connect(registered(options, image, to)?).await,
-            }
-            .map_err(PeerError::from)
-        };
-        let stream = timeout(CONNECT_TIMEOUT, dial).await.map_err(|_| PeerError::TimedOut)??;
-        stream.set_nodelay(true)?;
-        let mut connection = Self::over(stream, options.me);
+        let endpoint = endpoint(options, image, to)?;
+        let stream = timeout(CONNECT_TIMEOUT, resolver::connect(&endpoint)).await;
+        let mut connection = Self::over(stream.map_err(|_| PeerError::TimedOut)??, options.me);
+        // Pipelined with the handshake, so the check adds no round trip.
+        connection.request_identity(to).await?;
         let handshake = SaslHandshakeRequest { mechanism: Str::from_static(MECHANISM) };
-        let answer = connection.call(&handshake, 1).await?;
-        accepted(answer.error_code)?;
+        connection.send(&handshake, 1, CONNECT_TIMEOUT).await?;
+        if let Some(found) = connection.identity_mismatch(&options.cluster_id).await? {
+            resolver::forget(&endpoint);
+            return Err(PeerError::WrongPeer { endpoint, found });
+        }
+        accepted(connection.receive::<SaslHandshakeRequest>(1).await?.error_code)?;
         let authenticate =
             SaslAuthenticateRequest { auth_bytes: Bytes::from(options.token.clone().into_bytes()) };
         let answer = connection.call(&authenticate, 2).await?;
         accepted(answer.error_code)?;
         Ok(connection)
+    }
+
+    /// Reads the responses to [`Self::request_identity`]. Returns what does not match, if anything.
+    async fn identity_mismatch(&mut self, cluster_id: &str) -> Result<Option<String>, PeerError> {
+        let cluster = self.receive::<DescribeClusterRequest>(0).await?;
+        accepted(cluster.error_code)?;
+        if &*cluster.cluster_id != cluster_id {
+            return Ok(Some(format!(
+                "it belongs to cluster {}",
+                cluster.cluster_id.escape_debug()
+            )));
+        }
+        let node = self.receive::<DescribeConfigsRequest>(1).await?.results.pop();
+        let node = node.ok_or_else(|| PeerError::Garbled("no DescribeConfigs result".into()))?;
+        if node.error_code == ErrorCode::InvalidRequest.code() {
+            let message = node.error_message.unwrap_or_default();
+            return Ok(Some(format!("it responded: {}", message.escape_debug())));
+        }
+        accepted(node.error_code).map(|()| None)
+    }
+
+    /// Uses requests that every release supports: a broker describes only its own configuration.
+    async fn request_identity(&mut self, expected: BrokerId) -> Result<(), PeerError> {
+        self.send(&DescribeClusterRequest::default(), 0, CONNECT_TIMEOUT).await?;
+        let resource = DescribeConfigsResource {
+            resource_type: BROKER_RESOURCE,
+            resource_name: Str::from(expected.to_string()),
+            configuration_keys: Some(vec![Str::from_static("node.id")]),
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        self.send(&request, 1, CONNECT_TIMEOUT).await
     }
 
     fn over(stream: TcpStream, me: BrokerId) -> Self {
@@ -164,17 +209,41 @@ impl PeerConnection {
     }
 }
 
-/// The inter-broker endpoint that a broker advertises.
-fn registered<'a>(
+/// Resolves the names of all servers as they appear in the metadata, so that a failover to a server
+/// that this broker has never contacted does not wait for DNS.
+pub(crate) async fn prefetch_addresses(options: PeerOptions, images: Images) {
+    let mut changes = images.changes();
+    loop {
+        let image = images.load();
+        let brokers = image.brokers.keys().filter_map(|id| endpoint(&options, &image, *id).ok());
+        brokers.for_each(|endpoint| resolver::prefetch(&endpoint));
+        for controller in image.controllers.values() {
+            resolver::prefetch(
+                options.addresses.get(&controller.id).unwrap_or(&controller.endpoint),
+            );
+        }
+        drop(image);
+        tokio::time::sleep(PREFETCH_INTERVAL).await;
+        if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// `HOST:PORT` of a broker's inter-broker listener.
+fn endpoint(
     options: &PeerOptions,
-    image: &'a ClusterImage,
+    image: &ClusterImage,
     to: BrokerId,
-) -> Result<(&'a str, u16), PeerError> {
+) -> Result<String, PeerError> {
+    if let Some(mapped) = options.addresses.get(&to) {
+        return Ok(mapped.clone());
+    }
     let name = &options.inter_broker_listener;
     let listeners = image.brokers.get(&to).into_iter().flat_map(|broker| &broker.listeners);
     let listener = listeners.into_iter().find(|it| it.name == *name);
     let listener = listener.ok_or_else(|| PeerError::NoAddress(to, name.clone()))?;
-    Ok((listener.host.as_str(), listener.port))
+    Ok(format!("{}:{}", listener.host, listener.port))
 }
 
 fn accepted(code: i16) -> Result<(), PeerError> {

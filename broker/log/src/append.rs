@@ -1,20 +1,19 @@
-//! Appending: what a leader checks and assigns, and what a follower takes over.
+//! Appending: what a leader assigns, and what a follower takes over.
 
 use std::ops::Range;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use records::{
-    BatchBuilder, BatchError, BatchHeader, NO_TIMESTAMP, RecordIter, TimestampType, batches,
-    max_timestamp, set_base_offset, set_log_append_time, set_max_timestamp,
-    set_partition_leader_epoch,
+    BatchError, BatchHeader, NO_TIMESTAMP, TimestampType, batches, max_timestamp, set_base_offset,
+    set_log_append_time, set_max_timestamp, set_partition_leader_epoch,
 };
 
-use crate::config::LogConfig;
+use crate::append_error::AppendError;
 use crate::disk::StorageError;
 use crate::epochs::EpochEntry;
 use crate::log::{Log, LogError};
-use crate::producers::ProducerError;
 use crate::segment::{AppendFailure, Segment};
+use crate::validate::{Batches, Validated};
 
 /// What an append did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,80 +29,6 @@ pub struct Appended {
     pub duplicate: bool,
 }
 
-/// Why nothing was appended. Each variant is one Kafka error code.
-#[derive(Debug, thiserror::Error)]
-pub enum AppendError {
-    /// `CORRUPT_MESSAGE`: damaged on the way, worth a retry.
-    #[error("{0}")]
-    CorruptMessage(String),
-    /// `INVALID_RECORD`: wrong, and wrong again when retried.
-    #[error("{0}")]
-    InvalidRecord(String),
-    /// `INVALID_RECORD`: in a compacted topic every record has a key. Names those without, by their place in
-    /// the batch.
-    #[error("{} of the records have no key, and the topic is compacted", .0.len())]
-    KeysMissing(Vec<i32>),
-    /// `MESSAGE_TOO_LARGE`: one batch exceeds `max.message.bytes`.
-    #[error("a batch of {bytes} bytes exceeds max.message.bytes ({bytes_max})")]
-    MessageTooLarge { bytes: usize, bytes_max: usize },
-    /// `RECORD_LIST_TOO_LARGE`: all batches together exceed `segment.bytes`.
-    #[error("{bytes} bytes in one append exceed segment.bytes ({bytes_max})")]
-    RecordListTooLarge { bytes: usize, bytes_max: usize },
-    /// `INVALID_TIMESTAMP`.
-    #[error("{0}")]
-    InvalidTimestamp(String),
-    /// `OUT_OF_ORDER_SEQUENCE_NUMBER`.
-    #[error("{0}")]
-    OutOfOrderSequence(ProducerError),
-    /// `INVALID_PRODUCER_EPOCH`.
-    #[error("{0}")]
-    InvalidProducerEpoch(ProducerError),
-    /// `UNSUPPORTED_FOR_MESSAGE_FORMAT`: message format v0 or v1.
-    #[error("{0}")]
-    UnsupportedForMessageFormat(BatchError),
-    /// `UNSUPPORTED_COMPRESSION_TYPE`.
-    #[error("{0}")]
-    UnsupportedCompressionType(BatchError),
-    /// A leader's batches do not continue this follower's log: fetch again from the log end.
-    #[error("batches from offset {first} do not continue the log at {log_end_offset}")]
-    OffsetsOutOfOrder { first: i64, log_end_offset: i64 },
-    /// `INVALID_TXN_STATE`: transactional and control batches need what is not built yet.
-    #[error("transactional and control batches are not accepted")]
-    NotTransactional,
-    /// `KAFKA_STORAGE_ERROR`.
-    #[error(transparent)]
-    Io(#[from] StorageError),
-    /// `KAFKA_STORAGE_ERROR`: an earlier write failed and could not be undone.
-    #[error("the log is offline after a failed write")]
-    Offline,
-}
-
-impl From<BatchError> for AppendError {
-    fn from(error: BatchError) -> Self {
-        match error {
-            BatchError::UnsupportedFormat(_) => Self::UnsupportedForMessageFormat(error),
-            BatchError::UnsupportedCompression(_) => Self::UnsupportedCompressionType(error),
-            BatchError::Incomplete { .. } | BatchError::Corrupt(_) => {
-                Self::CorruptMessage(error.to_string())
-            }
-            BatchError::Invalid(_) | BatchError::TooLarge { .. } => {
-                Self::InvalidRecord(error.to_string())
-            }
-        }
-    }
-}
-
-impl From<ProducerError> for AppendError {
-    fn from(error: ProducerError) -> Self {
-        match error {
-            ProducerError::InvalidEpoch { .. } => Self::InvalidProducerEpoch(error),
-            ProducerError::OutOfOrderSequence { .. } => Self::OutOfOrderSequence(error),
-        }
-    }
-}
-
-/// Records without a key that a refusal names. There may be millions in a compressed batch.
-const KEYS_MISSING_MAX: usize = 1_000;
 /// How long the first batch of an idempotent producer may be on its way to a new log. After that any batch may be the
 /// first: producers of a topic that was deleted and made again go on where they were.
 const FIRST_BATCH_MS: i64 = 2_000;
@@ -112,10 +37,8 @@ const DETACHED_BYTES_MAX: usize = 16 * 1024;
 /// Offsets that one segment can span.
 const SPAN_MAX: i64 = i32::MAX as i64;
 
-type Batches = Vec<(Range<usize>, BatchHeader)>;
-
 impl Log {
-    /// Appends what a producer sent: checks the batches, gives them offsets and the leader epoch.
+    /// Validates and appends a record set in one step, for callers that hold no contended lock.
     ///
     /// All batches of the record set are appended, or none. A client's request may hold only one
     /// batch per partition (`INVALID_RECORD` otherwise); that rule is the API's.
@@ -125,7 +48,17 @@ impl Log {
         leader_epoch: i32,
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
-        let batches = self.check_produced(&record_set, now_ms)?;
+        let validated = Validated::new(record_set, &self.config, now_ms)?;
+        self.append_validated(validated, leader_epoch, now_ms)
+    }
+
+    /// Checks the producer's sequence, assigns offsets and the leader epoch, and appends.
+    pub fn append_validated(
+        &mut self,
+        Validated { record_set, mut batches, .. }: Validated,
+        leader_epoch: i32,
+        now_ms: i64,
+    ) -> Result<Appended, AppendError> {
         let headers = batches.iter().map(|(_, header)| header);
         // Only the first leader can tell: a new replica of an old partition may not know all producers.
         let is_new = leader_epoch == 0 && now_ms.saturating_sub(self.created_ms) < FIRST_BATCH_MS;
@@ -142,7 +75,6 @@ impl Log {
                 duplicate: true,
             });
         }
-        let (record_set, mut batches) = self.open_where_configured(record_set, batches)?;
         let bytes = self.assign(record_set, &mut batches, leader_epoch, now_ms);
         self.write(bytes, &batches, now_ms)
     }
@@ -210,126 +142,6 @@ impl Log {
 
     fn starts_inside(&self, header: &BatchHeader) -> bool {
         self.log_start_offset == self.log_end_offset && header.next_offset() > self.log_end_offset
-    }
-
-    fn check_produced(&self, record_set: &Bytes, now_ms: i64) -> Result<Batches, AppendError> {
-        let bytes_max = self.config.segment_bytes as usize;
-        if record_set.len() > bytes_max {
-            let bytes = record_set.len();
-            return Err(AppendError::RecordListTooLarge { bytes, bytes_max });
-        }
-        let mut checked = Vec::with_capacity(1);
-        for batch in batches(record_set) {
-            let (range, mut header) = batch?;
-            let bytes_max = self.config.max_message_bytes as usize;
-            if range.len() > bytes_max {
-                return Err(AppendError::MessageTooLarge { bytes: range.len(), bytes_max });
-            }
-            header.validate_produced(&record_set[range.clone()])?;
-            if header.base_offset != 0 {
-                return Err(AppendError::InvalidRecord(format!(
-                    "the base offset of a produced batch is 0, not {}",
-                    header.base_offset
-                )));
-            }
-            if header.is_transactional() || header.is_control() {
-                return Err(AppendError::NotTransactional);
-            }
-            if self.config.timestamp_type == TimestampType::CreateTime
-                && header.max_timestamp < header.base_timestamp
-            {
-                header.max_timestamp = newest(&record_set.slice(range.clone()), &self.config)?;
-            }
-            self.check_timestamps(&header, now_ms)?;
-            checked.push((range, header));
-        }
-        match checked.is_empty() {
-            true => Err(AppendError::InvalidRecord("the record set has no batch".into())),
-            false => Ok(checked),
-        }
-    }
-
-    fn check_timestamps(&self, header: &BatchHeader, now_ms: i64) -> Result<(), AppendError> {
-        if header.timestamp_type() == TimestampType::LogAppendTime {
-            return Err(AppendError::InvalidTimestamp(
-                "a producer may not set the timestamp type LogAppendTime".into(),
-            ));
-        }
-        if self.config.timestamp_type == TimestampType::LogAppendTime {
-            return Ok(());
-        }
-        let too_old = |timestamp: i64| {
-            timestamp != NO_TIMESTAMP
-                && now_ms.saturating_sub(timestamp) > self.config.timestamp_before_max_ms
-        };
-        let ahead_ms = header.max_timestamp.saturating_sub(now_ms);
-        if too_old(header.base_timestamp)
-            || too_old(header.max_timestamp)
-            || ahead_ms > self.config.timestamp_after_max_ms
-        {
-            return Err(AppendError::InvalidTimestamp(format!(
-                "timestamps {} to {} are out of range at {now_ms}: message.timestamp.before.max.ms \
-                 is {}, message.timestamp.after.max.ms is {}",
-                header.base_timestamp,
-                header.max_timestamp,
-                self.config.timestamp_before_max_ms,
-                self.config.timestamp_after_max_ms
-            )));
-        }
-        Ok(())
-    }
-
-    /// Opens the batches only where the topic is compacted, so that every record must have a key,
-    /// or where it has a codec of its own.
-    fn open_where_configured(
-        &self,
-        record_set: Bytes,
-        batches: Batches,
-    ) -> Result<(Bytes, Batches), AppendError> {
-        let recompress = |header: &BatchHeader| {
-            self.config.compression.filter(|codec| header.codec().ok() != Some(*codec))
-        };
-        let must_recompress = batches.iter().any(|(_, header)| recompress(header).is_some());
-        if !self.config.compact && !must_recompress {
-            return Ok((record_set, batches));
-        }
-        let mut rebuilt = BytesMut::new();
-        let mut keys_missing = Vec::new();
-        for (range, header) in &batches {
-            let batch = record_set.slice(range.clone());
-            let mut builder = BatchBuilder::like(header)?;
-            for (place, record) in
-                (0..).zip(RecordIter::new(&batch, self.config.inflated_bytes_max())?)
-            {
-                let record = record.map_err(|it| AppendError::InvalidRecord(it.to_string()))?;
-                if self.config.compact
-                    && record.key.is_none()
-                    && keys_missing.len() < KEYS_MISSING_MAX
-                {
-                    keys_missing.push(place);
-                }
-                if must_recompress {
-                    builder.push(&record);
-                }
-            }
-            if must_recompress {
-                builder.compression = recompress(header).unwrap_or(builder.compression);
-                rebuilt.extend_from_slice(&builder.build()?);
-            }
-        }
-        if !keys_missing.is_empty() {
-            return Err(AppendError::KeysMissing(keys_missing));
-        }
-        if !must_recompress {
-            return Ok((record_set, batches));
-        }
-        let rebuilt = rebuilt.freeze();
-        let batches = records::batches(&rebuilt).collect::<Result<Batches, _>>()?;
-        let bytes_max = self.config.max_message_bytes as usize;
-        match batches.iter().map(|(range, _)| range.len()).find(|bytes| *bytes > bytes_max) {
-            Some(bytes) => Err(AppendError::MessageTooLarge { bytes, bytes_max }),
-            None => Ok((rebuilt, batches)),
-        }
     }
 
     /// Writes offsets, epoch and perhaps the time into the headers.
@@ -478,17 +290,6 @@ impl Log {
         self.directory_changes += 1;
         Ok(())
     }
-}
-
-/// The largest timestamp of a batch whose header does not know it. Sarama before 1.45.1 always says -1 there, and
-/// retention would take such records for as old as their segment.
-fn newest(batch: &Bytes, config: &LogConfig) -> Result<i64, AppendError> {
-    let mut newest = NO_TIMESTAMP;
-    for record in RecordIter::new(batch, config.inflated_bytes_max())? {
-        let record = record.map_err(|error| AppendError::InvalidRecord(error.to_string()))?;
-        newest = newest.max(record.timestamp);
-    }
-    Ok(newest)
 }
 
 /// The bytes to patch: the same memory where nobody else holds it, else a copy.

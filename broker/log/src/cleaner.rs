@@ -23,13 +23,12 @@
 use std::collections::HashMap;
 use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
-use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use records::{BatchBuilder, BatchError, BatchHeader, Record, RecordIter};
 
 use crate::config::LogConfig;
-use crate::disk::{self, DiskFile, StorageError};
+use crate::disk::{self, DiskFile, PlannedFile, StorageError};
 use crate::log::Log;
 use crate::offset_map::OffsetMap;
 use crate::segment::{AppendFailure, Home, Segment, Walk, WalkError};
@@ -99,7 +98,7 @@ struct Source {
     /// Base offset of the segment after it.
     end_offset: i64,
     file_id: FileId,
-    file: Arc<DiskFile>,
+    file: PlannedFile,
     size: u32,
     index_bytes: usize,
     modified_ms: i64,
@@ -208,7 +207,7 @@ impl Log {
                 base_offset: segment.base_offset,
                 end_offset: next.base_offset,
                 file_id: segment.file_id(),
-                file: segment.log(&self.home)?,
+                file: PlannedFile::new(sources.len(), segment.log(&self.home)?),
                 size: segment.size,
                 index_bytes: segment.index_bytes(),
                 modified_ms: segment.modified_ms,
@@ -328,7 +327,7 @@ impl<'a> Cleaning<'a> {
             if source.end_offset <= first_dirty_offset {
                 continue;
             }
-            let mut walk = Walk::new(source.file.clone(), 0, source.size);
+            let mut walk = source.walk()?;
             while let Some((at, header, batch)) = walk.next_batch()? {
                 if header.base_offset >= first_uncleanable_offset {
                     return Ok(());
@@ -400,7 +399,7 @@ impl<'a> Cleaning<'a> {
         let mut buffer = BytesMut::new();
         let mut batches = Vec::new();
         for source in sources {
-            let mut walk = Walk::new(source.file.clone(), 0, source.size);
+            let mut walk = source.walk()?;
             while let Some((at, header, batch)) = walk.next_batch()? {
                 self.step(batch.len())?;
                 self.statistics.bytes_read += batch.len() as u64;
@@ -515,6 +514,10 @@ impl<'a> Cleaning<'a> {
 }
 
 impl Source {
+    fn walk(&self) -> Result<Walk, CleanError> {
+        Ok(Walk::new(self.file.open()?.ok_or(CleanError::Superseded)?, 0, self.size))
+    }
+
     fn corrupt(&self, position: u32, error: BatchError) -> CleanError {
         CleanError::Corrupt { path: self.file.path().to_owned(), position: position.into(), error }
     }

@@ -46,6 +46,8 @@ pub struct LogConfig {
     pub timestamp_after_max_ms: i64,
     /// `compression.type`; `None`: what the producer chose.
     pub compression: Option<Codec>,
+    /// False: compressed batches are validated by their header where possible.
+    pub validate_compressed_records: bool,
     /// A producer that wrote nothing for this long is forgotten.
     pub producer_id_expiration_ms: i64,
 }
@@ -74,6 +76,7 @@ impl LogConfig {
         timestamp_before_max_ms: i64::MAX,
         timestamp_after_max_ms: 60 * 60 * 1000,
         compression: None,
+        validate_compressed_records: true,
         producer_id_expiration_ms: 24 * 60 * 60 * 1000,
     };
 

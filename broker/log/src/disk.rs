@@ -7,6 +7,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
@@ -32,6 +33,12 @@ impl StorageError {
         use rustix::io::Errno;
         let scarce = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::AGAIN];
         Errno::from_io_error(&self.source).is_some_and(|error| scarce.contains(&error))
+    }
+
+    /// A file could not be opened for lack of descriptors, so nothing was written or synced through it.
+    pub fn is_out_of_descriptors(&self) -> bool {
+        use rustix::io::Errno;
+        matches!(Errno::from_io_error(&self.source), Some(Errno::MFILE | Errno::NFILE))
     }
 
     pub(crate) fn new(operation: &'static str, path: &Path, source: io::Error) -> Self {
@@ -134,9 +141,55 @@ impl DiskFile {
         self.file.set_modified(modified).map_err(StorageError::of("date", &self.path))
     }
 
+    /// Makes the next reads come from the disk. After a failed writeback Linux marks the pages clean
+    /// and keeps them, so the page cache can hold records that the disk lacks.
+    pub(crate) fn drop_cached_pages(&self) -> Result<()> {
+        // Only clean pages are dropped.
+        let synced = self.sync();
+        if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
+            tracing::warn!(path = %self.path.display(), %error, "cannot drop cached pages");
+        }
+        synced
+    }
+
     /// Makes contents and length durable (fdatasync).
     pub(crate) fn sync(&self) -> Result<()> {
         self.file.sync_data().map_err(StorageError::of("sync", &self.path))
+    }
+}
+
+/// A file that a plan uses later, outside the partition's lock. A plan may cover more segments than
+/// the process may open, so it holds only its first files open.
+#[derive(Debug)]
+pub(crate) enum PlannedFile {
+    Open(Arc<DiskFile>),
+    Closed(PathBuf),
+}
+
+impl PlannedFile {
+    const OPEN_MAX: usize = 6;
+
+    /// The file number `index` of a plan.
+    pub(crate) fn new(index: usize, file: Arc<DiskFile>) -> Self {
+        if index < Self::OPEN_MAX { Self::Open(file) } else { Self::Closed(file.path.clone()) }
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        match self {
+            Self::Open(file) => file.path(),
+            Self::Closed(path) => path,
+        }
+    }
+
+    /// `None` if the file has been deleted since the plan was made.
+    pub(crate) fn open(&self) -> Result<Option<Arc<DiskFile>>> {
+        match self {
+            Self::Open(file) => Ok(Some(file.clone())),
+            Self::Closed(path) => match DiskFile::open(path) {
+                Err(error) if error.source.kind() == io::ErrorKind::NotFound => Ok(None),
+                opened => Ok(Some(Arc::new(opened?))),
+            },
+        }
     }
 }
 

@@ -1,14 +1,14 @@
 //! One partition's log, in the format that Kafka has on disk.
 //!
 //! ```text
-//!  leader:   append_as_leader   --> checks, patches headers --.
+//!  leader:   Validated --> append_validated: patches headers -.
 //!  follower: append_as_follower --> checks ------------------ +--> active segment (one write)
 //!                                                             +--> tail cache (by reference)
 //!                                                             '--> indexes, epochs, producers
 //!  read --> tail cache, or a ColdRead: a plan that runs without the partition's lock
 //! ```
 //!
-//! Read `log`, `append`, `read`, `segment`, `index`, `tail`, `open`, `cleaner`, then the rest. All
+//! Read `log`, `validate`, `append`, `read`, `segment`, `index`, `tail`, `open`, `cleaner`, then the rest. All
 //! IO blocks and goes through `disk`; all time is an argument; a [`Log`] has one writer at a time,
 //! which its owner sees to with a lock. What takes long is a plan made under that lock and executed
 //! without it: [`ColdRead`], [`TimestampSearch`], [`FlushPlan`], [`CleanPlan`].
@@ -34,6 +34,7 @@
 //! what Kafka's leader sent), remote storage, and deciding what the high watermark is.
 
 mod append;
+mod append_error;
 pub mod checkpoint;
 mod cleaner;
 mod config;
@@ -41,6 +42,7 @@ mod directory;
 mod disk;
 mod epochs;
 mod index;
+mod legacy;
 mod lock;
 mod log;
 mod offset_map;
@@ -52,13 +54,16 @@ mod segment;
 mod shared;
 mod tail;
 mod timestamps;
+mod validate;
 
-pub use append::{AppendError, Appended};
+pub use append::Appended;
+pub use append_error::{AppendError, RecordError, RecordErrors};
 pub use cleaner::{CleanError, CleanPlan, CleanStatistics, Cleanable, Cleaned};
 pub use config::LogConfig;
 pub use directory::{PartitionDirectory, topic_id_of};
 pub use disk::{StorageError, claim_room};
 pub use epochs::EpochEntry;
+pub use legacy::{LegacySegment, find_legacy_segment};
 pub use log::{FlushPlan, Log, LogError};
 pub use offset_map::OffsetMap;
 pub use open::{Recovery, Worth};
@@ -68,3 +73,4 @@ pub use retention::{DeletedLog, Removed};
 pub use segment::WalkError;
 pub use shared::Shared;
 pub use timestamps::{TimestampOffset, TimestampSearch};
+pub use validate::Validated;

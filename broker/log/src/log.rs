@@ -10,7 +10,7 @@ use uuid::Uuid;
 use crate::checkpoint::CheckpointError;
 use crate::config::LogConfig;
 use crate::directory;
-use crate::disk::{self, DiskFile, StorageError};
+use crate::disk::{self, DiskFile, PlannedFile, StorageError};
 use crate::epochs::{self, EpochEntry, Epochs};
 use crate::open;
 use crate::producers::{ProducerState, Producers};
@@ -400,7 +400,7 @@ impl Log {
     fn execute(&mut self, plan: &FlushPlan) -> Result<(), StorageError> {
         if let Err(error) = plan.execute() {
             // What the page cache dropped, a second attempt would call synced.
-            self.damaged = true;
+            self.damaged |= !error.is_out_of_descriptors();
             return Err(error);
         }
         self.flushed(plan);
@@ -448,25 +448,26 @@ impl Log {
             .partition_point(|segment| segment.base_offset < self.recovery_point)
             .saturating_sub(1);
         let mut files = Vec::new();
+        let mut add = |file: Arc<DiskFile>| files.push(PlannedFile::new(files.len(), file));
         for (index, segment) in self.segments.iter().enumerate().skip(first) {
             if segment.base_offset >= to {
                 break;
             }
-            files.push(segment.log(&self.home)?);
+            add(segment.log(&self.home)?);
             if rests || index + 1 < self.segments.len() {
-                files.extend(segment.index_files(&self.home)?);
+                segment.index_files(&self.home)?.into_iter().for_each(&mut add);
             }
         }
         let names_unsynced = self.directory_synced < self.directory_changes;
         if names_unsynced && self.directory_synced == 0 && self.topic_id.is_some() {
-            files.push(directory::metadata_file(&self.home.directory)?.into());
+            add(directory::metadata_file(&self.home.directory)?.into());
         }
         let epochs = (self.epochs_unwritten || self.epochs_unsynced).then(|| self.epochs.clone());
         if let Some(epochs) = &epochs {
             // Written here and not by the plan: older epochs must never replace newer ones.
             epochs.write(&self.home.directory)?;
             (self.epochs_unwritten, self.epochs_unsynced) = (false, true);
-            files.push(epochs::file(&self.home.directory)?.into());
+            files.push(PlannedFile::Open(epochs::file(&self.home.directory)?.into()));
         }
         let mut directories = Vec::new();
         if names_unsynced || epochs.is_some() {
@@ -576,7 +577,7 @@ impl Drop for Log {
 /// Files to sync, and the recovery point that this reaches.
 #[derive(Debug)]
 pub struct FlushPlan {
-    files: Vec<Arc<DiskFile>>,
+    files: Vec<PlannedFile>,
     /// Directories in which files were made, renamed or removed.
     directories: Vec<PathBuf>,
     directory_changes: u64,
@@ -590,10 +591,11 @@ pub struct FlushPlan {
 
 impl FlushPlan {
     /// Syncs the files. An error means that the page cache may have lost them: the log directory
-    /// is offline, and syncing again proves nothing. Say so with [`Log::failed`].
+    /// is offline, and syncing again proves nothing. Say so with [`Log::failed`], unless the process
+    /// only ran out of file descriptors.
     pub fn execute(&self) -> Result<(), StorageError> {
         for file in &self.files {
-            file.sync()?;
+            file.open()?.map_or(Ok(()), |file| file.sync())?;
         }
         self.directories.iter().try_for_each(|it| disk::sync_directory(it))
     }

@@ -19,6 +19,7 @@ use crate::config::LogConfig;
 use crate::directory::{self, Listing};
 use crate::disk::{self, StorageError};
 use crate::epochs::{self, EpochEntry, Epochs};
+use crate::legacy::{self, LegacySegment};
 use crate::log::{Log, LogError};
 use crate::producers::Producers;
 use crate::segment::{Home, Segment, Walk, WalkError};
@@ -259,6 +260,9 @@ impl Log {
             // An empty log has nothing to recover, and a broker may have tens of thousands of them.
             return Ok(None);
         }
+        if position < segment.size {
+            segment.log(&self.home)?.drop_cached_pages()?;
+        }
         if position == 0 {
             segment.reset_indexes(&self.home)?;
         }
@@ -329,6 +333,14 @@ impl Log {
     }
 
     fn cut_at(&mut self, index: usize, torn: Torn) -> Result<(), LogError> {
+        let file = self.segments[index].log(&self.home)?;
+        if let Some(LegacySegment { path, magic }) =
+            legacy::message_at(&file, torn.position.into())?
+        {
+            let what =
+                format!("message format v{magic} at byte {} is not supported", torn.position);
+            return Err(LogError::Unreadable { path, what });
+        }
         if self.log_end_offset < self.recovery_point {
             // This was synced: it is not a torn append, and cutting would lose what was promised.
             return Err(torn.error.into());

@@ -1,12 +1,16 @@
 //! One segment of a log: its file of batches and the two indexes into it.
 
+mod scanner;
+
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use bytes::Bytes;
 use records::{BatchError, BatchHeader, HEADER_BYTES, NO_TIMESTAMP};
 
+use self::scanner::HEADERS_READ_BYTES_MIN;
+pub(crate) use self::scanner::Walk;
+pub use self::scanner::WalkError;
 use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::index::{Index, Lookup, OffsetEntry, TimeEntry};
@@ -16,11 +20,6 @@ use crate::shared::{FileId, Shared, segment_path};
 pub(crate) const SUFFIXES: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
 /// Suffixes of the files that a cleaning replaces, the batches last.
 pub(crate) const REPLACED_SUFFIXES: [&str; 4] = ["index", "timeindex", "txnindex", "log"];
-/// Bytes that a walk over headers reads at first, and at once when it goes on.
-const HEADERS_READ_BYTES_MIN: usize = 4 * 1024;
-const HEADERS_READ_BYTES: usize = 64 * 1024;
-/// Bytes that a walk over whole batches reads at once.
-const BATCHES_READ_BYTES: usize = 1024 * 1024;
 
 /// Where a log's files are, and through what they are opened.
 #[derive(Clone, Debug)]
@@ -410,7 +409,7 @@ impl Segment {
             Err(WalkError::Storage(error)) => return Err(error),
             Err(WalkError::Corrupt { .. }) => false,
         };
-        if !sound && walk.position > 0 {
+        if !sound && walk.position() > 0 {
             warn_of_damaged_index(walk.path());
             walk = self.walk(home, 0)?;
         }
@@ -502,136 +501,4 @@ pub(crate) enum AppendFailure {
     Unchanged(StorageError),
     /// Bytes of the append may stand after the segment's end: nothing may be appended any more.
     Damaged(StorageError),
-}
-
-/// Why a walk stopped before the end.
-#[derive(Debug, thiserror::Error)]
-pub enum WalkError {
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    /// The bytes at that position are no batch.
-    #[error("{} at byte {position}: {error}", path.display())]
-    Corrupt { path: PathBuf, position: u64, error: BatchError },
-}
-
-/// Reads the batches of a segment's file in order.
-#[derive(Debug)]
-pub(crate) struct Walk {
-    file: Arc<DiskFile>,
-    position: u32,
-    end: u32,
-    /// Bytes of the file from `buffer_at` on.
-    buffer: Bytes,
-    buffer_at: u32,
-    /// What the next read of headers takes.
-    headers_read_bytes: usize,
-}
-
-impl Walk {
-    pub(crate) fn new(file: Arc<DiskFile>, position: u32, end: u32) -> Self {
-        let headers_read_bytes = HEADERS_READ_BYTES_MIN;
-        Self { file, position, end, buffer: Bytes::new(), buffer_at: position, headers_read_bytes }
-    }
-
-    /// Where the next batch begins.
-    pub(crate) fn position(&self) -> u32 {
-        self.position
-    }
-
-    pub(crate) fn path(&self) -> &Path {
-        self.file.path()
-    }
-
-    /// The next batch's position and header; its records are not read.
-    pub(crate) fn next_header(&mut self) -> Result<Option<(u32, BatchHeader)>, WalkError> {
-        let buffer_at = self.buffer_at;
-        let Some((at, header)) = self.peek(self.headers_read_bytes)? else { return Ok(None) };
-        if self.buffer_at != buffer_at {
-            self.headers_read_bytes = (2 * self.headers_read_bytes).min(HEADERS_READ_BYTES);
-        }
-        self.position = at + header.size_bytes() as u32;
-        Ok(Some((at, header)))
-    }
-
-    /// The next batch as a whole. Its CRC is not checked.
-    pub(crate) fn next_batch(&mut self) -> Result<Option<(u32, BatchHeader, Bytes)>, WalkError> {
-        let Some((at, header)) = self.peek(BATCHES_READ_BYTES)? else { return Ok(None) };
-        let batch = self.batch(at, &header)?;
-        self.position = at + header.size_bytes() as u32;
-        Ok(Some((at, header, batch)))
-    }
-
-    /// The bytes of a batch that the walk has just passed.
-    pub(crate) fn batch(&mut self, at: u32, header: &BatchHeader) -> Result<Bytes, WalkError> {
-        let len = header.size_bytes();
-        self.fill(at, len, BATCHES_READ_BYTES)?;
-        let start = (at - self.buffer_at) as usize;
-        match self.buffer.len() - start < len {
-            true => Err(self.corrupt(
-                at,
-                BatchError::Incomplete { at: 0, needs: len, has: self.buffer.len() - start },
-            )),
-            false => Ok(self.buffer.slice(start..start + len)),
-        }
-    }
-
-    /// Goes on behind a damaged batch, where the next one begins that is whole and `fits`. False:
-    /// there is none.
-    pub(crate) fn skip_damage(
-        &mut self,
-        damaged: u32,
-        fits: impl Fn(&BatchHeader) -> bool,
-    ) -> Result<bool, StorageError> {
-        for at in damaged + 1..self.end {
-            let room = (self.end - at) as usize;
-            self.fill(at, HEADER_BYTES, BATCHES_READ_BYTES)?;
-            let header = BatchHeader::parse(&self.buffer[(at - self.buffer_at) as usize..]);
-            let Ok(header) = header else { continue };
-            if header.size_bytes() > room || !fits(&header) {
-                continue;
-            }
-            match self.batch(at, &header) {
-                Ok(batch) if header.check_crc(&batch).is_ok() => {
-                    self.position = at;
-                    return Ok(true);
-                }
-                Err(WalkError::Storage(error)) => return Err(error),
-                Ok(_) | Err(WalkError::Corrupt { .. }) => {}
-            }
-        }
-        self.position = self.end;
-        Ok(false)
-    }
-
-    fn peek(&mut self, read_bytes: usize) -> Result<Option<(u32, BatchHeader)>, WalkError> {
-        let at = self.position;
-        if at >= self.end {
-            return Ok(None);
-        }
-        self.fill(at, HEADER_BYTES, read_bytes)?;
-        let header = BatchHeader::parse(&self.buffer[(at - self.buffer_at) as usize..])
-            .map_err(|error| self.corrupt(at, error))?;
-        let (needs, has) = (header.size_bytes(), (self.end - at) as usize);
-        if needs > has {
-            return Err(self.corrupt(at, BatchError::Incomplete { at: 0, needs, has }));
-        }
-        Ok(Some((at, header)))
-    }
-
-    /// Makes the buffer hold `len` bytes from `at` on, or what the segment has of them.
-    fn fill(&mut self, at: u32, len: usize, read_bytes: usize) -> Result<(), StorageError> {
-        let has = self.buffer_at as usize + self.buffer.len();
-        if at >= self.buffer_at && at as usize + len <= has {
-            return Ok(());
-        }
-        let len = len.max(read_bytes).min((self.end - at) as usize);
-        let used = std::mem::take(&mut self.buffer);
-        self.buffer = self.file.read_into(used, at.into(), len)?;
-        self.buffer_at = at;
-        Ok(())
-    }
-
-    fn corrupt(&self, position: u32, error: BatchError) -> WalkError {
-        WalkError::Corrupt { path: self.path().to_owned(), position: position.into(), error }
-    }
 }

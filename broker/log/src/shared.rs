@@ -1,6 +1,6 @@
 //! What the logs of one broker share: a bounded set of open files and the budget of the tail cache.
 //!
-//! A broker has 20,000 descriptors and 100,000 replicas, so no log owns one: files are opened when
+//! A broker may have more replicas than descriptors, so no log owns one: files are opened when
 //! needed and the set forgets those not used lately (second chance). Whoever holds an `Arc` of a
 //! file keeps it open through that.
 
@@ -63,14 +63,23 @@ impl Shared {
     pub(crate) fn open(
         &self,
         id: FileId,
-        open: impl FnOnce() -> Result<DiskFile, StorageError>,
+        open: impl Fn() -> Result<DiskFile, StorageError>,
     ) -> Result<Arc<DiskFile>, StorageError> {
         if let Some(known) = lock(&self.files).files.get_mut(&id) {
             known.used = true;
             return Ok(known.file.clone());
         }
         // Outside the lock: another thread may open it too, and then one of both is kept.
-        let file = Arc::new(open()?);
+        let file = Arc::new(open().or_else(|error| {
+            if !error.is_out_of_descriptors() {
+                return Err(error);
+            }
+            let mut files = lock(&self.files);
+            let half = files.files.len() / 2;
+            files.shrink_to(half);
+            drop(files);
+            open()
+        })?);
         Ok(lock(&self.files).insert(id, file))
     }
 
@@ -101,7 +110,12 @@ impl OpenFiles {
             Entry::Vacant(slot) => slot.insert(OpenFile { file, used: false }).file.clone(),
         };
         self.clock.push_back(id);
-        while self.files.len() > self.limit || self.clock.len() > 2 * self.limit {
+        self.shrink_to(self.limit);
+        file
+    }
+
+    fn shrink_to(&mut self, count: usize) {
+        while self.files.len() > count || self.clock.len() > 2 * self.limit {
             let Some(oldest) = self.clock.pop_front() else { break };
             match self.files.get_mut(&oldest) {
                 Some(open) if open.used => {
@@ -112,11 +126,26 @@ impl OpenFiles {
                 None => (),
             }
         }
-        file
     }
 }
 
 /// `<directory>/<offset, 20 digits>.<suffix>`, Kafka's name of a segment's file.
 pub(crate) fn segment_path(directory: &Path, base_offset: i64, suffix: &str) -> PathBuf {
     directory.join(format!("{base_offset:020}.{suffix}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_closed_when_descriptors_run_out() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let shared = Shared::new(0, 100);
+        let open = || match shared.open_files() {
+            ..10 => DiskFile::open(file.path()),
+            _ => Err(StorageError::new("open", file.path(), rustix::io::Errno::MFILE.into())),
+        };
+        assert!((0..50).all(|id| shared.open(id, open).is_ok()));
+    }
 }

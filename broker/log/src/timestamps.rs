@@ -1,11 +1,13 @@
 //! Offsets by timestamp (ListOffsets): planned by the time index, found by opening one batch.
 
-use bytes::Bytes;
-use records::RecordIter;
+use std::cmp::Reverse;
+use std::ops::Range;
+
+use records::{BatchHeader, NO_TIMESTAMP, Record, RecordIter};
 
 use crate::log::Log;
 use crate::read::ReadError;
-use crate::segment::Walk;
+use crate::segment::{MaxTimestamp, Segment, Walk};
 
 /// Candidates for a search: the second one serves where DeleteRecords cut into the first.
 const SEGMENTS_MAX: usize = 2;
@@ -21,10 +23,22 @@ pub struct TimestampOffset {
 /// A search, planned under the partition's lock and executed without it.
 #[derive(Debug)]
 pub struct TimestampSearch {
-    walks: Vec<Walk>,
-    timestamp: i64,
-    from: i64,
-    limit_offset: i64,
+    target: Target,
+    scope: Scope,
+}
+
+#[derive(Debug)]
+enum Target {
+    /// The first record with this timestamp or a later one.
+    AtOrAfter(Vec<Walk>, i64),
+    /// The first record with the largest timestamp. Each walk has the largest one of its segment.
+    Largest(Vec<(Walk, i64)>),
+}
+
+/// The records that a search may return.
+#[derive(Debug)]
+struct Scope {
+    offsets: Range<i64>,
     inflated_bytes_max: usize,
 }
 
@@ -49,69 +63,160 @@ impl Log {
                 break;
             }
         }
-        Ok(TimestampSearch {
-            walks,
-            timestamp,
-            from: self.log_start_offset,
-            limit_offset: limit_offset.min(self.log_end_offset),
-            inflated_bytes_max: self.config.inflated_bytes_max(),
-        })
+        Ok(self.search(Target::AtOrAfter(walks, timestamp), limit_offset))
     }
 
-    /// Plans the search for the first record that has the log's largest timestamp.
+    /// Plans the search for the first record with the largest timestamp from the log start offset up
+    /// to `limit_offset`.
     pub fn offset_of_max_timestamp(&self, limit_offset: i64) -> Result<TimestampSearch, ReadError> {
-        let mut largest = None;
-        for segment in &self.segments {
-            let max = segment.max_timestamp(&self.home)?.map(|max| max.timestamp);
-            largest = largest.max(max);
+        let mut walks = Vec::new();
+        // The best of the segments whose largest timestamp is certainly in range.
+        let mut best: Option<(&Segment, MaxTimestamp)> = None;
+        for (index, segment) in self.segments.iter().enumerate() {
+            let end = self.segments.get(index + 1).map_or(self.log_end_offset, |it| it.base_offset);
+            if end <= self.log_start_offset || segment.base_offset >= limit_offset {
+                continue;
+            }
+            let Some(max) = segment.max_timestamp(&self.home)? else { continue };
+            if segment.base_offset < self.log_start_offset || max.offset >= limit_offset {
+                walks.push((self.walk_to_max(segment, max, limit_offset)?, max.timestamp));
+            } else if best.is_none_or(|(_, best)| max.timestamp > best.timestamp) {
+                best = Some((segment, max));
+            }
         }
-        match largest {
-            Some(timestamp) => self.offset_for_timestamp(timestamp, limit_offset),
-            // Nothing has a timestamp, so nothing is found.
-            None => self.offset_for_timestamp(i64::MAX, limit_offset),
+        if let Some((segment, max)) = best {
+            walks.push((self.walk_to_max(segment, max, limit_offset)?, max.timestamp));
         }
+        Ok(self.search(Target::Largest(walks), limit_offset))
+    }
+
+    /// Starts at a time index entry before `limit_offset`: earlier batches have smaller timestamps.
+    /// If DeleteRecords may have removed that entry's record, starts at the log start offset.
+    fn walk_to_max(
+        &self,
+        segment: &Segment,
+        max: MaxTimestamp,
+        limit_offset: i64,
+    ) -> Result<Walk, ReadError> {
+        let mut from = segment.base_offset;
+        // The index is keyed by time, so step back exponentially.
+        for exponent in 0..63 {
+            let before = segment
+                .offset_before(&self.home, max.timestamp.saturating_sub((1 << exponent) - 1))?;
+            if before < limit_offset {
+                from = before;
+                break;
+            }
+        }
+        Ok(segment.walk_to(&self.home, from.max(self.log_start_offset))?)
+    }
+
+    fn search(&self, target: Target, limit_offset: i64) -> TimestampSearch {
+        let offsets = self.log_start_offset..limit_offset.min(self.log_end_offset);
+        let inflated_bytes_max = self.config.inflated_bytes_max();
+        TimestampSearch { target, scope: Scope { offsets, inflated_bytes_max } }
     }
 }
 
 impl TimestampSearch {
-    /// Reads headers until a batch is young enough, and opens that one.
+    /// Reads batch headers, and the records of the few batches that can hold the result.
     pub fn execute(self) -> Result<Option<TimestampOffset>, ReadError> {
-        let mut next_offset = self.from;
-        for mut walk in self.walks {
-            while let Some((at, header)) =
-                walk.next_header().map_err(|error| ReadError::of_walk(error, next_offset))?
+        match self.target {
+            Target::AtOrAfter(walks, timestamp) => self.scope.at_or_after(walks, timestamp),
+            Target::Largest(walks) => self.scope.largest(walks),
+        }
+    }
+}
+
+impl Scope {
+    fn at_or_after(
+        &self,
+        walks: Vec<Walk>,
+        timestamp: i64,
+    ) -> Result<Option<TimestampOffset>, ReadError> {
+        let mut found = None;
+        for mut walk in walks {
+            while found.is_none()
+                && let Some((at, header)) = self.next_header(&mut walk)?
             {
-                next_offset = header.next_offset();
-                if header.base_offset >= self.limit_offset {
-                    return Ok(None);
-                }
-                if header.max_timestamp < self.timestamp || header.last_offset() < self.from {
-                    continue;
-                }
-                let batch = walk.batch(at, &header);
-                let batch: Bytes =
-                    batch.map_err(|error| ReadError::of_walk(error, header.base_offset))?;
-                let corrupt = |error| ReadError::Corrupt {
-                    path: walk.path().to_owned(),
-                    position: at.into(),
-                    offset: header.base_offset,
-                    error,
-                };
-                header.check_crc(&batch).map_err(corrupt)?;
-                for record in RecordIter::new(&batch, self.inflated_bytes_max).map_err(corrupt)? {
-                    let record = record.map_err(corrupt)?;
-                    if record.timestamp >= self.timestamp && record.offset >= self.from {
-                        return Ok((record.offset < self.limit_offset).then_some(
-                            TimestampOffset {
-                                timestamp: record.timestamp,
-                                offset: record.offset,
-                                leader_epoch: header.partition_leader_epoch,
-                            },
-                        ));
-                    }
+                if header.max_timestamp >= timestamp {
+                    self.visit(&mut walk, at, &header, |record| {
+                        found = found.or((record.timestamp >= timestamp).then_some(record));
+                    })?;
                 }
             }
         }
+        Ok(found)
+    }
+
+    fn largest(&self, walks: Vec<(Walk, i64)>) -> Result<Option<TimestampOffset>, ReadError> {
+        let rank = |record: TimestampOffset| (record.timestamp, Reverse(record.offset));
+        let mut found = None;
+        let mut consider = |record: TimestampOffset| {
+            if record.timestamp > NO_TIMESTAMP && Some(rank(record)) > found.map(rank) {
+                found = Some(record);
+            }
+        };
+        for (mut walk, segment_max) in walks {
+            let mut best: Option<(u32, BatchHeader)> = None;
+            while let Some((at, header)) = self.next_header(&mut walk)? {
+                if header.base_offset < self.offsets.start
+                    || header.next_offset() > self.offsets.end
+                {
+                    // The header's timestamp may belong to a record that is out of range.
+                    self.visit(&mut walk, at, &header, &mut consider)?;
+                } else if best.is_none_or(|(_, best)| header.max_timestamp > best.max_timestamp) {
+                    best = Some((at, header));
+                    if header.max_timestamp >= segment_max {
+                        break;
+                    }
+                }
+            }
+            if let Some((at, header)) = best {
+                self.visit(&mut walk, at, &header, &mut consider)?;
+            }
+        }
+        Ok(found)
+    }
+
+    /// The next batch that has records and overlaps the range.
+    fn next_header(&self, walk: &mut Walk) -> Result<Option<(u32, BatchHeader)>, ReadError> {
+        let unreadable = |error| ReadError::of_walk(error, self.offsets.start);
+        while let Some((at, header)) = walk.next_header().map_err(unreadable)? {
+            if header.base_offset >= self.offsets.end {
+                break;
+            }
+            if header.last_offset() >= self.offsets.start && header.records_count > 0 {
+                return Ok(Some((at, header)));
+            }
+        }
         Ok(None)
+    }
+
+    /// Calls `visit` for each record of a batch that is in range.
+    fn visit(
+        &self,
+        walk: &mut Walk,
+        at: u32,
+        header: &BatchHeader,
+        mut visit: impl FnMut(TimestampOffset),
+    ) -> Result<(), ReadError> {
+        let offset = header.base_offset;
+        let batch = walk.batch(at, header).map_err(|error| ReadError::of_walk(error, offset))?;
+        let corrupt = |error| ReadError::Corrupt {
+            path: walk.path().to_owned(),
+            position: at.into(),
+            offset,
+            error,
+        };
+        header.check_crc(&batch).map_err(corrupt)?;
+        let leader_epoch = header.partition_leader_epoch;
+        for record in RecordIter::new(&batch, self.inflated_bytes_max).map_err(corrupt)? {
+            let Record { timestamp, offset, .. } = record.map_err(corrupt)?;
+            if self.offsets.contains(&offset) {
+                visit(TimestampOffset { timestamp, offset, leader_epoch });
+            }
+        }
+        Ok(())
     }
 }

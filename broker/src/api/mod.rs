@@ -38,6 +38,7 @@ mod lookup;
 mod metadata;
 mod offsets_for_leader_epoch;
 mod produce;
+mod produce_validation;
 mod refusal;
 mod sasl;
 mod topics_on_demand;

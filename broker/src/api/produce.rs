@@ -11,16 +11,16 @@ use std::time::Duration;
 
 use futures::future::Either;
 use kafka::messages::produce::{
-    BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse,
-    ProduceRequest, ProduceResponse, TopicProduceResponse,
+    LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceRequest, ProduceResponse,
+    TopicProduceResponse,
 };
 use kafka::{ApiKey, ErrorCode, Str};
 use partition_log::{AppendError, ProducerError};
-use records::BatchHeader;
 use tokio::time::{Instant, timeout_at};
 
 use super::Context;
 use super::lookup::{find_topic, is_wrong_leader, node_endpoints};
+use super::produce_validation::{Validator, add_record_errors};
 use crate::broker::Broker;
 use crate::clock::{monotonic_ms, now_ms};
 use crate::metrics::Traffic;
@@ -66,6 +66,7 @@ pub(super) fn produce(
     let now_ms = now_ms();
     let slots = request.topic_data.iter().map(|it| it.partition_data.len()).sum();
     let completion = Completion::new(slots);
+    let mut validator = Validator::new(context.version, now_ms);
     let mut slot = 0;
     let mut responses = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
@@ -85,7 +86,8 @@ pub(super) fn produce(
                     return Err(ReplicaError::InternalTopic);
                 }
                 let records = data.records.map(|it| it.to_bytes()).unwrap_or_default();
-                one_batch(&records)?;
+                let records =
+                    validator.validate(records, &partition.config_for_append(acks == -1)?)?;
                 let waits = acks == -1 || unproven && !partition.leads_alone();
                 let wait = waits.then_some((&completion, slot));
                 let appended = partition
@@ -105,8 +107,8 @@ pub(super) fn produce(
                 }
                 Err(error) => {
                     fill_error(&mut answer, &error);
-                    if let (Ok(partition), Some(places)) = (&hosted, keys_missing(&error)) {
-                        name_records(&mut answer, partition, places);
+                    if let Ok(partition) = &hosted {
+                        add_record_errors(&mut answer, &partition.id, &error);
                     }
                     count_error(broker, traffic, &error);
                 }
@@ -201,21 +203,6 @@ fn too_early(partition: &Partition, error: ReplicaError) -> ReplicaError {
     if skips && !settled { ReplicaError::NotLeader } else { error }
 }
 
-/// Since version 3 a request holds exactly one batch for each partition.
-fn one_batch(records: &[u8]) -> Result<(), ReplicaError> {
-    let refuse = |why: &str| AppendError::InvalidRecord(why.into());
-    if records.is_empty() {
-        return Err(refuse("there is no record batch for the partition").into());
-    }
-    match BatchHeader::parse(records) {
-        Ok(header) if header.size_bytes() < records.len() => {
-            Err(refuse("there is more than one record batch for the partition").into())
-        }
-        // Whatever else is wrong with it, the log finds and names.
-        _ => Ok(()),
-    }
-}
-
 fn count_error(broker: &Broker, traffic: &Traffic, error: &ReplicaError) {
     broker.metrics.requests.failed(ApiKey::Produce, error.code());
     if !error.is_misdirected() {
@@ -229,38 +216,6 @@ fn fill_error(answer: &mut PartitionProduceResponse, error: &ReplicaError) {
     answer.log_append_time_ms = -1;
     answer.log_start_offset = -1;
     answer.error_message = Some(Str::from(error.to_string()));
-}
-
-/// The records of a batch that had to have keys and have none.
-fn keys_missing(error: &ReplicaError) -> Option<&[i32]> {
-    let ReplicaError::Append(error) = error else { return None };
-    match &**error {
-        AppendError::KeysMissing(places) => Some(places),
-        _ => None,
-    }
-}
-
-/// Says which records a batch was refused for (KIP-467): a producer tells the others apart. In Kafka's words.
-fn name_records(answer: &mut PartitionProduceResponse, partition: &Partition, places: &[i32]) {
-    let why = format!(
-        "Compacted topic cannot accept message without key in topic partition {}",
-        partition.id
-    );
-    let shown = places.iter().take(3);
-    let shown: Vec<String> =
-        shown.map(|place| format!("RecordError(batchIndex={place}, message='{why}')")).collect();
-    answer.error_message = Some(Str::from(format!(
-        "One or more records have been rejected due to {} record errors in total, and only showing the \
-         first three errors at most: [{}]",
-        places.len(),
-        shown.join(", ")
-    )));
-    let why = Str::from(why);
-    let named = places.iter().map(|place| BatchIndexAndErrorMessage {
-        batch_index: *place,
-        batch_index_error_message: Some(why.clone()),
-    });
-    answer.record_errors = named.collect();
 }
 
 /// KIP-951: who was asked in vain learns the leader without another request.

@@ -53,13 +53,47 @@ impl Controllers {
         }
     }
 
+    /// The controller that `endpoint` belongs to, if `found` responded there but is known to have
+    /// another endpoint. A bootstrap address that no controller advertises may lead to any of them.
+    fn expected_instead(
+        &self,
+        image: &ClusterImage,
+        endpoint: &str,
+        found: ControllerId,
+    ) -> Option<ControllerId> {
+        let mut own = self.known(image).filter(|(id, _)| *id == found).peekable();
+        if own.peek().is_none() || own.any(|(_, it)| it == endpoint) {
+            return None;
+        }
+        self.known(image).find(|(_, it)| *it == endpoint).map(|(id, _)| id)
+    }
+
+    /// Closes the connection if it reached the wrong controller.
+    fn verify(&mut self, image: &ClusterImage, mut answer: Answer) -> Answer {
+        let Ok((_, reply)) = &answer.said else { return answer };
+        self.hear(&reply.members);
+        let (endpoint, found) = (&answer.endpoint, reply.answered_by);
+        if let Some(expected) = self.expected_instead(image, endpoint, found) {
+            let problem = format!("{endpoint} leads to controller {found}, not {expected}");
+            answer.said = Err(Silence::WrongNode(problem));
+        }
+        answer
+    }
+
     /// host:port of every controller.
     pub(super) fn endpoints(&self, image: &ClusterImage) -> BTreeSet<String> {
+        self.configured.iter().chain(self.known(image).map(|(_, it)| it)).cloned().collect()
+    }
+
+    /// The endpoints whose controller id is known.
+    fn known<'a>(
+        &'a self,
+        image: &'a ClusterImage,
+    ) -> impl Iterator<Item = (ControllerId, &'a String)> {
         let registered = image.controllers.values().map(|it| (it.id, &it.endpoint));
         let heard = self.heard.iter().map(|(id, endpoint)| (*id, endpoint));
         let reached = registered.chain(heard);
-        let reached = reached.map(|(id, endpoint)| self.mapped.get(&id).unwrap_or(endpoint));
-        self.configured.iter().chain(reached).cloned().collect()
+        reached.map(|(id, endpoint)| (id, self.mapped.get(&id).unwrap_or(endpoint)))
     }
 }
 
@@ -67,6 +101,8 @@ impl Controllers {
 enum Silence {
     /// It does not take this broker for a member of its cluster.
     Refused(String),
+    /// The endpoint led to another controller of this cluster.
+    WrongNode(String),
     /// Perhaps later.
     Unknown(String),
 }
@@ -139,6 +175,7 @@ pub(super) async fn find_active(
     let mut asked = JoinSet::new();
     let mut tries: BTreeMap<String, u32> = BTreeMap::new();
     let mut refusals = BTreeSet::new();
+    let mut logged = BTreeSet::new();
     let mut answers = 0;
     loop {
         for endpoint in controllers.endpoints(received.image()) {
@@ -152,6 +189,13 @@ pub(super) async fn find_active(
         };
         // A task that panicked has said so; the others go on.
         let Ok(answer) = answer else { continue };
+        let answer = controllers.verify(received.image(), answer);
+        if let Err(Silence::WrongNode(problem) | Silence::Refused(problem)) = &answer.said {
+            resolver::forget(&answer.endpoint);
+            if logged.insert(answer.endpoint.clone()) {
+                tracing::warn!("{problem}; closing the connection and resolving the address again");
+            }
+        }
         if let Ok((client, reply)) = &answer.said {
             options.offers.notice(reply, client, known);
         }
@@ -159,12 +203,11 @@ pub(super) async fn find_active(
         let problem = match answer.said {
             Ok((client, _)) if is_active => return Ok((answer.endpoint, client)),
             Ok((_, reply)) => {
-                controllers.hear(&reply.members);
                 rejection.note(&reply);
                 refusals.remove(&answer.endpoint);
                 format!("{} is not active", answer.endpoint)
             }
-            Err(Silence::Unknown(problem)) => problem,
+            Err(Silence::Unknown(problem) | Silence::WrongNode(problem)) => problem,
             Err(Silence::Refused(refusal)) => {
                 refusals.insert(answer.endpoint.clone());
                 refusal
@@ -225,6 +268,11 @@ mod tests {
         controllers.hear(&[member(3, "c:3"), member(4, "")]);
         let found = controllers.endpoints(&image);
         assert_eq!(found, ["a:1", "b:2", "proxy:3"].map(String::from).into());
+        let expected = |endpoint, found| controllers.expected_instead(&image, endpoint, found);
+        assert_eq!((expected("b:2", 3), expected("proxy:3", 2)), (Some(2), Some(3)));
+        assert_eq!(expected("b:2", 2), None);
+        assert_eq!(expected("a:1", 2), None, "a bootstrap address");
+        assert_eq!(expected("b:2", 5), None, "a replacement at the same address");
         controllers.hear(&(10..200).map(|id| member(id, "x:1")).collect::<Vec<_>>());
         assert_eq!(controllers.heard.len(), HEARD_MAX);
     }

@@ -111,9 +111,12 @@ impl From<AppendError> for ReplicaError {
 fn append_code(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::CorruptMessage(_) => ErrorCode::CorruptMessage,
-        AppendError::InvalidRecord(_) | AppendError::KeysMissing(_) => ErrorCode::InvalidRecord,
+        AppendError::Records(errors) if errors.has_invalid_timestamp => ErrorCode::InvalidTimestamp,
+        AppendError::InvalidRecord(_)
+        | AppendError::Records(_)
+        | AppendError::DecompressedTooLarge { .. } => ErrorCode::InvalidRecord,
         AppendError::MessageTooLarge { .. } => ErrorCode::MessageTooLarge,
-        AppendError::InvalidTimestamp(_) => ErrorCode::InvalidTimestamp,
+        AppendError::Decompression(_) => ErrorCode::UnknownServerError,
         AppendError::OutOfOrderSequence(_) => ErrorCode::OutOfOrderSequenceNumber,
         AppendError::InvalidProducerEpoch(_) => ErrorCode::InvalidProducerEpoch,
         AppendError::UnsupportedForMessageFormat(_) => ErrorCode::UnsupportedForMessageFormat,

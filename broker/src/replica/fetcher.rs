@@ -28,6 +28,7 @@ use crate::peer::{PeerConnection, PeerError, PeerOptions};
 const FETCH_VERSION: i16 = 17;
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(500);
+const WRONG_PEER_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// A disk that took no records may be full. Until there is space, everything that is fetched for it is thrown away.
 const DISK_REST: Duration = Duration::from_secs(2);
 /// A leader that answers nothing for this long beyond the poll's wait is given up.
@@ -190,6 +191,7 @@ impl Fetcher {
 
     async fn run(mut self) {
         let mut pause = RETRY_MIN;
+        let mut next_warning = Instant::now();
         loop {
             while self.following.is_empty() {
                 match self.changes.recv().await {
@@ -211,6 +213,10 @@ impl Fetcher {
                             tracing::info!("fetching from broker {}: {error}", self.leader);
                         }
                     }
+                }
+                Err(error @ PeerError::WrongPeer { .. }) if Instant::now() >= next_warning => {
+                    next_warning = Instant::now() + WRONG_PEER_LOG_INTERVAL;
+                    tracing::warn!("cannot fetch from broker {}: {error}", self.leader);
                 }
                 Err(error) => {
                     tracing::debug!("connecting to broker {}: {error}", self.leader);

@@ -84,6 +84,7 @@ fn resolve(broker: &Settings, image: &ClusterImage, topic: &str) -> TopicConfig 
             CompressionType::Lz4 => Some(Codec::Lz4),
             CompressionType::Zstd => Some(Codec::Zstd),
         },
+        validate_compressed_records: broker.bool("janus.produce.validate.compressed.records"),
         producer_id_expiration_ms: i64::from(broker.i32("producer.id.expiration.ms")),
     };
     TopicConfig { log, min_isr: topic.min_insync_replicas.max(1) as usize }

@@ -17,7 +17,7 @@ use crate::control::{
     Controllers, Membership, MetadataCheckpoint, Registration, Session, SessionOptions, Update,
 };
 use crate::groups::{self, Groups};
-use crate::limits::{ISR_QUEUE, OPEN_FILES, TAIL_CACHE_BYTES};
+use crate::limits::{Descriptors, ISR_QUEUE, TAIL_CACHE_BYTES};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::peer::PeerOptions;
@@ -37,6 +37,7 @@ pub(super) struct Assembly {
     pub(super) isr_changes: IsrChanges,
     pub(super) maintenance: Maintenance,
     pub(super) cleaner: Cleaner,
+    pub(super) peer: PeerOptions,
 }
 
 /// Nothing runs yet. `advertised`: where others reach this broker.
@@ -82,13 +83,14 @@ pub(super) fn assemble(
     let (leadership_changes, leaderships) = mpsc::unbounded_channel();
     let peer = PeerOptions {
         me,
+        cluster_id: cluster_id.clone(),
         inter_broker_listener: listeners.inter_broker.clone(),
         token,
         addresses: settings.peer_addresses(),
     };
     let replicas = Arc::new(Replicas::new(
         replicas_options(&settings, directories, metrics.clone()),
-        Fetchers::new(fetcher_options(&settings, peer, &membership)),
+        Fetchers::new(fetcher_options(&settings, peer.clone(), &membership)),
         isr_wanted.clone(),
         leadership_changes,
     ));
@@ -113,6 +115,7 @@ pub(super) fn assemble(
         checkpoint,
         updates,
         leaderships,
+        peer,
         isr_changes: IsrChanges {
             options: IsrOptions {
                 me,
@@ -158,7 +161,7 @@ fn replicas_options(
         me: settings.node_id(),
         settings: settings.clone(),
         directories,
-        shared: Shared::new(TAIL_CACHE_BYTES, OPEN_FILES),
+        shared: Shared::new(TAIL_CACHE_BYTES, Descriptors::of_process().segment_files),
         disks: Arc::new(disks),
         metrics,
     }

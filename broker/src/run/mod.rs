@@ -2,6 +2,7 @@
 
 mod applier;
 mod assembly;
+mod message_format;
 mod ports;
 mod reporter;
 mod storage;
@@ -12,7 +13,6 @@ use std::time::Duration;
 use config::Server;
 use metadata::features::Build;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::Semaphore;
 
 use self::applier::Applier;
 use self::assembly::{Assembly, assemble};
@@ -22,7 +22,7 @@ use crate::blocking::{self, Unhindered};
 use crate::broker::Broker;
 use crate::control::Intent;
 use crate::observer::Observer;
-use crate::server::{self, Bound};
+use crate::server::{self, Bound, ConnectionQuota};
 
 /// How long a stopping broker waits for its leaderships to be moved away.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -70,6 +70,7 @@ pub async fn run(
         .map_err(|error| failed(format!("start the metadata thread: {error}")))?;
     tokio::spawn(broker.groups.clone().run(leaderships));
     tokio::spawn(assembly.isr_changes.run());
+    tokio::spawn(crate::peer::prefetch_addresses(assembly.peer, broker.membership.images.clone()));
     let maintenance = tokio::spawn(assembly.maintenance.run());
     let cleaner = tokio::spawn(assembly.cleaner.run());
     tokio::spawn(assembly.checkpoint.clone().run(broker.membership.images.clone()));
@@ -109,9 +110,7 @@ pub async fn run(
 /// without metadata so that `janus status` can report it.
 fn serve(listeners: Vec<Bound>, broker: &Arc<Broker>) {
     let connections_max = broker.settings.i32("max.connections").max(1) as usize;
-    let connections_max = connections_max.min(Semaphore::MAX_PERMITS);
-    // Clients of other listeners that take all connections must not keep the other brokers out.
-    let [of_clients, of_brokers] = [(); 2].map(|()| Arc::new(Semaphore::new(connections_max)));
+    let (of_clients, of_brokers) = ConnectionQuota::for_clients_and_brokers(connections_max);
     for listener in listeners {
         tracing::info!("listening on {} ({})", listener.address, listener.name);
         let for_brokers = *listener.name == *broker.options.inter_broker_listener;

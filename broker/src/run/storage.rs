@@ -31,6 +31,7 @@ impl Storage {
         for path in settings.log_dirs() {
             let open =
                 directory::open(&path, settings.node_id(), cluster_id).map_err(configuration)?;
+            super::message_format::check(&path)?;
             cluster_id = Some(open.cluster_id);
             directories.push(LogDirectory::read(path, open.directory_id).map_err(failed)?);
             locks.push(open);

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
 
 use super::connection::Connection;
+use super::quota::ConnectionQuota;
 use super::transport::Transport;
 use crate::api::Caller;
 use crate::broker::Broker;
@@ -33,11 +33,11 @@ pub async fn bind(name: &str, addresses: &[SocketAddr]) -> io::Result<Bound> {
 }
 
 /// Accepts until the task is dropped. Connections beyond the limit wait in the kernel's queue.
-pub async fn serve(bound: Bound, broker: Arc<Broker>, connections: Arc<Semaphore>) {
+pub async fn serve(bound: Bound, broker: Arc<Broker>, connections: ConnectionQuota) {
     let Bound { name, listener, .. } = bound;
     let counted = broker.metrics.listener(&name);
     loop {
-        let permit = connections.clone().acquire_owned().await.expect("never closed");
+        let permit = connections.acquire().await;
         let (stream, address) = match listener.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {

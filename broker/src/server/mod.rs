@@ -3,6 +3,8 @@
 mod connection;
 mod frames;
 mod listener;
+mod quota;
 mod transport;
 
 pub use listener::{Bound, bind, serve};
+pub use quota::ConnectionQuota;

@@ -32,6 +32,10 @@ table! {
     /// Idle time after which a partition is flushed to disk, so that it does not need log recovery
     /// at the next startup.
     "janus.log.rest.ms": long = "15000", at_least(0), broker;
+    /// Whether the leader decompresses produced batches to validate every record. If false, it trusts the
+    /// header of a compressed batch, so a faulty producer can store records that consumers cannot read or
+    /// that retention deletes early.
+    "janus.produce.validate.compressed.records": boolean = "true", broker;
     /// Directory for server log files. If not set, the server logs to stderr.
     "janus.log.dir": string, both;
     /// Size at which the server log file is rotated.

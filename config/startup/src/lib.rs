@@ -1,9 +1,11 @@
-//! What both servers do first: parse the command line, load the configuration and start logging.
+//! What both servers do first: parse the command line, load the configuration, start logging and
+//! raise the open file limit.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use config::{Role, Server, Settings};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use telemetry::{LogFormat, Logging};
 
 /// The arguments that both servers take.
@@ -28,7 +30,16 @@ impl ServerArguments {
             eprintln!("cannot open the log in janus.log.dir: {error}");
             ExitCode::FAILURE
         })?;
+        raise_open_file_limit();
         Ok(server)
+    }
+}
+
+/// Raises the soft limit to the hard limit, as the JVM does for Kafka.
+fn raise_open_file_limit() {
+    let limit = getrlimit(Resource::Nofile);
+    if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
+        tracing::warn!("cannot raise the open file limit: {error}");
     }
 }
 

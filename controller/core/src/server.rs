@@ -74,7 +74,9 @@ pub async fn serve(
 /// Accepted connections. While the limit is reached nothing is accepted: clients wait in the
 /// kernel's backlog, and time out there. A failed `accept` must not end the server.
 fn incoming(listener: TcpListener) -> impl Stream<Item = io::Result<Limited>> {
-    let state = (listener, Arc::new(Semaphore::new(CONNECTIONS_MAX)));
+    // The other half of the descriptors is for the metadata store and outgoing connections.
+    let share = procinfo::open_file_limit().map_or(usize::MAX, |limit| limit / 2);
+    let state = (listener, Arc::new(Semaphore::new(CONNECTIONS_MAX.min(share))));
     stream::unfold(state, |(listener, permits)| async move {
         let permit = permits.clone().acquire_owned().await.ok()?;
         loop {

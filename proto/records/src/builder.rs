@@ -1,13 +1,14 @@
 //! Building a batch from records: for coordinators, tools, and the log cleaner.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use crate::header::{
-    CONTROL_BIT, DELETE_HORIZON_BIT, HEADER_BYTES, LOG_OVERHEAD_BYTES, NO_PARTITION_LEADER_EPOCH,
-    NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP, TIMESTAMP_TYPE_BIT,
-    TRANSACTIONAL_BIT, write_crc,
+    ATTRIBUTES_AT, CODEC_MASK, CONTROL_BIT, DELETE_HORIZON_BIT, HEADER_BYTES, LOG_OVERHEAD_BYTES,
+    NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
+    TIMESTAMP_TYPE_BIT, TRANSACTIONAL_BIT, write_crc,
 };
-use crate::{BatchError, BatchHeader, Codec, Record, TimestampType, compress};
+use crate::record::{length, read_varint, read_varlong};
+use crate::{BatchError, BatchHeader, Codec, Record, TimestampType, compress, decompress};
 
 /// Collects records and encodes them as one batch. Set the public fields as needed, push records in
 /// the order of their offsets, then build.
@@ -185,6 +186,37 @@ impl BatchBuilder {
             | bit(self.is_control, CONTROL_BIT)
             | bit(self.delete_horizon_ms.is_some(), DELETE_HORIZON_BIT)
     }
+}
+
+/// Copies a produced batch with another codec and with consecutive offset deltas. Its records may
+/// decompress to `limit_bytes`.
+pub fn rewrite(batch: &Bytes, codec: Codec, limit_bytes: usize) -> Result<Bytes, BatchError> {
+    let header = BatchHeader::parse_produced(batch)?;
+    let payload = batch.slice(HEADER_BYTES..header.size_bytes());
+    let mut source = decompress(header.codec()?, &payload, limit_bytes)?;
+    let mut records = BytesMut::with_capacity(source.len());
+    let mut prefix = BytesMut::new();
+    for offset_delta in 0..header.records_count {
+        let length = length(read_varint(&mut source)?, &source, "record")?;
+        let mut body = source.split_to(length);
+        prefix.clear();
+        prefix
+            .put_u8(body.try_get_u8().map_err(|_| BatchError::Invalid("an empty record".into()))?);
+        put_varlong(&mut prefix, read_varlong(&mut body)?);
+        read_varint(&mut body)?;
+        put_varlong(&mut prefix, offset_delta.into());
+        put_varlong(&mut records, (prefix.len() + body.len()) as i64);
+        records.put_slice(&prefix);
+        records.put_slice(&body);
+    }
+    drop(source);
+    let mut copy = [&batch[..HEADER_BYTES], &compress(codec, &records)].concat();
+    let batch_length = i32::try_from(copy.len() - LOG_OVERHEAD_BYTES)
+        .map_err(|_| BatchError::TooLarge { limit_bytes: i32::MAX as usize })?;
+    (&mut copy[8..LOG_OVERHEAD_BYTES]).put_i32(batch_length);
+    (&mut copy[ATTRIBUTES_AT..]).put_i16(header.attributes & !CODEC_MASK | i16::from(codec.id()));
+    write_crc(&mut copy);
+    Ok(copy.into())
 }
 
 fn put_nullable(buffer: &mut BytesMut, bytes: Option<&[u8]>) {

@@ -125,14 +125,14 @@ fn read_to_limit(stream: impl Read, limit_bytes: usize) -> io::Result<Result<Byt
 
 /// Snappy as the Java library of Xerial frames it: a magic, two versions, then blocks of raw snappy
 /// with their lengths. Some clients send one raw block without the frame: read, never written.
-mod xerial {
+pub(crate) mod xerial {
     use super::*;
 
-    const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
+    pub(crate) const MAGIC: &[u8; 8] = b"\x82SNAPPY\0";
     const HEADER_BYTES: usize = MAGIC.len() + 8;
     const BLOCK_BYTES: usize = 32 * 1024;
     /// A copy of 64 bytes takes 3: no valid block inflates further.
-    const RATIO_MAX: usize = 22;
+    pub(crate) const RATIO_MAX: usize = 22;
 
     pub(super) fn compress(records: &[u8]) -> Bytes {
         let mut framed = BytesMut::with_capacity(HEADER_BYTES + records.len() / 2);

@@ -30,10 +30,10 @@ pub const NO_PARTITION_LEADER_EPOCH: i32 = -1;
 
 const MAGIC_AT: usize = 16;
 const CRC_AT: usize = 17;
-const ATTRIBUTES_AT: usize = 21;
+pub(crate) const ATTRIBUTES_AT: usize = 21;
 const MAX_TIMESTAMP_AT: usize = 35;
 
-const CODEC_MASK: i16 = 0x07;
+pub(crate) const CODEC_MASK: i16 = 0x07;
 pub(crate) const TIMESTAMP_TYPE_BIT: i16 = 0x08;
 pub(crate) const TRANSACTIONAL_BIT: i16 = 0x10;
 pub(crate) const CONTROL_BIT: i16 = 0x20;
@@ -77,6 +77,25 @@ impl BatchHeader {
     /// Reads a header from the first bytes of `bytes` and checks what needs no other bytes: magic,
     /// length, offsets and counts. The batch itself may be longer than `bytes`.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
+        let header = Self::read(bytes)?;
+        header.check_structure()?;
+        Ok(header)
+    }
+
+    /// Reads the header of a produced batch and checks it against the whole batch. Unlike in
+    /// [`Self::parse`], impossible offsets and counts under a matching CRC are invalid rather than
+    /// corrupt: the producer must not retry.
+    pub fn parse_produced(bytes: &[u8]) -> Result<Self, BatchError> {
+        let header = Self::read(bytes)?;
+        header.validate_produced(bytes)?;
+        match header.base_offset {
+            0 => Ok(header),
+            other => Err(BatchError::Invalid(format!("the base offset must be 0, not {other}"))),
+        }
+    }
+
+    /// Checks magic and length only.
+    fn read(bytes: &[u8]) -> Result<Self, BatchError> {
         if let Some(&magic) = bytes.get(MAGIC_AT) {
             match magic as i8 {
                 2 => (),
@@ -101,15 +120,15 @@ impl BatchHeader {
             base_sequence: i32::from_be_bytes(array(bytes, 53)),
             records_count: i32::from_be_bytes(array(bytes, 57)),
         };
-        header.check_structure()?;
+        if header.batch_length < (HEADER_BYTES - LOG_OVERHEAD_BYTES) as i32 {
+            let length = header.batch_length;
+            return Err(BatchError::Corrupt(format!("batch length {length} is below 49")));
+        }
         Ok(header)
     }
 
     fn check_structure(&self) -> Result<(), BatchError> {
         let corrupt = |what: String| Err(BatchError::Corrupt(what));
-        if self.batch_length < (HEADER_BYTES - LOG_OVERHEAD_BYTES) as i32 {
-            return corrupt(format!("batch length {} is below 49", self.batch_length));
-        }
         if !(0..=i64::MAX - (1 << 32)).contains(&self.base_offset) {
             return corrupt(format!("base offset {}", self.base_offset));
         }
@@ -200,8 +219,8 @@ impl BatchHeader {
         self.check_crc(batch)?;
         self.codec()?;
         let invalid = |what: String| Err(BatchError::Invalid(what));
-        if self.records_count == 0 {
-            return invalid("it has no records".into());
+        if self.records_count <= 0 {
+            return invalid(format!("it declares {} records", self.records_count));
         }
         if self.records_count - 1 != self.last_offset_delta {
             return invalid(format!(
@@ -215,11 +234,8 @@ impl BatchHeader {
                 self.producer_id, self.producer_epoch, self.base_sequence
             ));
         }
-        if self.base_timestamp < NO_TIMESTAMP || self.max_timestamp < NO_TIMESTAMP {
-            return invalid(format!(
-                "negative timestamps {} and {}",
-                self.base_timestamp, self.max_timestamp
-            ));
+        if self.is_control() {
+            return invalid("clients may not write control records".into());
         }
         Ok(())
     }

@@ -3,15 +3,15 @@
 //! ```text
 //!  Produce / Fetch / .log file
 //!     bytes --> batches()        one (range, BatchHeader) per batch: lengths, magic, structure
-//!                 |--> BatchHeader::validate_produced()   CRC, counts, codec: what a leader demands
+//!                 |--> scan_records()                     checks every record, without allocating
 //!                 |--> set_base_offset(), ...             patches the header in place
 //!                 '--> RecordIter    opens a batch, with a limit on what it may inflate to
 //!     BatchBuilder --> bytes         for coordinators, tools and the log cleaner
 //! ```
 //!
-//! Read `header`, `record`, `compression`, `builder`, in this order. A batch is opaque to the data
-//! path: its header is read and patched, its records are not. Whoever opens one says how many bytes
-//! the records may take, since a kilobyte can declare gigabytes.
+//! Read `header`, `record`, `compression`, `builder`, then `scan` and `stream`, which a leader uses
+//! to validate produced batches. Every function that decompresses takes a limit, since a kilobyte
+//! can expand to gigabytes.
 //!
 //! What this does not do: the formats v0 and v1 (Kafka 4 does not accept them either, KIP-724), and
 //! any decision about where a batch goes.
@@ -19,9 +19,13 @@
 mod builder;
 mod compression;
 mod header;
+mod legacy;
+mod lz4;
 mod record;
+mod scan;
+mod stream;
 
-pub use builder::BatchBuilder;
+pub use builder::{BatchBuilder, rewrite};
 pub use compression::{Codec, compress, decompress};
 pub use header::{
     BatchHeader, Batches, HEADER_BYTES, LOG_OVERHEAD_BYTES, NO_PARTITION_LEADER_EPOCH,
@@ -29,7 +33,9 @@ pub use header::{
     max_timestamp, next_sequence, set_base_offset, set_log_append_time, set_max_timestamp,
     set_partition_leader_epoch,
 };
+pub use legacy::LegacyHeader;
 pub use record::{ControlRecord, Record, RecordIter};
+pub use scan::{RecordSummary, scan_records};
 
 /// Why bytes are not the batches they should be. Variants by what the reader does about it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -46,6 +52,10 @@ pub enum BatchError {
     /// Undamaged, but not allowed: sending it again does not help. `INVALID_RECORD`.
     #[error("invalid record batch: {0}")]
     Invalid(String),
+    /// The CRC matches, but consumers could not decompress the records. Kafka responds with
+    /// `UNKNOWN_SERVER_ERROR`.
+    #[error("cannot decompress the {codec} record batch: {reason}")]
+    Decompression { codec: Codec, reason: String },
     /// A codec that no Kafka version defines. `UNSUPPORTED_COMPRESSION_TYPE`.
     #[error("unknown compression codec {0}")]
     UnsupportedCompression(u8),

@@ -151,19 +151,19 @@ fn read_nullable(body: &mut Bytes, what: &str) -> Result<Option<Bytes>, BatchErr
     }
 }
 
-fn length(declared: i32, rest: &Bytes, what: &str) -> Result<usize, BatchError> {
+pub(crate) fn length(declared: i32, rest: &Bytes, what: &str) -> Result<usize, BatchError> {
     usize::try_from(declared).ok().filter(|length| *length <= rest.len()).ok_or_else(|| {
         BatchError::Corrupt(format!("a {what} of {declared} bytes, {} are left", rest.len()))
     })
 }
 
-fn read_varint(rest: &mut Bytes) -> Result<i32, BatchError> {
+pub(crate) fn read_varint(rest: &mut Bytes) -> Result<i32, BatchError> {
     let zigzag = read_unsigned(rest, 5)?;
     let zigzag = u32::try_from(zigzag).map_err(|_| corrupt("a varint exceeds 32 bits"))?;
     Ok((zigzag >> 1) as i32 ^ -((zigzag & 1) as i32))
 }
 
-fn read_varlong(rest: &mut Bytes) -> Result<i64, BatchError> {
+pub(crate) fn read_varlong(rest: &mut Bytes) -> Result<i64, BatchError> {
     let zigzag = read_unsigned(rest, 10)?;
     Ok((zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
 }

@@ -7,6 +7,11 @@ use procfs::{CpuInfo, Current, CurrentSI, KernelStats, LoadAverage, Meminfo};
 
 pub use procfs::ticks_per_second;
 
+/// The soft limit on open files of this process; `None` if there is none.
+pub fn open_file_limit() -> Option<usize> {
+    rustix::process::getrlimit(rustix::process::Resource::Nofile).current?.try_into().ok()
+}
+
 /// The state and resource usage of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessStat {

@@ -303,13 +303,11 @@ fn bombs_do_not_go_off(cluster: &Cluster) {
         bomb.len() >> 10,
         BOMB_BYTES >> 20
     ));
-    // A compacted topic needs a look at the keys.
     let mut stream = connect_to_leader(cluster, "compacted");
     let error = produce(&mut stream, "compacted", bomb.clone());
     assert!(error != ErrorCode::None, "a bomb was accepted by a compacted topic");
-    // Elsewhere a batch is opaque until somebody asks for an offset by time.
     let mut stream = connect_to_leader(cluster, "plain");
-    produce(&mut stream, "plain", bomb);
+    assert_eq!(produce(&mut stream, "plain", bomb), ErrorCode::InvalidRecord);
     let partition =
         ListOffsetsPartition { partition_index: 0, timestamp: 500, ..Default::default() };
     let topic = ListOffsetsTopic { name: Str::from("plain"), partitions: vec![partition] };

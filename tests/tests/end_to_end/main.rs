@@ -2,6 +2,7 @@
 
 mod answers;
 mod apache;
+mod batches;
 mod bench;
 mod big_file;
 mod clients;
@@ -11,6 +12,7 @@ mod console;
 mod console_scale;
 mod day;
 mod disks;
+mod environment;
 mod gaps;
 mod groups;
 mod hostile;

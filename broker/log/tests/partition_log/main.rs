@@ -3,6 +3,7 @@
 mod append_and_read;
 mod compaction;
 mod dump_log;
+mod environment;
 mod kafka_directories;
 mod model;
 mod producers;
@@ -10,3 +11,4 @@ mod recovery;
 mod refusals;
 mod retention;
 mod support;
+mod validation;

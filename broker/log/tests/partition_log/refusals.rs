@@ -1,7 +1,7 @@
 //! What a leader refuses, and what it changes in what it accepts.
 
 use bytes::Bytes;
-use partition_log::{AppendError, LogConfig};
+use partition_log::{AppendError, LogConfig, RecordError};
 use records::{BatchBuilder, Codec, TimestampType};
 
 use crate::support::{Fixture, batch, headers, keyed, produced, read_all};
@@ -53,12 +53,10 @@ fn damaged_and_ill_formed_batches_are_refused() {
 
 #[test]
 fn transactional_and_control_batches_of_clients_are_refused() {
-    for record_set in
-        [with(|builder| builder.is_transactional = true), with(|builder| builder.is_control = true)]
-    {
-        let refused = append(LogConfig::KAFKA, record_set, 0);
-        assert!(matches!(refused, Err(AppendError::NotTransactional)));
-    }
+    let rejected = append(LogConfig::KAFKA, with(|builder| builder.is_transactional = true), 0);
+    assert!(matches!(rejected, Err(AppendError::NotTransactional)));
+    let rejected = append(LogConfig::KAFKA, with(|builder| builder.is_control = true), 0);
+    assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 }
 
 #[test]
@@ -79,13 +77,15 @@ fn timestamps_out_of_range_are_refused() {
         let appended = append(config.clone(), with(|_| ()), now_ms);
         match appended {
             Ok(_) => assert!(accepted, "accepted at {now_ms}"),
-            Err(AppendError::InvalidTimestamp(_)) => assert!(!accepted, "refused at {now_ms}"),
+            Err(AppendError::Records(it)) if it.has_invalid_timestamp => {
+                assert!(!accepted, "refused at {now_ms}")
+            }
             Err(other) => panic!("{other}"),
         }
     }
     let stamped = with(|builder| builder.timestamp_type = TimestampType::LogAppendTime);
     let refused = append(LogConfig::KAFKA, stamped, 1000);
-    assert!(matches!(refused, Err(AppendError::InvalidTimestamp(_))));
+    assert!(matches!(refused, Err(AppendError::Records(it)) if it.has_invalid_timestamp));
     // Without a timestamp there is nothing to compare.
     let mut none = BatchBuilder::new(0);
     none.push_next(-1, None, None);
@@ -101,7 +101,10 @@ fn a_compacted_topic_demands_keys() {
         builder.push_next(0, Some(b"key"), None);
         builder.push_next(0, None, Some(b"value"));
         let refused = append(config.clone(), builder.build().expect("build"), 0);
-        assert!(matches!(refused, Err(AppendError::KeysMissing(it)) if it == [1]), "{codec}");
+        assert!(
+            matches!(refused, Err(AppendError::Records(it)) if it.listed == [(1, RecordError::MissingKey)]),
+            "{codec}"
+        );
     }
     append(config, keyed(&[(b"key", None)], 0), 0).expect("accepted");
 }
@@ -114,7 +117,7 @@ fn a_compacted_topic_refuses_a_bomb() {
     let value = vec![0; 80 << 20];
     builder.push_next(0, Some(b"key"), Some(&value));
     let refused = append(config, builder.build().expect("build"), 0);
-    assert!(matches!(refused, Err(AppendError::InvalidRecord(_))));
+    assert!(matches!(refused, Err(AppendError::DecompressedTooLarge { .. })));
 }
 
 #[test]

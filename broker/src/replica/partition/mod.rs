@@ -16,6 +16,7 @@ use metadata::{BrokerId, TopicPartition, Uuid};
 use mutants::Mutant;
 use partition_log::{
     Appended, CleanError, Cleaned, Log, LogConfig, Read, ReadError, Removed, StorageError,
+    Validated,
 };
 use replica::{Acknowledgement, Applied, IsrProposal, Moves, Peers, Proposed, Role};
 
@@ -204,15 +205,22 @@ impl Partition {
         applied
     }
 
+    /// The configuration to validate a batch against, if this replica accepts appends.
+    pub fn config_for_append(&self, acks_all: bool) -> Result<LogConfig, ReplicaError> {
+        let state = self.look();
+        state.replica.may_append(acks_all)?;
+        Ok(state.log.as_ref().ok_or_else(gone)?.config().clone())
+    }
+
     /// Appends what a producer sent. With `wait` the completion is told when the whole ISR has it.
     pub fn append(
         &self,
-        record_set: Bytes,
+        record_set: Validated,
         acks_all: bool,
         wait: Option<(&Arc<Completion>, usize)>,
         now_ms: i64,
     ) -> Result<LeaderAppended, ReplicaError> {
-        let bytes = record_set.len();
+        let bytes = record_set.received_bytes();
         let append = || self.lock().append(&self.disks, record_set, acks_all, wait, now_ms);
         let appended = self.disks.wait(append)?;
         self.count(&appended.appended, bytes);
@@ -229,6 +237,7 @@ impl Partition {
         now_ms: i64,
     ) -> Result<LeaderAppended, ReplicaError> {
         let bytes = record_set.len();
+        let record_set = Validated::new(record_set, &self.config_for_append(true)?, now_ms)?;
         let mut state = self.lock();
         if state.replica.leader_epoch() != leader_epoch {
             return Err(ReplicaError::NotLeader);

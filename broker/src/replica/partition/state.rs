@@ -2,8 +2,7 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-use partition_log::{AppendError, Log, LogError, ReadError};
+use partition_log::{AppendError, Log, LogError, ReadError, Validated};
 use replica::{Damage, Effect, Replica};
 
 use super::{LeaderAppended, Offsets, Partition};
@@ -53,7 +52,7 @@ impl State {
     pub(super) fn append(
         &mut self,
         disks: &Disks,
-        record_set: Bytes,
+        record_set: Validated,
         acks_all: bool,
         wait: Option<(&Arc<Completion>, usize)>,
         now_ms: i64,
@@ -68,7 +67,7 @@ impl State {
         }
         let log = self.log.as_mut().ok_or_else(gone)?;
         let appended = log
-            .append_as_leader(record_set, leader_epoch, now_ms)
+            .append_validated(record_set, leader_epoch, now_ms)
             .map_err(|error| append_failed(disks, log, error))?;
         let required = appended.last_offset + 1;
         match wait {

@@ -1,0 +1,49 @@
+//! Finds logs in the message formats v0 and v1, which would otherwise be treated as corrupt.
+
+use std::path::{Path, PathBuf};
+
+use records::LegacyHeader;
+
+use crate::disk::{self, DiskFile, StorageError};
+use crate::shared::segment_path;
+
+/// Kafka's default `socket.request.max.bytes`. A larger size field is taken for corruption.
+const MESSAGE_BYTES_MAX: usize = 100 << 20;
+
+/// A segment with an intact message in an old format.
+#[derive(Debug)]
+pub struct LegacySegment {
+    pub path: PathBuf,
+    pub magic: i8,
+}
+
+/// Checks the oldest message of the log in `directory`, since an upgraded topic has its old formats
+/// at the start. Changes nothing.
+pub fn find_legacy_segment(directory: &Path) -> Result<Option<LegacySegment>, StorageError> {
+    // Saves the listing for most logs of a broker that has very many.
+    if let Ok(file) = DiskFile::open(&segment_path(directory, 0, "log"))
+        && file.len()? > 0
+    {
+        return message_at(&file, 0);
+    }
+    let entries = disk::list(directory)?;
+    let segments = entries.iter().filter(|entry| entry.len > 0 && entry.name.ends_with(".log"));
+    match segments.map(|entry| &entry.name).min() {
+        Some(oldest) => message_at(&DiskFile::open(&directory.join(oldest))?, 0),
+        None => Ok(None),
+    }
+}
+
+/// Checks for an old message at `position`.
+pub(crate) fn message_at(
+    file: &DiskFile,
+    position: u64,
+) -> Result<Option<LegacySegment>, StorageError> {
+    let header = LegacyHeader::parse(&file.read_at(position, LegacyHeader::BYTES)?);
+    let Some(header) = header.filter(|it| it.size_bytes <= MESSAGE_BYTES_MAX) else {
+        return Ok(None);
+    };
+    let is_intact = position + header.size_bytes as u64 <= file.len()?
+        && header.matches(&file.read_at(position, header.size_bytes)?);
+    Ok(is_intact.then(|| LegacySegment { path: file.path().to_owned(), magic: header.magic }))
+}

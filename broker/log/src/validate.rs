@@ -1,0 +1,166 @@
+//! Validation of produced batches, the counterpart of Kafka's `LogValidator`.
+//!
+//! It depends only on the bytes, the topic's configuration and the time, so it runs outside the
+//! partition's lock. The client's bytes are kept unless the topic has its own codec or the offset
+//! deltas are not consecutive.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use records::{BatchHeader, Codec, NO_TIMESTAMP, TimestampType, rewrite, scan_records};
+
+use crate::append_error::{AppendError, RecordError, RecordErrors};
+use crate::config::LogConfig;
+
+/// The position and header of each batch of a record set.
+pub(crate) type Batches = Vec<(Range<usize>, BatchHeader)>;
+
+/// A record set that a leader may append.
+#[derive(Debug)]
+pub struct Validated {
+    pub(crate) record_set: Bytes,
+    /// `max_timestamp` is that of the records. The append corrects the bytes if they differ.
+    pub(crate) batches: Batches,
+    received_bytes: usize,
+}
+
+impl Validated {
+    /// Validates what a producer sent.
+    pub fn new(record_set: Bytes, config: &LogConfig, now_ms: i64) -> Result<Self, AppendError> {
+        let mut budget_bytes = usize::MAX;
+        Self::within(&record_set, config, now_ms, &mut budget_bytes)
+    }
+
+    /// Like [`Self::new`], but subtracts decompressed bytes from `budget_bytes`, and stops early with
+    /// [`AppendError::DecompressedTooLarge`] if that runs out.
+    pub fn within(
+        record_set: &Bytes,
+        config: &LogConfig,
+        now_ms: i64,
+        budget_bytes: &mut usize,
+    ) -> Result<Self, AppendError> {
+        *budget_bytes = config.inflated_bytes_max().min(*budget_bytes);
+        let validator = Validator { config, now_ms };
+        let mut batches = Batches::with_capacity(1);
+        // Started at the first batch that is rewritten.
+        let mut copy: Option<Vec<u8>> = None;
+        let (mut read, mut bytes) = (0, 0);
+        while read < record_set.len() {
+            let rest = record_set.slice(read..);
+            let mut header = validator.header(&rest)?;
+            let size = header.size_bytes();
+            if let Some(codec) = validator.records(&mut header, &rest, budget_bytes)? {
+                let batch = rewrite(&rest, codec, config.inflated_bytes_max())?;
+                validator.size(batch.len())?;
+                let max_timestamp = header.max_timestamp;
+                header = BatchHeader { max_timestamp, ..BatchHeader::parse(&batch)? };
+                copy.get_or_insert_with(|| record_set[..read].to_vec()).extend_from_slice(&batch);
+            } else if let Some(copy) = &mut copy {
+                copy.extend_from_slice(&rest[..size]);
+            }
+            batches.push((bytes..bytes + header.size_bytes(), header));
+            read += size;
+            bytes += header.size_bytes();
+        }
+        if batches.is_empty() {
+            return Err(AppendError::InvalidRecord("the record set has no batch".into()));
+        }
+        let bytes_max = config.segment_bytes as usize;
+        if bytes > bytes_max {
+            return Err(AppendError::RecordListTooLarge { bytes, bytes_max });
+        }
+        Ok(Self {
+            record_set: copy.map_or_else(|| record_set.clone(), Bytes::from),
+            batches,
+            received_bytes: read,
+        })
+    }
+
+    /// The size of what the producer sent.
+    pub fn received_bytes(&self) -> usize {
+        self.received_bytes
+    }
+}
+
+struct Validator<'a> {
+    config: &'a LogConfig,
+    now_ms: i64,
+}
+
+impl Validator<'_> {
+    fn header(&self, batch: &[u8]) -> Result<BatchHeader, AppendError> {
+        let header = BatchHeader::parse_produced(batch)?;
+        self.size(header.size_bytes())?;
+        if header.is_transactional() {
+            return Err(AppendError::NotTransactional);
+        }
+        Ok(header)
+    }
+
+    fn size(&self, bytes: usize) -> Result<(), AppendError> {
+        let bytes_max = self.config.max_message_bytes as usize;
+        if bytes > bytes_max {
+            return Err(AppendError::MessageTooLarge { bytes, bytes_max });
+        }
+        Ok(())
+    }
+
+    /// Checks the records and corrects `header.max_timestamp`. Returns the target codec if the batch
+    /// must be rewritten.
+    fn records(
+        &self,
+        header: &mut BatchHeader,
+        batch: &Bytes,
+        budget_bytes: &mut usize,
+    ) -> Result<Option<Codec>, AppendError> {
+        let source = header.codec()?;
+        let target = self.config.compression.unwrap_or(source);
+        let mut must_rewrite = source != target;
+        if source != Codec::None && !must_rewrite && self.trusts(header) {
+            return Ok(None);
+        }
+        let timestamp_type = header.timestamp_type();
+        let mut max_timestamp = NO_TIMESTAMP;
+        let mut errors = RecordErrors::default();
+        scan_records(header, batch, budget_bytes, |record| {
+            max_timestamp = max_timestamp.max(record.timestamp);
+            must_rewrite |= record.offset_delta != record.index;
+            if self.config.compact && !record.has_key {
+                errors.push(record.index, RecordError::MissingKey);
+            } else if let Err(error) = self.timestamp(timestamp_type, record.timestamp) {
+                errors.push(record.index, error);
+            }
+        })?;
+        if errors.total > 0 {
+            return Err(AppendError::Records(errors));
+        }
+        header.max_timestamp = max_timestamp;
+        Ok(must_rewrite.then_some(target))
+    }
+
+    /// Whether a compressed batch is accepted on its header alone.
+    fn trusts(&self, header: &BatchHeader) -> bool {
+        let is_valid = |timestamp| self.timestamp(header.timestamp_type(), timestamp).is_ok();
+        !self.config.validate_compressed_records
+            && !self.config.compact
+            // Sarama before 1.45.1 always sends -1 as the largest timestamp.
+            && header.max_timestamp >= header.base_timestamp
+            && is_valid(header.base_timestamp)
+            && is_valid(header.max_timestamp)
+    }
+
+    fn timestamp(&self, sent_as: TimestampType, timestamp: i64) -> Result<(), RecordError> {
+        if sent_as == TimestampType::LogAppendTime {
+            return Err(RecordError::TimestampType);
+        }
+        if self.config.timestamp_type == TimestampType::LogAppendTime || timestamp == NO_TIMESTAMP {
+            return Ok(());
+        }
+        let earliest = self.now_ms.saturating_sub(self.config.timestamp_before_max_ms);
+        let latest = self.now_ms.saturating_add(self.config.timestamp_after_max_ms);
+        if !(earliest..=latest).contains(&timestamp) {
+            return Err(RecordError::TimestampOutOfRange { timestamp, earliest, latest });
+        }
+        Ok(())
+    }
+}

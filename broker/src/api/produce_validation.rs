@@ -1,0 +1,116 @@
+//! Validates the batches of a Produce request before any partition is locked for the append, and
+//! reports rejected records in the response.
+
+use bytes::Bytes;
+use kafka::Str;
+use kafka::messages::produce::{BatchIndexAndErrorMessage, PartitionProduceResponse};
+use metadata::TopicPartition;
+use partition_log::{AppendError, LogConfig, RecordError, Validated};
+use records::{BatchError, BatchHeader, Codec};
+
+use crate::blocking;
+use crate::replica::ReplicaError;
+
+/// The first Produce version that may carry zstd (KIP-110).
+const ZSTD_VERSION: i16 = 7;
+/// What one request may decompress while the other connections of its thread wait.
+const INLINE_BYTES: usize = 4 << 20;
+/// Record errors in one response. Beyond this, each partition lists only its first.
+const RECORD_ERRORS_MAX: usize = 10_000;
+
+/// The validation of one request.
+pub(super) struct Validator {
+    version: i16,
+    now_ms: i64,
+    /// What is left of [`INLINE_BYTES`].
+    inline_bytes: usize,
+    /// What is left of [`RECORD_ERRORS_MAX`].
+    record_errors: usize,
+}
+
+impl Validator {
+    pub(super) fn new(version: i16, now_ms: i64) -> Self {
+        Self { version, now_ms, inline_bytes: INLINE_BYTES, record_errors: RECORD_ERRORS_MAX }
+    }
+
+    /// Validates the records of one partition.
+    pub(super) fn validate(
+        &mut self,
+        records: Bytes,
+        config: &LogConfig,
+    ) -> Result<Validated, AppendError> {
+        self.check_request_rules(&records)?;
+        let mut result = Validated::within(&records, config, self.now_ms, &mut self.inline_bytes);
+        if matches!(result, Err(AppendError::DecompressedTooLarge { .. })) {
+            // Start again with the topic's limit, after moving the other connections to another thread.
+            self.inline_bytes = 0;
+            result = blocking::in_place(|| Validated::new(records, config, self.now_ms));
+        }
+        if let Err(AppendError::Records(errors)) = &mut result {
+            errors.listed.truncate(self.record_errors.max(1));
+            self.record_errors = self.record_errors.saturating_sub(errors.listed.len());
+        }
+        result
+    }
+
+    /// A request holds exactly one v2 batch per partition, in a codec that its version allows.
+    fn check_request_rules(&self, records: &[u8]) -> Result<(), AppendError> {
+        let invalid = |reason: &str| Err(AppendError::InvalidRecord(reason.into()));
+        match BatchHeader::parse(records) {
+            Ok(header) if self.version < ZSTD_VERSION && header.codec() == Ok(Codec::Zstd) => {
+                let reason = format!("zstd requires Produce version {ZSTD_VERSION} or later");
+                Err(AppendError::UnsupportedCompressionType(BatchError::Invalid(reason)))
+            }
+            Ok(header) if header.size_bytes() < records.len() => {
+                invalid("there is more than one record batch for the partition")
+            }
+            Err(error @ BatchError::UnsupportedFormat(_)) => invalid(&error.to_string()),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Lists the records that caused the rejection (KIP-467), with the messages that Kafka sends.
+pub(super) fn add_record_errors(
+    response: &mut PartitionProduceResponse,
+    partition: &TopicPartition,
+    error: &ReplicaError,
+) {
+    let ReplicaError::Append(error) = error else { return };
+    let AppendError::Records(errors) = &**error else { return };
+    let messages =
+        errors.listed.iter().map(|(index, error)| (*index, message(partition, *index, *error)));
+    if !errors.has_invalid_timestamp {
+        let first = messages.clone().take(3);
+        let first: Vec<String> = first
+            .map(|(index, text)| format!("RecordError(batchIndex={index}, message='{text}')"))
+            .collect();
+        response.error_message = Some(Str::from(format!(
+            "{errors}, and only showing the first three errors at most: [{}]",
+            first.join(", ")
+        )));
+    }
+    response.record_errors = messages
+        .map(|(batch_index, text)| BatchIndexAndErrorMessage {
+            batch_index,
+            batch_index_error_message: Some(Str::from(text)),
+        })
+        .collect();
+}
+
+fn message(partition: &TopicPartition, index: i32, error: RecordError) -> String {
+    match error {
+        RecordError::MissingKey => {
+            format!(
+                "Compacted topic cannot accept message without key in topic partition {partition}"
+            )
+        }
+        RecordError::TimestampOutOfRange { timestamp, earliest, latest } => format!(
+            "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp \
+             should be within [{earliest}, {latest}]"
+        ),
+        RecordError::TimestampType => {
+            "Producer should not set timestamp type to LogAppendTime.".into()
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Rejects a log directory with the message formats v0 or v1, before anything in it is changed.
+
+use std::path::Path;
+
+use partition_log::{LegacySegment, PartitionDirectory, find_legacy_segment};
+
+use super::{RunError, configuration, failed};
+use crate::blocking;
+
+/// Logs that are checked in parallel.
+const THREADS: usize = 4;
+
+pub(super) fn check(log_dir: &Path) -> Result<(), RunError> {
+    let entries = std::fs::read_dir(log_dir)
+        .map_err(|error| failed(format!("cannot list {}: {error}", log_dir.display())))?;
+    let mut names: Vec<String> = entries
+        .filter_map(|entry| entry.ok()?.file_name().into_string().ok())
+        .filter(|name| {
+            matches!(PartitionDirectory::parse(name), Some(PartitionDirectory::Partition { .. }))
+        })
+        .collect();
+    names.sort_unstable();
+    // An unreadable log is reported when it is opened, and does not stop the others.
+    let find = |name: String| find_legacy_segment(&log_dir.join(name)).ok().flatten();
+    let found: Vec<_> = blocking::on_threads(THREADS, names, find).into_iter().flatten().collect();
+    let Some(LegacySegment { path, magic }) = found.first() else { return Ok(()) };
+    Err(configuration(format!(
+        "{} is in message format v{magic}, and Janus supports only v2 (affected partitions in this \
+         log directory: {}); nothing was changed; run Apache Kafka until retention has deleted the \
+         old segments, or copy those topics with a client and delete them",
+        path.display(),
+        found.len()
+    )))
+}
