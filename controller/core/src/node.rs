@@ -19,7 +19,7 @@ use crate::driver::{Driver, Options};
 use crate::features::{Bootstrap, Builds};
 use crate::handover::Handover;
 use crate::heartbeat::Heartbeats;
-use crate::identity::{CheckpointFile, Monitor, StoreGuard};
+use crate::identity::{CheckpointFile, Monitor, StoreGuard, audit};
 use crate::metrics::{Metrics, Observer};
 use crate::peers::Peers;
 use crate::quorum::Quorum;
@@ -176,7 +176,7 @@ impl Node {
             heartbeats: heartbeats.clone(),
             connections,
             publication: publication.clone(),
-            store_guard,
+            store_guard: store_guard.clone(),
             ports: ports.clone(),
             metrics,
             switch: coordination.progress().clone(),
@@ -200,6 +200,7 @@ impl Node {
             never = monitor.maintain() => never,
             never = monitor.follow_leader(&peers, &ports) => never,
             never = ports.run(), if probes => never,
+            never = audit(&*quorum, &publication, &store_guard) => never,
             never = standby.run() => never,
             never = heartbeats.follow() => never,
             never = handover.follow(&heartbeats) => never,

@@ -8,11 +8,12 @@ use std::path::PathBuf;
 
 use cluster::{KafkaCluster, KafkaOptions, KafkaRelease, ServerId};
 use serde_json::Value;
-use tests::{Browser, Mode, eventually, janus, kcat, report, with_cluster_in};
+use tests::{Browser, Cluster, Mode, eventually, janus, kcat, report, with_cluster_in};
 use tokio::runtime::Runtime;
 
 use crate::console::{TEXT, contains, search};
 use crate::console_scale::look_at;
+use crate::store_identity::assert_rejected;
 
 const RECORDS: usize = 3000;
 
@@ -76,6 +77,31 @@ fn the_page_shows_a_cluster_of_apache_kafka() {
 
 #[test]
 fn apache_kafka_goes_on_where_janus_stopped() {
+    migrate_to_kafka(|_| {});
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_janus_resumes_after_apache_kafka_once_the_operator_accepts_its_changes() {
+    migrate_to_kafka(|cluster| {
+        cluster.expect_error("metadata store rejected");
+        for data in (1..=3).map(|id| cluster.log_dir(id)) {
+            fs::rename(data.join("meta.properties.janus"), data.join("meta.properties")).unwrap();
+        }
+        cluster.json("start --no-wait all");
+        assert_rejected(cluster, "edited");
+        cluster.json("mode recover --yes --use controller-101");
+        cluster.wait_until_in_sync();
+        cluster.json("mode switch --to zookeeper");
+        for (topic, records) in [("orders", RECORDS), ("empty", 1), ("from-kafka", 1)] {
+            let read = cluster.kcat(&format!("-C -t {topic} -o beginning -e -q")).success();
+            assert_eq!(read.lines().count(), records, "{topic}");
+        }
+    });
+}
+
+/// Runs Kafka on the data of a stopped cluster, stops it, and calls `afterwards`.
+fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
     with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
         cluster.create_topic("orders", 6, &["retention.ms=86400000"]);
         cluster.create_topic("empty", 3, &[]);
@@ -113,6 +139,7 @@ fn apache_kafka_goes_on_where_janus_stopped() {
         for id in 1..=3 {
             let data = cluster.log_dir(id);
             let properties = format!("version=0\nbroker.id={id}\ncluster.id={cluster_id}\n");
+            fs::copy(data.join("meta.properties"), data.join("meta.properties.janus")).unwrap();
             fs::write(data.join("meta.properties"), properties).unwrap();
             let theirs = folder.join(format!("broker-{id}")).join("data");
             fs::remove_dir_all(&theirs).unwrap();
@@ -138,6 +165,8 @@ fn apache_kafka_goes_on_where_janus_stopped() {
         assert_eq!(read, written.map(String::as_str).collect(), "every record is there");
         assert_eq!(ask("groups describe billing")["lag"], 0);
         kcat(&format!("-b {bootstrap} -P -t empty -X acks=all")).input("a\n").success();
+        ask("topics create from-kafka --partitions 1 --replication-factor 3");
+        kcat(&format!("-b {bootstrap} -P -t from-kafka -X acks=all")).input("a\n").success();
         report(format!(
             "  Apache Kafka {} leads {} partitions",
             kafka.version(),
@@ -146,5 +175,6 @@ fn apache_kafka_goes_on_where_janus_stopped() {
         for id in 1..=3 {
             runtime.block_on(kafka.stop(ServerId::broker(id))).unwrap();
         }
+        afterwards(cluster);
     });
 }

@@ -189,9 +189,15 @@ fn soak_a_restored_backup_serves_only_after_a_recovery() {
 fn soak_edited_znodes_do_not_serve() {
     let edit = |cluster: &Cluster| {
         fill(cluster, "orders");
+        cluster.expect_error("/config/topics/orders cannot be read");
         let configure = |value| zk_cli(cluster, &format!("set /config/topics/orders {value}"));
         for edited in [r#"{"version":1,"config":{"retention.ms":"1"}}"#, "malformed"] {
             configure(edited);
+            if edited != "malformed" {
+                cluster.wait_for_status("the active controller warns", |status| {
+                    status["health"] == "degraded" && status["store_problem"].is_string()
+                });
+            }
             zk_cli(cluster, "delete /controller");
             assert_rejected(cluster, "edited");
             configure(r#"{"version":1,"config":{}}"#);

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::Notify;
 use tokio::time::Instant;
-use tracing::{error, info};
+use tracing::{error, info, warn};
 
 use grpc::{DescribeQuorumReply, DescribeQuorumRequest, StoreConflict};
 use metadata::identity::{Conflict, Mark, StoreState, check, digest, frame};
@@ -13,6 +13,9 @@ use metadata::{Broker, Record, TermStart, codec};
 use super::checkpoint::Checkpoint;
 use super::evidence::{Evidence, Report};
 use crate::watch::{Connections, Publication, Snapshot};
+
+const EDITED: &str = "metadata store was edited by another ZooKeeper client and will be rejected at the next \
+    controller election; `janus metadata verify` shows the changes to undo";
 
 /// Decides whether this controller may serve its store.
 #[derive(Debug)]
@@ -29,6 +32,8 @@ struct State {
     /// Of this controller's latest term.
     start: Option<TermStart>,
     conflict: Option<StoreConflict>,
+    /// The store was edited during the latest term.
+    edited: bool,
 }
 
 impl StoreGuard {
@@ -39,7 +44,7 @@ impl StoreGuard {
     /// Checks a store that was just loaded, before anything is published or written.
     pub(crate) fn admit(&self, loaded: &Snapshot, start: TermStart) -> Result<(), Conflict> {
         let mut state = self.lock();
-        state.start = Some(start);
+        (state.start, state.edited) = (Some(start), false);
         state.evidence.admit(store_state(loaded, Some(start)))?;
         drop(state);
         self.set_conflict(None);
@@ -79,7 +84,13 @@ impl StoreGuard {
 
     /// Why this controller rejects the store.
     pub(crate) fn conflict(&self) -> Option<String> {
-        self.lock().conflict.as_ref().map(|it| it.message.clone())
+        let state = self.lock();
+        let edited = state.edited && self.publication.current().is_some();
+        state
+            .conflict
+            .as_ref()
+            .map(|it| it.message.clone())
+            .or_else(|| edited.then(|| EDITED.into()))
     }
 
     /// Records the mark in a request and adds the verdict to the response. A server whose mark fails is told that no
@@ -109,6 +120,8 @@ impl StoreGuard {
         let conflict = |report: &Report| self.check(&report.mark, &current, state.start).err();
         let reports = &state.evidence.reports;
         let Some(sent) = &request.report else {
+            reply.store_conflict =
+                state.edited.then(|| StoreConflict { message: EDITED.into(), halted: false });
             let rejecting = reports.iter().filter(|(_, report)| conflict(report).is_some());
             reply.store_rejected_by = rejecting.map(|(id, report)| report.sender(*id)).collect();
             return;
@@ -136,6 +149,12 @@ impl StoreGuard {
             None => info!("The metadata store conflict is resolved"),
         }
         state.conflict = conflict;
+    }
+
+    pub(super) fn set_edited(&self, edited: bool) {
+        if !std::mem::replace(&mut self.lock().edited, edited) && edited {
+            warn!("The {EDITED}");
+        }
     }
 
     pub(super) fn checkpoint(&self) -> Checkpoint {

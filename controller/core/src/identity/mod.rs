@@ -3,11 +3,13 @@
 //! `metadata::identity` compares one server's mark with a store. Here, `evidence` weighs the marks of all servers,
 //! `guard` shares the result between tasks, `monitor` keeps it current, and `checkpoint` persists it.
 
+mod audit;
 mod checkpoint;
 mod evidence;
 mod guard;
 mod monitor;
 
+pub(crate) use audit::audit;
 pub use checkpoint::CheckpointFile;
 pub use guard::StoreGuard;
 pub(crate) use monitor::Monitor;
