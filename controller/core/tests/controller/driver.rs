@@ -129,12 +129,13 @@ async fn the_first_controller_forms_the_cluster() {
     assert_eq!(formed.epoch, epoch);
     assert_eq!(formed.image.cluster_id.as_deref(), Some(CLUSTER));
 
-    // The next term finds all of it and has nothing to write.
+    // The next term writes only its entry in the lineage.
     running.store.depose();
     running.publication.subscribe().wait_for(Option::is_none).await.unwrap();
     let again = running.elect();
-    let found = running.until(|_| true).await;
-    assert_eq!((found.epoch, found.offset), (again, formed.offset));
+    let found = running.until(|image| image.lineage != formed.image.lineage).await;
+    assert_eq!((found.epoch, found.offset), (again, formed.offset + 1));
+    assert_eq!(found.image.hash(), formed.image.hash());
     let offset = running.store.load().await.unwrap().0;
     assert!(running.submit(Command::Reconcile).await.is_ok());
     assert_eq!(running.store.load().await.unwrap().0, offset);
