@@ -262,7 +262,7 @@ fn all_mistakes_of_a_file_are_told_at_once_in_its_order() {
         "server.properties:1: listeners: 'PLAINTEXT://127.0.0.1' is not",
         "server.properties:1: listeners: 'B://:70000' is not",
         "server.properties:2: Invalid value two",
-        "server.properties:3: log.dirs names /a twice",
+        "server.properties:3: log.dirs lists /a more than once",
         "server.properties:4: Invalid value on",
         "server.properties:5: Invalid value 7d",
         "server.properties: node.id is not set",
