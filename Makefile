@@ -7,6 +7,9 @@ export KAFKA_CLIENTS_LIBS ?= $(KAFKA_HOME)/libs
 # The last version with ZooKeeper.
 export KAFKA_ZOOKEEPER_HOME ?= $(HOME)/.cache/janus/kafka-3.9.1
 PYTHON_HOME ?= $(HOME)/.cache/janus/python
+# The release that the upgrade tests start from.
+RELEASED = a5ebc50
+export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
 PREFIX ?= /usr/local
 MODE ?= raft
 ifeq ($(MODE),modes)
@@ -110,6 +113,7 @@ soak-model: build-test-programs
 	$(CARGO_TARGET_DIR)/release/switch-model --deep
 
 soak-tests: build tools-test
+	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
 	cargo build --locked --workspace --bins --tests
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'
 	$(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)'

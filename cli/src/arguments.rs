@@ -11,8 +11,8 @@ use indicatif::ProgressBar;
 
 use crate::Usage;
 use crate::commands::{
-    bench, brokers, completions, config, console, consume, context, demo, format, groups, lab,
-    metadata, mode, produce, quorum, servers, status, topics, up,
+    bench, brokers, completions, config, console, consume, context, demo, features, format, groups,
+    lab, metadata, mode, produce, quorum, servers, status, topics, up,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, confirm, is_person_there};
@@ -106,6 +106,7 @@ enum Command {
     Quorum(quorum::Quorum),
     #[command(subcommand)]
     Metadata(metadata::Metadata),
+    Features(features::FeaturesCommand),
     Format(format::FormatCommand),
     #[command(subcommand)]
     Context(context::ContextCommand),
@@ -144,6 +145,7 @@ impl Arguments {
             Command::Mode(it) => it.run(common).await,
             Command::Quorum(it) => it.run(common).await,
             Command::Metadata(it) => it.run(common).await,
+            Command::Features(it) => it.run(common).await,
             Command::Format(it) => it.run(common),
             Command::Context(it) => it.run(common),
             Command::Console(it) => it.run(common).await,

@@ -20,9 +20,10 @@ mod output;
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::Parser;
 use clap::error::ErrorKind;
+use clap::{CommandFactory, FromArgMatches};
 pub(crate) use cluster::Usage;
+use metadata::features::Build;
 
 use arguments::Arguments;
 
@@ -39,18 +40,20 @@ pub(crate) struct Told;
 /// How long to wait for work that an interrupted command left on other threads.
 const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(1);
 
-/// Parses the command line, runs the command and reports its error.
+/// Parses the command line, runs the command and reports its error. `build` is the commit that was compiled.
 ///
 /// Not `async`: a future is compiled in the crate that polls it, so the binary would compile every command again.
-pub fn main() -> ExitCode {
+pub fn main(build: Option<&str>) -> ExitCode {
     let runtime = tokio::runtime::Runtime::new().expect("the system has threads left");
-    let status = runtime.block_on(run());
+    let status = runtime.block_on(run(Build::new(build)));
     runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
     status
 }
 
-async fn run() -> ExitCode {
-    let arguments = match Arguments::try_parse() {
+async fn run(build: Build) -> ExitCode {
+    let command = Arguments::command().version(&*build.to_string().leak());
+    let arguments = match command.try_get_matches().and_then(|it| Arguments::from_arg_matches(&it))
+    {
         Ok(arguments) => arguments,
         Err(error) => {
             // Nobody is left to tell when the stream is closed.

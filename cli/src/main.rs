@@ -3,5 +3,5 @@
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    janus::main()
+    janus::main(option_env!("JANUS_BUILD"))
 }

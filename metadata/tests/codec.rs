@@ -1,5 +1,5 @@
-//! The bytes that are kept and sent. `golden/codec` pins them: a line that changes there breaks
-//! every raft log, snapshot and running server. `UPDATE=1` adds what is new.
+//! The bytes that are stored and sent. `golden/level-N` pins what each `janus.version` added: a line that changes
+//! there breaks every raft log, snapshot and running server. `UPDATE=1` writes the file of the latest level only.
 
 #![allow(clippy::disallowed_methods, reason = "the golden file is one")]
 
@@ -10,25 +10,38 @@ use std::fmt::Write;
 use metadata::codec::{self, DecodeError, FORMAT_VERSION};
 use metadata::control::{
     AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, Election, RegisterBroker,
-    TopicSelector,
+    TopicSelector, UpdateFeatures,
 };
+use metadata::features::{INITIAL, LATEST, Level};
 use metadata::{
     BATCH_BYTES_MAX, Broker, Cluster, ClusterImage, Command, Config, ConfigResource, ControlError,
-    Controller, ControllerEpoch, Feature, Listener, Mode, Outcome, Partition, Position,
-    ProducerIds, Record, Store, Topic, TopicPartition, Uuid, switch::Founder,
+    Controller, ControllerEpoch, Feature, FeatureLevels, Lineage, Listener, Mode, Outcome,
+    Partition, Position, ProducerIds, Record, Store, TermStart, Tombstone, TombstoneCause, Topic,
+    TopicPartition, Uuid, switch::Founder,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
 
 #[test]
 fn golden_bytes() {
+    for level in INITIAL..=LATEST {
+        let (path, text) = (format!("tests/golden/level-{level}"), added_by(level));
+        if level == LATEST && std::env::var_os("UPDATE").is_some() {
+            std::fs::write(&path, &text).unwrap();
+        }
+        let golden = std::fs::read_to_string(&path).unwrap_or_default();
+        assert!(text == golden, "{path} has changed; expected:\n{golden}\nfound:\n{text}");
+    }
+}
+
+fn added_by(level: Level) -> String {
     let mut text = String::new();
     let mut line = |what: &str, value: String, bytes: Vec<u8>| {
         let name: String = value.chars().take_while(|it| it.is_alphanumeric()).collect();
         let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
         writeln!(text, "{what} {name} {hex}").unwrap();
     };
-    for record in sample_records() {
+    for record in sample_records().into_iter().filter(|it| it.level() == level) {
         let bytes = codec::encode_records(std::slice::from_ref(&record));
         assert_eq!(codec::decode_records(&bytes).unwrap(), std::slice::from_ref(&record));
         line("record", format!("{record:?}"), bytes);
@@ -36,37 +49,33 @@ fn golden_bytes() {
     // Two servers of different versions compare it.
     let mut held = sample_records();
     held.retain(|it| {
-        !matches!(
-            it,
-            Record::BrokerRemoved(_)
-                | Record::ControllerRemoved(_)
-                | Record::TopicRemoved(_)
-                | Record::LastBrokerEpoch(_)
-        )
+        it.level() <= level
+            && !matches!(
+                it,
+                Record::BrokerRemoved(_)
+                    | Record::ControllerRemoved(_)
+                    | Record::TopicRemoved(_)
+                    | Record::LastBrokerEpoch(_)
+            )
     });
     for (name, records) in [("Sample", held), ("Epoch", vec![Record::LastBrokerEpoch(7)])] {
         let fingerprint = ClusterImage::from_records(&records).fingerprint.value();
         line("fingerprint", name.into(), fingerprint.to_be_bytes().to_vec());
     }
-    for command in sample_commands() {
+    for command in sample_commands().into_iter().filter(|it| it.level() == level) {
         let bytes = codec::encode_command(&command);
         assert_eq!(codec::decode_command(&bytes).unwrap(), command);
         line("command", format!("{command:?}"), bytes);
     }
-    for error in sample_errors() {
+    for error in sample_errors().into_iter().filter(|it| it.level() == level) {
         let outcome: Outcome = Err(error.clone());
         let bytes = codec::encode_outcome(&outcome);
         assert_eq!(codec::decode_outcome(&bytes).unwrap(), outcome);
         line("error", format!("{error:?}"), bytes);
     }
-    line("outcome", "Ok".into(), codec::encode_outcome(&Ok(sample_records()[..1].to_vec())));
-
-    let path = "tests/golden/codec";
-    if std::env::var_os("UPDATE").is_some() {
-        std::fs::write(path, &text).unwrap();
-    }
-    let golden = std::fs::read_to_string(path).unwrap_or_default();
-    assert!(text == golden, "the bytes have changed; expected:\n{golden}\nfound:\n{text}");
+    let first = sample_records().into_iter().filter(|it| it.level() == level).take(1);
+    line("outcome", "Ok".into(), codec::encode_outcome(&Ok(first.collect())));
+    text
 }
 
 #[test]
@@ -252,6 +261,9 @@ fn sample_records() -> Vec<Record> {
     let config = |resource| {
         Record::Config(Config { resource, values: [("k".to_string(), "v".to_string())].into() })
     };
+    let tombstone = |sequence, cause| {
+        Record::Tombstone(Tombstone { sequence, topic_id: Uuid::from_u128(4), cause })
+    };
     vec![
         Record::Cluster(Cluster { id: "5L6g3nShT-eMCtK--X86sw".into() }),
         Record::Broker(Broker {
@@ -294,6 +306,22 @@ fn sample_records() -> Vec<Record> {
         }),
         Record::LastBrokerEpoch(7),
         Record::Copied(Position { epoch: ControllerEpoch { generation: 1, term: 2 }, offset: 300 }),
+        Record::FeatureLevels(FeatureLevels::at(2)),
+        Record::Lineage(Lineage {
+            bootstrap_id: Uuid::from_u128(5),
+            recovered_generation: 3,
+            dropped_terms: 4,
+            terms: vec![TermStart {
+                epoch: ControllerEpoch { generation: 1, term: 2 },
+                nonce: Uuid::from_u128(6),
+                offset: 300,
+                fingerprint: 7,
+            }],
+        }),
+        tombstone(1, TombstoneCause::TopicDeleted),
+        tombstone(2, TombstoneCause::Reassigned { partition: 1, broker: 2, leader_epoch: 3 }),
+        tombstone(3, TombstoneCause::UncleanElection { partition: 1, leader_epoch: 3 }),
+        Record::TombstoneRemoved(300),
     ]
 }
 
@@ -366,6 +394,7 @@ fn sample_commands() -> Vec<Command> {
             left_at_ms: 300,
         }),
         Command::RemoveController { id: 1 },
+        Command::UpdateFeatures(UpdateFeatures::finalize(2)),
     ]
 }
 
@@ -394,5 +423,6 @@ fn sample_errors() -> Vec<ControlError> {
         ControlError::ElectionNotNeeded,
         ControlError::UnsupportedVersion(why()),
         ControlError::NoReassignmentInProgress(why()),
+        ControlError::InvalidFeatureUpdate(why()),
     ]
 }

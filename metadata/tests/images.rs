@@ -18,6 +18,8 @@ fn is_removable(record: &Record) -> bool {
             | Record::Mode(_)
             | Record::ProducerIds(_)
             | Record::Feature(_)
+            | Record::FeatureLevels(_)
+            | Record::Lineage(_)
             | Record::LastBrokerEpoch(_)
             | Record::Copied(_)
     )
@@ -133,8 +135,9 @@ proptest! {
         let first = ClusterImage::from_records(&before);
         let mut second = first.clone();
         second.apply(&more);
-        let about_switches = |it: &Record| matches!(it, Record::Mode(_) | Record::Copied(_));
-        let same = first.delta(&second).iter().all(about_switches);
+        let about_the_store =
+            |it: &Record| matches!(it, Record::Mode(_) | Record::Copied(_) | Record::Lineage(_));
+        let same = first.delta(&second).iter().all(about_the_store);
         prop_assert_eq!(same, first.hash() == second.hash());
     }
 }

@@ -55,7 +55,7 @@ pub struct Cluster {
 
 /// Runs a test on a cluster of its own in every mode, then looks at what the servers logged.
 ///
-/// `settings` are `key=value` for every server that knows the key.
+/// `settings` are `key=value` for every server that knows the key, or flags of `janus up`.
 pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     for mode in Mode::ALL.into_iter().filter(is_wanted) {
         with_cluster_in(mode, settings, &test);
@@ -65,6 +65,13 @@ pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
 /// The same in one mode, for a test that is about it.
 pub fn with_cluster_in(mode: Mode, settings: &[&str], test: impl FnOnce(&Cluster)) {
     judge(Instant::now(), Cluster::start(mode, settings), test);
+}
+
+/// Like [`with_cluster`], but the cluster is created and started by the programs in `release`.
+pub fn with_cluster_of(release: &Path, settings: &[&str], test: impl Fn(&Cluster)) {
+    for mode in Mode::ALL.into_iter().filter(is_wanted) {
+        judge(Instant::now(), Cluster::start_release(release, mode, settings), &test);
+    }
 }
 
 /// Runs a test on the cluster that an earlier version left behind in `tests/fixtures`, in every mode.
@@ -101,15 +108,22 @@ fn next_port() -> u16 {
 impl Cluster {
     /// Starts one without the help of [`with_cluster`], for a test of one mode.
     pub fn start(mode: Mode, settings: &[&str]) -> Self {
+        Self::start_release(&binaries(), mode, settings)
+    }
+
+    fn start_release(release: &Path, mode: Mode, settings: &[&str]) -> Self {
         let ensemble = match mode {
             Mode::Raft => "",
             Mode::ZooKeeper if settings.contains(&FULL_ENSEMBLE) => FULL_ENSEMBLE,
             Mode::ZooKeeper => "--zookeepers 1",
         };
         let settings = QUICK.iter().chain(settings).filter(|it| **it != FULL_ENSEMBLE);
-        let settings: String = settings.map(|setting| format!(" --set {setting}")).collect();
+        let flag = |it: &&str| {
+            if it.starts_with("--") { format!(" {it}") } else { format!(" --set {it}") }
+        };
+        let settings: String = settings.map(flag).collect();
         Self::in_folder(mode)
-            .up(&format!("--port {} --mode {mode} {ensemble}{settings}", next_port()))
+            .up(release, &format!("--port {} --mode {mode} {ensemble}{settings}", next_port()))
     }
 
     /// Starts what an earlier version left in `tests/fixtures`. It has ports of its own, and stands for
@@ -138,7 +152,7 @@ impl Cluster {
                 }
             }
         }
-        cluster.up("")
+        cluster.up(&binaries(), "")
     }
 
     fn in_folder(mode: Mode) -> Self {
@@ -146,8 +160,9 @@ impl Cluster {
         Self { mode, bootstrap: String::new(), folder, expected_errors: RefCell::default() }
     }
 
-    fn up(mut self, words: &str) -> Self {
-        let up = self.json(&format!("up --detach {words}"));
+    fn up(mut self, release: &Path, words: &str) -> Self {
+        let up = self.janus_of(release, &format!("up --detach -o json {words}")).success();
+        let up: Value = serde_json::from_str(&up).unwrap();
         self.bootstrap = up["bootstrap"].as_str().unwrap().to_owned();
         self
     }
@@ -174,7 +189,12 @@ impl Cluster {
 
     /// `janus --data DIR WORDS`
     pub fn janus(&self, words: &str) -> Program {
-        janus("--data").argument(self.data()).words(words)
+        self.janus_of(&binaries(), words)
+    }
+
+    /// The same with the `janus` in `release`, which starts the servers of that release.
+    pub fn janus_of(&self, release: &Path, words: &str) -> Program {
+        janus_of(release, "--data").argument(self.data()).words(words)
     }
 
     /// `janus WORDS -o json`, which must succeed; the document.
@@ -319,7 +339,12 @@ pub fn binaries() -> PathBuf {
 
 /// `janus WORDS`, untouched by the environment of whoever runs the tests.
 pub fn janus(words: &str) -> Program {
-    let mut program = Program::new(binaries().join("janus"));
+    janus_of(&binaries(), words)
+}
+
+fn janus_of(release: &Path, words: &str) -> Program {
+    let mut program =
+        Program::new(release.join("janus")).variable("JANUS_BIN_DIR", release.to_str().unwrap());
     for variable in ["JANUS_DATA", "JANUS_BOOTSTRAP", "RUST_LOG"] {
         program = program.variable(variable, "");
     }

@@ -71,4 +71,5 @@ open_to_everybody! {
     SaslHandshakeRequest
     SyncGroupRequest
     UnregisterBrokerRequest
+    UpdateFeaturesRequest
 }

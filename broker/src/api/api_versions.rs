@@ -1,7 +1,9 @@
-//! ApiVersions (KIP-511): which APIs and versions are served, from the one table.
+//! ApiVersions (KIP-511): which APIs and versions are served, from the one table, and the feature levels (KIP-584).
 
 use kafka::ErrorCode;
+use kafka::messages::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
 use kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use metadata::features::TABLE;
 
 use super::Context;
 
@@ -14,7 +16,29 @@ pub(super) async fn api_versions(
         let error_code = ErrorCode::InvalidRequest.code();
         return ApiVersionsResponse { error_code, ..Default::default() };
     }
-    kafka::api_versions_response()
+    let finalized = context.broker.image().feature_levels.clone().unwrap_or_default();
+    let mut response = kafka::api_versions_response();
+    response.finalized_features_epoch = finalized.epoch;
+    for (name, range) in TABLE.supported(context.broker.build.max_level) {
+        let (min_version, max_version) = range.into_inner();
+        // Clients before version 4 reject a minimum of 0 (KAFKA-17011).
+        if min_version > 0 || context.version >= 4 {
+            response.supported_features.push(SupportedFeatureKey {
+                name: name.into(),
+                min_version,
+                max_version,
+            });
+        }
+        let level = finalized.level(name);
+        if level > 0 {
+            response.finalized_features.push(FinalizedFeatureKey {
+                name: name.into(),
+                max_version_level: level,
+                min_version_level: level,
+            });
+        }
+    }
+    response
 }
 
 /// KIP-511: letters, digits, dashes and dots, neither first nor last a dash or dot.

@@ -43,6 +43,7 @@ mod refusal;
 mod sasl;
 mod topics_on_demand;
 mod unregister_broker;
+mod update_features;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -154,6 +155,7 @@ impl Asked {
             }
             ApiKey::OffsetDelete => self.answer(groups::offset_delete),
             ApiKey::DescribeQuorum => self.answer(describe_quorum::describe_quorum),
+            ApiKey::UpdateFeatures => self.answer(update_features::update_features),
             ApiKey::DescribeCluster => self.answer(describe_cluster::describe_cluster),
             ApiKey::DescribeProducers => self.answer(describe_producers::describe_producers),
             ApiKey::UnregisterBroker => self.answer(unregister_broker::unregister_broker),

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use ::metadata::control::CreateTopic;
+use ::metadata::features::RESERVED_TOPICS;
 use ::metadata::{Command, ControlError, Uuid};
 use kafka::{ErrorCode, Str};
 
@@ -20,18 +21,22 @@ pub(super) async fn create_topics_on_demand(
     timeout: Duration,
 ) -> Vec<(Str, ErrorCode)> {
     let broker = &context.broker;
+    // With the defaults of an ordinary topic, they would be unfit for the coordinator of a later feature level.
+    let (reserved, names): (Vec<Str>, Vec<Str>) =
+        names.iter().cloned().partition(|name| RESERVED_TOPICS.contains(&&**name));
+    let reserved = reserved.into_iter().map(|name| (name, ErrorCode::UnknownTopicOrPartition));
     let commands: Vec<Command> = names.iter().map(|name| create(broker, name)).collect();
     let controller = &broker.membership.controller;
     let Ok(outcomes) = controller.submit(&commands, &context.requester(), timeout).await else {
         let failed = |name: &Str| (name.clone(), ErrorCode::LeaderNotAvailable);
-        return names.iter().map(failed).collect();
+        return names.iter().map(failed).chain(reserved).collect();
     };
     let failures = names.iter().zip(outcomes).filter_map(|(name, outcome)| match outcome {
         // Somebody may have been faster.
         Ok(_) | Err(ControlError::TopicAlreadyExists(_)) => None,
         Err(error) => Some((name.clone(), Refusal::from(error).code)),
     });
-    failures.collect()
+    failures.chain(reserved).collect()
 }
 
 fn create(broker: &Broker, name: &Str) -> Command {

@@ -72,6 +72,14 @@ impl Observed for Observer {
         metrics.topics.write(page);
         metrics.requests.write(page);
         self.write_connections(page);
+        let build = &self.broker.build;
+        let supported = metadata::features::TABLE.supported(build.max_level);
+        let image = self.broker.image();
+        let finalized =
+            image.cluster_id.as_ref().map(|_| image.feature_levels.clone().unwrap_or_default());
+        telemetry::write_build(page, &build.id, &supported, |it| {
+            Some(finalized.as_ref()?.level(it))
+        });
         let idle = self.process.write_runtime(page);
         // One pool of threads does both of what Kafka keeps apart.
         for (name, help) in [

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use config::directory::ClusterId;
+use metadata::features::Levels;
 
 use super::brokers::first_port;
 use super::disk::BadDisk;
@@ -17,7 +18,7 @@ use super::ready::Ended;
 use super::state::{ClusterState, Mode, Role, ServerId, lock};
 use super::{BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, remove_folder, tail, zookeeper};
 use crate::Usage;
-use crate::format::{format_server, random_cluster_id};
+use crate::format::{format_server, load, random_cluster_id};
 
 /// What `janus up` was asked for. `None` means: as the cluster is, or the default for a new one.
 #[derive(Clone, Debug, Default)]
@@ -36,6 +37,8 @@ pub struct UpOptions {
     pub port: Option<u16>,
     /// Settings for the servers that know them.
     pub set: Vec<(String, String)>,
+    /// Upper bounds for the feature levels of a new cluster.
+    pub features: Levels,
 }
 
 /// What [`LocalCluster::up`] did.
@@ -155,18 +158,18 @@ impl LocalCluster {
             ));
         }
         state.foreign_zookeeper = options.zookeeper.clone();
-        self.write_files(&state, &options.set)?;
+        self.write_files(&state, options)?;
         Ok((state, Started { servers: Vec::new(), made: true, notes, claims }))
     }
 
     /// Writes everything that the servers of a new cluster need, before any of it counts: the
     /// cluster exists once `cluster.json` does.
-    fn write_files(&self, state: &ClusterState, set: &[(String, String)]) -> Result<()> {
+    fn write_files(&self, state: &ClusterState, options: &UpOptions) -> Result<()> {
         let cluster_id = ClusterId::parse(&state.cluster_id).expect("it was made a moment ago");
         write_secret(&self.data.join(SECRET_FILE))?;
         for server in &state.servers {
             let mut settings = properties::of_server(server, state, &self.data);
-            for (key, value) in set {
+            for (key, value) in &options.set {
                 if applies(key, server.id.role) {
                     properties::set(&mut settings, key, value);
                 }
@@ -183,6 +186,12 @@ impl LocalCluster {
             fs::write(&path, properties::render(server, &settings))
                 .with_context(|| format!("write {}", path.display()))?;
             format_server(&path, cluster_id)?;
+            if server.id.role == Role::Controller {
+                config::pinned_features::write(
+                    &load(&path)?.metadata_log_dir(),
+                    &options.features,
+                )?;
+            }
         }
         Ok(())
     }
@@ -234,6 +243,11 @@ impl LocalCluster {
             .into());
         }
         let mut notes = Vec::new();
+        if !options.features.is_empty() {
+            notes.push(
+                "--feature is ignored, because the cluster exists; see `janus features`".into(),
+            );
+        }
         for server in &state.servers {
             for (key, value) in &options.set {
                 if applies(key, server.id.role) {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use serde::Serialize;
 
+use super::features::Features;
 use super::health::Health;
 
 /// The state of a cluster. The names are fixed: scripts read them.
@@ -21,6 +22,8 @@ pub struct Status {
     pub mode: Option<String>,
     /// Rises with every switch of the mode.
     pub generation: Option<u32>,
+    /// Feature levels and the build of each server. `None` unless the active controller reports them.
+    pub features: Option<Features>,
     /// `HOST:PORT,...` for clients.
     pub bootstrap: String,
     /// `None` while no controller is active.

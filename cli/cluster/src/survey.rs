@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use grpc::auth::Secret;
 
 use super::controllers::{Quorum, fetch_image, tool_credentials};
+use super::features::Features;
 use super::health::{self, Health};
 use super::process::Process;
 use super::rejected_store::RejectedStore;
@@ -106,6 +107,7 @@ impl Status {
                 broker.epoch = view.brokers.get(&broker.id).and_then(|it| it.epoch);
             }
         }
+        self.features = Features::of(&reply);
         self.mode = Some(reply.mode);
         self.generation = Some(reply.generation);
         self.zookeeper = foreign_ensemble(&reply.zookeeper_connect);
@@ -244,6 +246,7 @@ fn of_local(
         cluster_id: state.cluster_id.clone(),
         mode: Some(reply.map_or_else(|| state.mode.to_string(), |reply| reply.mode.clone())),
         generation: reply.map(|reply| reply.generation),
+        features: reply.and_then(Features::of),
         bootstrap: endpoints(state.of_role(Role::Broker)),
         controller: active.map(|active| ActiveController {
             id: active.id,
@@ -312,6 +315,7 @@ fn totals(view: Option<&View>) -> Status {
         cluster_id: view.and_then(|view| view.cluster_id.clone()).unwrap_or_default(),
         mode: None,
         generation: None,
+        features: None,
         bootstrap: String::new(),
         controller: None,
         brokers: Vec::new(),

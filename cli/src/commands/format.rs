@@ -10,30 +10,33 @@ use config::directory::{ClusterId, DirectoryError};
 
 use crate::Usage;
 use crate::arguments::Common;
+use crate::commands::features::PinnedFeatures;
 use crate::output::Table;
 
 const VOTERS: &str = "controller.quorum.voters";
 
-/// Prepare the directories of one server for a cluster
+/// Format a server's log directories
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus format --random-cluster-id\n  \
     janus format --config server.properties --cluster-id 5L6g3nShT-eMCtK--X86sw")]
 pub(crate) struct FormatCommand {
-    /// The server's configuration: it names the node and the directories
+    /// Server configuration file with the node ID and the log directories
     #[arg(long, value_name = "FILE", required_unless_present = "random_cluster_id")]
     config: Option<PathBuf>,
-    /// The cluster that the server belongs to: 22 characters, the same for all its servers
+    /// Cluster ID (22 characters); must be the same on all servers
     #[arg(long, value_name = "ID", required_unless_present = "random_cluster_id")]
     cluster_id: Option<String>,
-    /// The controllers that found the quorum, the same list for each of them; it is added to the
+    /// Initial voters of the quorum; must be the same on all controllers. Written to the
     /// configuration as controller.quorum.voters
     #[arg(long, value_name = "ID@HOST:PORT,...")]
     initial_controllers: Option<String>,
-    /// Leave directories alone that are formatted for this cluster and node already
+    #[command(flatten)]
+    features: PinnedFeatures,
+    /// Skip directories that are already formatted for this cluster and node
     #[arg(long)]
     ignore_formatted: bool,
-    /// Only print a new cluster id
-    #[arg(long, conflicts_with_all = ["config", "cluster_id", "initial_controllers"])]
+    /// Print a new random cluster ID and exit
+    #[arg(long, conflicts_with_all = ["config", "cluster_id", "initial_controllers", "feature"])]
     random_cluster_id: bool,
 }
 
@@ -46,8 +49,9 @@ impl FormatCommand {
             return Ok(output.say(&document, || id)?);
         }
         let (Some(config), Some(cluster_id)) = (&self.config, &self.cluster_id) else {
-            return Err(Usage::new("give --config FILE and --cluster-id ID").into());
+            return Err(Usage::new("--config FILE and --cluster-id ID are required").into());
         };
+        let features = self.features.levels()?;
         if let Some(controllers) = &self.initial_controllers {
             write_voters(config, controllers)?;
         }
@@ -60,12 +64,17 @@ impl FormatCommand {
         let mut formatted = Vec::new();
         for directory in directories(&settings) {
             match format_directory(&directory, cluster_id, settings.node_id()) {
-                Ok(one) => formatted.push(one),
+                Ok(one) => {
+                    if directory == settings.metadata_log_dir() {
+                        config::pinned_features::write(&directory, &features)?;
+                    }
+                    formatted.push(one);
+                }
                 Err(DirectoryError::AlreadyFormatted { cluster_id: theirs, node_id, .. })
                     if self.ignore_formatted
                         && (theirs, node_id) == (cluster_id, settings.node_id()) =>
                 {
-                    output.note(format!("{} is formatted already", directory.display()));
+                    output.note(format!("{} is already formatted", directory.display()));
                 }
                 Err(error) => return Err(error).context("format"),
             }
@@ -102,7 +111,7 @@ fn write_voters(config: &Path, controllers: &str) -> Result<()> {
     }
     if !known.is_empty() {
         return Err(Usage::new(format!(
-            "--initial-controllers: {} names others in {VOTERS}: {known}; make them the same",
+            "--initial-controllers: {} already sets {VOTERS}={known}; the two lists must match",
             config.display()
         ))
         .into());

@@ -8,6 +8,7 @@ pub(crate) mod console;
 pub(crate) mod consume;
 pub(crate) mod context;
 pub(crate) mod demo;
+pub(crate) mod features;
 pub(crate) mod format;
 pub(crate) mod groups;
 pub(crate) mod lab;

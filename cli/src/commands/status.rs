@@ -26,6 +26,11 @@ impl StatusCommand {
             status.problems.iter().for_each(|problem| output.note(problem));
         }
         output.show(&status, || table(&status))?;
+        if let Some(advice) = status.features.as_ref().and_then(|it| it.advice())
+            && output.format != Format::Json
+        {
+            output.note(advice);
+        }
         match status.health {
             Health::Healthy | Health::Degraded => Ok(()),
             Health::Failing => Err(Told.into()),
@@ -97,7 +102,12 @@ fn title(status: &Status) -> String {
     };
     let mode = status.mode.as_deref().unwrap_or("-");
     let generation = optional(status.generation);
-    format!("{verdict}\n\ncluster {}, mode {mode}, generation {generation}", status.cluster_id)
+    let builds =
+        status.features.as_ref().map(|it| format!(", {}", it.summary())).unwrap_or_default();
+    format!(
+        "{verdict}\n\ncluster {}, mode {mode}, generation {generation}{builds}",
+        status.cluster_id
+    )
 }
 
 fn dash() -> String {

@@ -10,51 +10,54 @@ use tokio::signal::unix::{SignalKind, signal};
 use crate::Usage;
 use crate::arguments::{Common, key_value};
 use crate::commands::console::show_beside;
+use crate::commands::features::PinnedFeatures;
 use crate::output::{Output, confirm};
 use cluster::{BASE_MAX, LocalCluster, Mode, ServerId, Stopped, UpOptions};
 
-/// Make a cluster on this machine, or start the one that is there
+/// Create a local cluster, or start an existing one
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus up --detach\n  \
     janus up --data /tmp/one --brokers 1 --controllers 1 --port 19092 --set log.segment.bytes=1048576")]
 pub(crate) struct Up {
-    /// How the controllers coordinate [default: raft, or as the cluster is]
+    /// Coordination mode of a new cluster [default: raft]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// How many brokers a new cluster has [default: 3]
+    /// Number of brokers in a new cluster [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..=90))]
     brokers: Option<i32>,
-    /// How many controllers a new cluster has [default: 3]
+    /// Number of controllers in a new cluster [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..=9))]
     controllers: Option<i32>,
-    /// How many ZooKeeper servers are started with it [default: 3]
+    /// Number of ZooKeeper servers in a new cluster [default: 3]
     #[arg(long, value_name = "N", conflicts_with = "zookeeper", value_parser = clap::value_parser!(i32).range(1..=9))]
     zookeepers: Option<i32>,
-    /// An ensemble that runs already, with a chroot if you like
+    /// Use an existing ZooKeeper ensemble, optionally with a chroot
     #[arg(long, value_name = "HOST:PORT,...[/CHROOT]")]
     zookeeper: Option<String>,
-    /// Port of the first broker; the others follow. 0: any [default: 9092]
+    /// Port of the first broker; the others use the following ports. 0 picks free ports [default: 9092]
     #[arg(long, value_parser = parse_port)]
     port: Option<u16>,
-    /// A setting for every server that knows the key; may be repeated
+    /// Set a property on every server to which it applies; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
-    /// Return when the cluster is ready instead of staying until Ctrl-C
+    #[command(flatten)]
+    features: PinnedFeatures,
+    /// Run in the background and return when the cluster is ready
     #[arg(long)]
     detach: bool,
-    /// Show it in the browser, as `janus console` does
+    /// Also serve the web console
     #[arg(long, conflicts_with = "detach")]
     console: bool,
 }
 
-/// Shut the cluster down in order, brokers first
+/// Shut down the local cluster gracefully, brokers first
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus down\n  janus down --wipe --yes")]
 pub(crate) struct Down {
-    /// Remove its data too
+    /// Also delete all of its data
     #[arg(long)]
     wipe: bool,
-    /// Do not ask before removing data
+    /// Do not ask for confirmation
     #[arg(short, long)]
     yes: bool,
 }
@@ -74,6 +77,7 @@ impl Up {
             zookeeper: self.zookeeper,
             port: self.port,
             set: self.set,
+            features: self.features.levels()?,
         };
         let cluster = common.cluster_to_start()?;
         let running = cluster.running_servers()?;
@@ -97,7 +101,7 @@ impl Up {
                 false => std::future::pending().await,
             }
         };
-        output.note("Ctrl-C stops it");
+        output.note("press Ctrl-C to stop the cluster");
         let shown = tokio::select! {
             shown = page => shown,
             () = interrupts.next() => Ok(()),
@@ -130,7 +134,7 @@ async fn start(cluster: &LocalCluster, options: &UpOptions, output: &Output) -> 
         "ready_ms": ready_ms,
     });
     Ok(output.say(&document, || match started.servers.len() {
-        0 => format!("the cluster runs already: {}", state.bootstrap()),
+        0 => format!("the cluster is already running: {}", state.bootstrap()),
         _ => format!("ready in {ready_ms} ms ({} mode): {}", state.mode, state.bootstrap()),
     })?)
 }
@@ -203,7 +207,7 @@ pub(crate) fn explain_setting(key: &str, value: &str) -> Result<(), String> {
 fn parse_port(text: &str) -> Result<u16, String> {
     match text.parse() {
         Ok(port @ (0 | 1024..=BASE_MAX)) => Ok(port),
-        _ => Err(format!("give a port from 1024 to {BASE_MAX}, or 0 for any")),
+        _ => Err(format!("expected a port from 1024 to {BASE_MAX}, or 0 for any free port")),
     }
 }
 

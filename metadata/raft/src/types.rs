@@ -15,6 +15,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 /// Version of everything that this crate keeps on disk or sends to a peer.
+///
+/// Peers reject frames of any other version, so a new one may be written only after a new `janus.version` has been
+/// finalized. The records inside have their own version.
 pub(crate) const FORMAT: u32 = 1;
 
 openraft::declare_raft_types!(

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use metadata::{
-    Broker, Cluster, Config, ConfigResource, Controller, ControllerEpoch, Feature, Listener, Mode,
-    Partition, Position, ProducerIds, Record, Store, Topic, TopicPartition, Uuid, switch::Founder,
+    Broker, Cluster, Config, ConfigResource, Controller, ControllerEpoch, Feature, FeatureLevels,
+    Lineage, Listener, Mode, Partition, Position, ProducerIds, Record, Store, TermStart, Tombstone,
+    TombstoneCause, Topic, TopicPartition, Uuid, switch::Founder,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option;
@@ -32,11 +33,39 @@ pub(crate) fn record() -> impl Strategy<Value = Record> {
                 Record::Mode(Mode { generation, serves, next, left_at_ms })
             }
         ),
+        1 => any::<i64>()
+            .prop_map(|epoch| Record::FeatureLevels(FeatureLevels { epoch, ..FeatureLevels::at(2) })),
+        1 => lineage().prop_map(Record::Lineage),
+        2 => tombstone().prop_map(Record::Tombstone),
+        1 => (0..3u64).prop_map(Record::TombstoneRemoved),
         1 => any::<i64>().prop_map(Record::LastBrokerEpoch),
         1 => (any::<u32>(), any::<u64>(), any::<u64>()).prop_map(|(generation, term, offset)| {
             Record::Copied(Position { epoch: ControllerEpoch { generation, term }, offset })
         }),
     ]
+}
+
+fn lineage() -> impl Strategy<Value = Lineage> {
+    (uuid(), any::<u64>(), any::<u64>()).prop_map(|(nonce, offset, fingerprint)| {
+        Lineage::extended(
+            None,
+            TermStart { epoch: ControllerEpoch::default(), nonce, offset, fingerprint },
+        )
+    })
+}
+
+fn tombstone() -> impl Strategy<Value = Tombstone> {
+    let cause =
+        (0..3, id(), id(), id()).prop_map(|(kind, partition, broker, leader_epoch)| match kind {
+            0 => TombstoneCause::TopicDeleted,
+            1 => TombstoneCause::Reassigned { partition, broker, leader_epoch },
+            _ => TombstoneCause::UncleanElection { partition, leader_epoch },
+        });
+    (0..3u64, uuid(), cause).prop_map(|(sequence, topic_id, cause)| Tombstone {
+        sequence,
+        topic_id,
+        cause,
+    })
 }
 
 fn store() -> impl Strategy<Value = Store> {

@@ -28,6 +28,7 @@ mod outages;
 mod proxies;
 mod recovery;
 mod restarts;
+mod rolling_upgrade;
 mod runbooks;
 mod shipped;
 mod shop;

@@ -1,7 +1,8 @@
 //! Data outlives versions: what an earlier version wrote is there when these binaries start on it.
 
+use metadata::features::LATEST;
 use serde_json::json;
-use tests::{Cluster, with_old_cluster};
+use tests::{Cluster, Program, binaries, http, with_old_cluster};
 
 /// The values of one partition, in order.
 fn read(cluster: &Cluster, topic: &str, partition: i32) -> String {
@@ -12,26 +13,93 @@ fn numbers(from: usize, to: usize) -> String {
     (from..=to).map(|number| format!("{number}\n")).collect()
 }
 
+/// Checks what `tests/fixtures/create` wrote, and appends a record.
+fn assert_whole(cluster: &Cluster) {
+    cluster.wait_until_in_sync();
+    assert_eq!(read(cluster, "orders", 0), numbers(1, 500));
+    assert_eq!(read(cluster, "orders", 1), numbers(501, 1000));
+    // It was deleted and created again: only the second one's record.
+    assert_eq!(read(cluster, "again", 0), "new\n");
+    let prices = cluster.kcat("-C -t prices -o beginning -e -q -K :").success();
+    assert!(prices.contains("b:2\n") && prices.ends_with("a:3\n"), "{prices}");
+
+    let described = &cluster.json("topics describe orders")[0];
+    assert_eq!(described["configs"], json!({"max.message.bytes": "2000000"}));
+    let group = cluster.json("groups describe billing");
+    let offsets = group["offsets"].as_array().unwrap();
+    assert!(offsets.iter().any(|offset| offset["committed"] == 300), "{group}");
+    let threads = cluster.json("config get broker 2 log.cleaner.threads");
+    assert_eq!(threads[0]["value"], "2");
+
+    cluster.kcat("-P -t orders -p 0 -X acks=all").input("501\n").success();
+    assert_eq!(read(cluster, "orders", 0), numbers(1, 501));
+}
+
 #[test]
 fn a_cluster_of_the_first_version_starts_whole() {
-    with_old_cluster("5d2892b", |cluster| {
+    with_old_cluster("5d2892b", assert_whole);
+}
+
+#[test]
+fn a_switched_cluster_at_level_1_starts_whole_and_is_finalized() {
+    with_old_cluster("a5ebc50", |cluster| {
+        assert_whole(cluster);
+        // Reading an export verifies the hash that its release computed.
+        let export = cluster.data().join("export.json");
+        cluster.janus("metadata diff").argument(&export).argument(&export).success();
+        let status = cluster
+            .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
+        assert_eq!(status["features"]["finalized"], json!({"janus.version": 1}));
+        assert!(cluster.janus("status").run().stderr.contains("janus features finalize"));
+
+        // A Metadata request must not create a topic that would block the upgrade.
+        cluster.kcat("-L -t __transaction_state -X allow.auto.create.topics=true").success();
+        assert_eq!(cluster.json("features finalize --dry-run")["result"], "ready");
+        cluster.json("stop broker 2");
+        let error = cluster.janus("features finalize").run().failure(1);
+        assert!(error.contains("broker 2 is unreachable"), "{error}");
+        cluster.json("start broker 2");
         cluster.wait_until_in_sync();
-        assert_eq!(read(cluster, "orders", 0), numbers(1, 500));
-        assert_eq!(read(cluster, "orders", 1), numbers(501, 1000));
-        // It was deleted and created again: only the second one's record.
-        assert_eq!(read(cluster, "again", 0), "new\n");
-        let prices = cluster.kcat("-C -t prices -o beginning -e -q -K :").success();
-        assert!(prices.contains("b:2\n") && prices.ends_with("a:3\n"), "{prices}");
+        assert_eq!(cluster.json("features finalize")["result"], "finalized");
 
-        let described = &cluster.json("topics describe orders")[0];
-        assert_eq!(described["configs"], json!({"max.message.bytes": "2000000"}));
-        let group = cluster.json("groups describe billing");
-        let offsets = group["offsets"].as_array().unwrap();
-        assert!(offsets.iter().any(|offset| offset["committed"] == 300), "{group}");
-        let threads = cluster.json("config get broker 2 log.cleaner.threads");
-        assert_eq!(threads[0]["value"], "2");
-
-        cluster.kcat("-P -t orders -p 0 -X acks=all").input("501\n").success();
+        cluster.kill("controller active");
+        cluster.active_controller();
+        assert_eq!(cluster.json("features finalize")["result"], "unchanged");
         assert_eq!(read(cluster, "orders", 0), numbers(1, 501));
+    });
+}
+
+#[test]
+fn a_pinned_cluster_reports_its_build_and_is_finalized_by_kafkas_tool() {
+    tests::with_cluster_in(tests::Mode::Raft, &["--feature janus.version=1"], |cluster| {
+        let status = cluster
+            .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
+        let build = status["features"]["servers"][0]["build"].as_str().unwrap();
+        for program in ["janus", "janus-broker", "janus-controller"] {
+            let version = Program::new(binaries().join(program)).words("--version").success();
+            assert!(
+                version.ends_with(&format!("(build {build}, janus.version 1-{LATEST})\n")),
+                "{version}"
+            );
+        }
+        cluster
+            .kafka_tool("kafka-features", &format!("upgrade --feature janus.version={LATEST}"))
+            .success();
+        cluster.wait_for_metadata();
+        let described = cluster.kafka_tool("kafka-features", "describe").success();
+        let described = described.split_whitespace().collect::<Vec<_>>().join(" ");
+        assert!(
+            described.contains(&format!("FinalizedVersionLevel: {LATEST} Epoch: 1")),
+            "{described}"
+        );
+        let active =
+            status["controllers"].as_array().unwrap().iter().find(|it| it["role"] == "active");
+        for server in [&status["brokers"][0], active.unwrap()] {
+            let (_, page) = http(server["metrics"].as_str().unwrap(), "GET", "/metrics", &[], "");
+            assert!(page.contains(&format!(",build=\"{build}\"}} 1")), "{page}");
+            let finalized =
+                format!("janus_feature_finalized_level{{feature=\"janus.version\"}} {LATEST}");
+            assert!(page.contains(&finalized), "{page}");
+        }
     });
 }

@@ -53,6 +53,7 @@ impl Janus {
             controllers: Some(controllers),
             zookeepers: (mode == Mode::ZooKeeper).then_some(controllers),
             zookeeper: None,
+            features: Default::default(),
             port: Some(0),
             // What the experiment says comes last and counts.
             set: timeouts.chain(set).collect(),

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use metadata::features::{LATEST, Level};
 use metadata::{ClusterImage, ControllerEpoch, Position, Record};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -15,8 +16,6 @@ use serde_json::{Value, json};
 use crate::arguments::Common;
 use crate::commands::voters::Controllers;
 use crate::output::print;
-
-const FORMAT: u32 = 1;
 
 /// Export cluster metadata: topics, partitions, configuration and registrations, without topic data
 #[derive(Debug, Args)]
@@ -29,8 +28,8 @@ pub(crate) struct MetadataExportCommand {
 /// The first line.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Header {
-    /// The format of the file.
-    janus_metadata: u32,
+    /// The format of the file: the `janus.version` of the cluster.
+    janus_metadata: Level,
     pub(crate) cluster_id: String,
     /// Where the cluster was: (generation, term) and offset.
     generation: u32,
@@ -54,7 +53,7 @@ impl MetadataExportCommand {
         let known = super::fetch(&controllers).await?;
         let epoch = known.epoch.unwrap_or_default();
         let header = Header {
-            janus_metadata: FORMAT,
+            janus_metadata: known.image.level(),
             cluster_id: controllers.cluster_id.clone(),
             generation: epoch.generation,
             term: epoch.term,
@@ -127,8 +126,8 @@ fn assemble(
     let header = values.next().context("it is empty")?.and_then(serde_json::from_value);
     let header: Header =
         header.context("it does not start with the header that `janus metadata export` writes")?;
-    if header.janus_metadata > FORMAT {
-        bail!("its format {} is newer than {FORMAT}: upgrade janus", header.janus_metadata);
+    if header.janus_metadata > LATEST {
+        bail!("its format {} is newer than {LATEST}: upgrade janus", header.janus_metadata);
     }
     let mut image = ClusterImage::default();
     for (index, value) in values.enumerate() {
@@ -158,7 +157,7 @@ mod tests {
             Record::Config(Config { resource: ConfigResource::Topic("orders".into()), values }),
         ]);
         let header = Header {
-            janus_metadata: FORMAT,
+            janus_metadata: image.level(),
             cluster_id: "id".into(),
             generation: 1,
             term: 2,
@@ -183,7 +182,7 @@ mod tests {
 
         let cut = text.lines().take(4).collect::<Vec<_>>().join("\n");
         assert!(parse(&cut).unwrap_err().to_string().contains("truncated"));
-        let newer = text.replacen("\"janus_metadata\":1", "\"janus_metadata\":2", 1);
+        let newer = text.replacen("\"janus_metadata\":1", "\"janus_metadata\":999", 1);
         assert!(parse(&newer).unwrap_err().to_string().contains("newer"));
         assert!(parse("").is_err() && parse("{}").is_err());
     }

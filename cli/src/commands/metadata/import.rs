@@ -32,6 +32,14 @@ impl MetadataImportCommand {
         let (header, export) = export::read(&self.file)?;
         let controllers = Controllers::with_active(common).await?;
         let here = super::fetch(&controllers).await?.image;
+        if here.level() < export.level() {
+            bail!(
+                "the export is at janus.version {}, but this cluster is at level {}; run `janus \
+                 features finalize` first",
+                export.level(),
+                here.level()
+            );
+        }
         // What an import left that was cut off is taken up.
         let stranger = here
             .topics

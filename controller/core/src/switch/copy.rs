@@ -433,9 +433,12 @@ impl Copy {
     /// The last record of the source is the last of the copy, too: with it this store serves.
     async fn take_over(&self, mut copy: ClusterImage, mode: Mode) -> Result<(), CommitError> {
         let generation = mode.generation;
-        let record = [Record::Mode(mode)];
-        let offset: Offset = self.target.quorum.store().commit(self.epoch, &record).await?;
-        copy.apply(&record[0]);
+        let mut records = vec![Record::Mode(mode)];
+        if mutants::active(mutants::Mutant::LoseLevelInSwitch) && copy.feature_levels.is_some() {
+            records.push(Record::FeatureLevels(Default::default()));
+        }
+        let offset: Offset = self.target.quorum.store().commit(self.epoch, &records).await?;
+        records.iter().for_each(|record| copy.apply(record));
         let mut written = self.target.written.lock().unwrap_or_else(PoisonError::into_inner);
         *written = Some((self.epoch, offset, copy));
         self.progress.take_over(generation);

@@ -2,6 +2,7 @@
 
 mod batch;
 mod driver;
+mod features;
 mod identity;
 mod liveness;
 mod service;

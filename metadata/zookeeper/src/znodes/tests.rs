@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use metadata::control::{AlterConfigs, ConfigOperation};
 use metadata::{
     Broker, ClusterImage, Command, Config, ConfigResource, Controller, ControllerEpoch, Defaults,
-    Listener, Mode, Partition, Position, ProducerIds, Record, Store, Topic, TopicPartition, Uuid,
-    decide, switch::Founder,
+    FeatureLevels, Lineage, Listener, Mode, Partition, Position, ProducerIds, Record, Store,
+    TermStart, Tombstone, TombstoneCause, Topic, TopicPartition, Uuid, decide, switch::Founder,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -297,6 +297,29 @@ fn golden() {
     assert_eq!(signs::parse_lock(CONTROLLER, &text), Ok(left));
 }
 
+#[test]
+fn the_znodes_of_level_2_are_pinned() {
+    let (epoch, id) = (ControllerEpoch { generation: 1, term: 2 }, Uuid::from_u128(5));
+    let tombstone =
+        |sequence, cause| Record::Tombstone(Tombstone { sequence, topic_id: id, cause });
+    let records = [
+        Record::FeatureLevels(FeatureLevels::at(2)),
+        Record::Lineage(Lineage::extended(
+            None,
+            TermStart { epoch, nonce: id, offset: 3, fingerprint: 4 },
+        )),
+        tombstone(1, TombstoneCause::TopicDeleted),
+        tombstone(2, TombstoneCause::Reassigned { partition: 1, broker: 2, leader_epoch: 3 }),
+        tombstone(3, TombstoneCause::UncleanElection { partition: 1, leader_epoch: 3 }),
+    ];
+    let mut tree = Tree::new();
+    tree.write(&plan(&ClusterImage::default(), &records, TERM, WIDE).unwrap()[0].changes);
+    let written = tree.0.iter().filter(|(_, data)| !data.is_empty());
+    let text: String =
+        written.map(|(path, data)| format!("{path} {}\n", String::from_utf8_lossy(data))).collect();
+    assert_eq!(text, include_str!("../../tests/fixtures/golden-level-2.txt"));
+}
+
 /// A tree that Kafka 3.9.1 wrote, with a dead broker 2.
 #[test]
 fn kafkas_own_tree_is_read() {
@@ -364,7 +387,7 @@ fn what_cannot_be_read_is_named() {
     assert!(error.contains("/brokers/topics/old") && error.contains("topic_id"), "{error}");
     let error = read("/cluster/id", "gcYtisckSF6L8_dUK1ZU0w");
     assert!(error.contains("/cluster/id cannot be read"), "{error}");
-    let error = read("/janus/brokers/1", r#"{"version":2,"epoch":"?"}"#);
+    let error = read("/janus/brokers/1", r#"{"version":99,"epoch":"?"}"#);
     assert!(error.contains("/janus/brokers/1") && error.contains("upgrade"), "{error}");
     let error = read(
         "/latest_producer_id_block",

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use metadata::{ControllerEpoch, MetadataStore, Partition, Record, Topic, Uuid, contract};
+use metadata::{
+    ControllerEpoch, FeatureLevels, MetadataStore, Partition, Record, Topic, Uuid, contract,
+};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
 use crate::controllers::{Controller, config, connect, eventually, record};
@@ -56,6 +58,21 @@ async fn a_commit_whose_answer_is_lost_is_applied_once() {
     let (loaded, image) = leader.store.load().await.unwrap();
     assert_eq!((loaded, image.configs.len()), (offset, 1));
     assert_eq!(leader.value("a").await.as_deref(), Some("2"));
+}
+
+/// An older controller reads `/janus` when it starts, and `/janus/offset` when it is elected.
+#[tokio::test(flavor = "multi_thread")]
+async fn finalizing_raises_the_format_of_the_tree_for_good() {
+    let (leader, epoch, stranger) = leader().await;
+    let finalize = Record::FeatureLevels(FeatureLevels::at(2));
+    for (record, format) in [(record("a", 1), 1), (finalize, 2), (record("a", 2), 2)] {
+        leader.store.commit(epoch, &[record]).await.unwrap();
+        for path in ["/janus", "/janus/offset"] {
+            let text = String::from_utf8(stranger.get_data(path).await.unwrap().0).unwrap();
+            assert!(text.starts_with(&format!(r#"{{"version":{format}"#)), "{path}: {text}");
+        }
+        leader.store.load().await.unwrap();
+    }
 }
 
 /// Brokers have seen higher offsets than those of a count that begins anew.

@@ -302,7 +302,7 @@ async fn another_clusters_tree_is_refused_and_so_is_a_newer_format() {
     assert!(error.to_string().contains("chroot"), "{error}");
 
     let stranger = alone.stranger().await;
-    stranger.set_data("/janus", br#"{"version":2}"#, None).await.unwrap();
+    stranger.set_data("/janus", br#"{"version":99}"#, None).await.unwrap();
     let refused = Controller::try_start(config(&alone.config.connect, 2)).await;
     let Err(error @ OpenError::Unreadable { .. }) = refused else { panic!("it opens") };
     assert!(error.to_string().contains("upgrade"), "{error}");

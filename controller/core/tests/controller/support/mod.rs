@@ -19,7 +19,7 @@ use grpc::{
     WatchRequest,
 };
 use metadata::control::{CreateTopic, RegisterBroker};
-use metadata::features::{Build, LATEST};
+use metadata::features::{Build, LATEST, Level};
 use metadata::memory::MemoryStore;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
@@ -107,6 +107,8 @@ pub struct Ensemble {
     pub secret: Option<Secret>,
     pub session_timeout: Duration,
     pub fence_on_process_death: bool,
+    /// The highest `janus.version` that the controllers started from now on support.
+    pub max_level: Level,
 }
 
 impl Ensemble {
@@ -117,6 +119,7 @@ impl Ensemble {
             secret: None,
             session_timeout: LONG,
             fence_on_process_death: true,
+            max_level: LATEST,
         }
     }
 
@@ -128,6 +131,7 @@ impl Ensemble {
         let options = Options {
             fence_on_process_death: self.fence_on_process_death,
             probe_on_takeover: self.fence_on_process_death,
+            build: Build::capped(self.max_level),
             ..options(id, &endpoint)
         };
         let node = Node {

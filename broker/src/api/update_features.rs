@@ -1,0 +1,72 @@
+//! UpdateFeatures (KIP-584): changes finalized feature levels, all or none.
+
+use kafka::messages::update_features::{FeatureUpdateKey, UpdatableFeatureResult};
+use kafka::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use metadata::Command;
+use metadata::control::UpdateFeatures;
+use metadata::features::FeatureUpdate;
+
+use super::Context;
+use super::forward::{forward, request_timeout};
+use super::refusal::{Refusal, error_fields};
+
+const UPDATES_MAX: usize = 100;
+const NAME_BYTES_MAX: usize = 255;
+
+const UPGRADE: i8 = 1;
+const SAFE_DOWNGRADE: i8 = 2;
+const UNSAFE_DOWNGRADE: i8 = 3;
+
+pub(super) async fn update_features(
+    context: Context,
+    request: UpdateFeaturesRequest,
+) -> UpdateFeaturesResponse {
+    let outcome = match command(&request) {
+        Ok(command) => {
+            let mut outcomes =
+                forward(&context, &[command], request_timeout(request.timeout_ms)).await;
+            outcomes.pop().expect("one outcome for each command")
+        }
+        Err(refusal) => Err(refusal),
+    };
+    let (error_code, error_message) = error_fields(&outcome);
+    // As in Kafka, a failure is reported only at the top level.
+    let updated = request.feature_updates.into_iter().filter(|_| outcome.is_ok());
+    let results = updated
+        .map(|it| UpdatableFeatureResult { feature: it.feature, error_code, error_message: None })
+        .collect();
+    UpdateFeaturesResponse { error_code, error_message, results, ..Default::default() }
+}
+
+fn command(request: &UpdateFeaturesRequest) -> Result<Command, Refusal> {
+    if request.feature_updates.len() > UPDATES_MAX {
+        let reason = format!("A request can update at most {UPDATES_MAX} features.");
+        return Err(Refusal::invalid_request(reason));
+    }
+    Ok(Command::UpdateFeatures(UpdateFeatures {
+        updates: request.feature_updates.iter().map(update).collect::<Result<_, _>>()?,
+        validate_only: request.validate_only,
+        reports: Default::default(),
+    }))
+}
+
+fn update(key: &FeatureUpdateKey) -> Result<FeatureUpdate, Refusal> {
+    if !(1..=NAME_BYTES_MAX).contains(&key.feature.len()) {
+        let reason = format!("A feature name must have 1 to {NAME_BYTES_MAX} bytes.");
+        return Err(Refusal::invalid_request(reason));
+    }
+    let allow_downgrade = match key.upgrade_type {
+        // Version 0 has a flag instead of the type.
+        UPGRADE => key.allow_downgrade,
+        SAFE_DOWNGRADE | UNSAFE_DOWNGRADE => true,
+        other => {
+            let reason = format!("Unknown upgrade type {other}.");
+            return Err(Refusal::new(kafka::ErrorCode::InvalidUpdateVersion, reason));
+        }
+    };
+    Ok(FeatureUpdate {
+        feature: key.feature.to_string(),
+        level: key.max_version_level,
+        allow_downgrade,
+    })
+}

@@ -1,0 +1,188 @@
+//! `janus features`: shows feature levels and builds, and finalizes an upgrade.
+
+use anyhow::{Result, bail};
+use clap::{Args, Subcommand};
+use client::{ADMIN_TIMEOUT_MS, check};
+use cluster::{Features, ServerBuild, describe_quorum};
+use kafka::messages::update_features::FeatureUpdateKey;
+use kafka::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
+use metadata::Command;
+use metadata::control::UpdateFeatures;
+use metadata::features::{Build, INITIAL, JANUS_VERSION, LATEST, Level, Levels, TABLE, level_of};
+use serde_json::json;
+
+use super::voters::{Controllers, submit};
+use crate::Usage;
+use crate::arguments::Common;
+use crate::output::{Format, Table};
+
+/// Show feature levels and the build of each server, or finalize an upgrade
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  janus features\n  janus features finalize --dry-run")]
+pub(crate) struct FeaturesCommand {
+    #[command(subcommand)]
+    action: Option<Action>,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Raise all features to the levels of this release; servers cannot be rolled back afterwards
+    #[command(after_help = "Every broker and controller must be running and upgraded.\n\n\
+        Example:\n  janus features finalize --dry-run")]
+    Finalize {
+        /// Only check whether the upgrade can be finalized
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+/// The `--feature` flag of the commands that create a cluster.
+#[derive(Debug, Args)]
+pub(crate) struct PinnedFeatures {
+    /// Start a new cluster at this feature level, such as janus.version=1; may be repeated [default: the highest
+    /// levels that all controllers support]
+    #[arg(long, value_name = "NAME=LEVEL", value_parser = parse_feature)]
+    feature: Vec<(String, Level)>,
+}
+
+impl PinnedFeatures {
+    pub(crate) fn levels(&self) -> Result<Levels> {
+        let levels: Levels = self.feature.iter().cloned().collect();
+        if levels.len() < self.feature.len() {
+            return Err(Usage::new("--feature: a feature is listed more than once").into());
+        }
+        TABLE.check_pinned(&levels).map_err(|error| Usage::new(format!("--feature: {error}")))?;
+        Ok(levels)
+    }
+}
+
+fn parse_feature(text: &str) -> Result<(String, Level), &'static str> {
+    let parsed =
+        text.split_once('=').and_then(|(name, level)| Some((name.into(), level.parse().ok()?)));
+    parsed.ok_or("expected NAME=LEVEL, such as janus.version=1")
+}
+
+impl FeaturesCommand {
+    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+        // Without the cluster secret, only the Kafka protocol is available.
+        let controllers = match common.local()?.is_some() || common.secret()?.is_some() {
+            true => Some(Controllers::with_active(common).await?),
+            false => None,
+        };
+        let features = describe(common, controllers.as_ref()).await?;
+        if let Some(Action::Finalize { dry_run }) = self.action {
+            return finalize(common, controllers.as_ref(), &features, dry_run).await;
+        }
+        let output = common.output();
+        output.show(&features, || table(&features))?;
+        if output.format != Format::Json {
+            features.advice().into_iter().for_each(|advice| output.note(advice));
+            if controllers.is_none() {
+                output.note("use --secret-file to include controllers and builds");
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Asks the active controller, or else each server.
+async fn describe(common: &Common, controllers: Option<&Controllers>) -> Result<Features> {
+    let mut features = Features::default();
+    if let Some(controllers) = controllers {
+        if let Some(features) = Features::of(controllers.view()?) {
+            return Ok(features);
+        }
+        let cluster = controllers.cluster();
+        for (id, endpoint) in cluster.controllers {
+            let reply =
+                describe_quorum(&[endpoint], &cluster.cluster_id, &cluster.credentials).await.view;
+            features.servers.push(ServerBuild::of_controller(id, reply));
+        }
+    }
+    let mut client = common.client().await?;
+    let request = ApiVersionsRequest {
+        client_software_name: "janus".into(),
+        client_software_version: Build::VERSION.into(),
+    };
+    for id in client.brokers().collect::<Vec<_>>() {
+        features.add_broker(id, client.call_broker(id, &request).await.ok());
+    }
+    Ok(features)
+}
+
+fn table(features: &Features) -> Table {
+    let mut table = Table::new(["server", "build", "supported", "finalized"]);
+    for it in &features.servers {
+        table.row([
+            format!("{} {}", it.role, it.id),
+            it.build.clone().unwrap_or_else(|| "-".into()),
+            it.max_level
+                .map_or_else(|| "-".into(), |max| format!("{JANUS_VERSION}={INITIAL}-{max}")),
+            features.levels(),
+        ]);
+    }
+    table
+}
+
+async fn finalize(
+    common: &Common,
+    controllers: Option<&Controllers>,
+    before: &Features,
+    dry_run: bool,
+) -> Result<()> {
+    check_builds(before)?;
+    let after = Features { finalized: TABLE.highest(LATEST), ..Features::default() };
+    let update = UpdateFeatures { validate_only: dry_run, ..UpdateFeatures::finalize(LATEST) };
+    match controllers {
+        Some(controllers) => {
+            let mut client = controllers.connect_to_active().await?;
+            let command = Command::UpdateFeatures(update);
+            submit(&mut client, &controllers.cluster_id, "janus features finalize", &command)
+                .await?;
+        }
+        None => update_through_broker(common, update).await?,
+    }
+    let is_new =
+        after.finalized.iter().any(|(name, level)| level_of(&before.finalized, name) != *level);
+    let (result, sentence) = match (is_new, dry_run) {
+        (false, _) => ("unchanged", "already finalized at"),
+        (true, true) => ("ready", "dry run: ready to finalize"),
+        (true, false) => ("finalized", "finalized"),
+    };
+    let document = json!({ "result": result, "from": before.finalized, "to": after.finalized });
+    Ok(common.output().say(&document, || format!("{sentence} {}", after.levels()))?)
+}
+
+/// Names the outdated servers, which an active controller without feature levels cannot do.
+fn check_builds(features: &Features) -> Result<()> {
+    if features.servers.iter().any(|it| it.max_level > Some(LATEST)) {
+        bail!("the cluster runs a newer release than this tool; upgrade janus first");
+    }
+    let outdated =
+        features.servers.iter().filter(|it| it.max_level.is_some_and(|max| max < LATEST));
+    let outdated: Vec<String> = outdated.map(|it| format!("{} {}", it.role, it.id)).collect();
+    if !outdated.is_empty() {
+        bail!(
+            "cannot finalize {JANUS_VERSION} {LATEST}: upgrade or remove {} first",
+            outdated.join(", ")
+        );
+    }
+    Ok(())
+}
+
+async fn update_through_broker(common: &Common, update: UpdateFeatures) -> Result<()> {
+    let updates = update.updates.iter().map(|it| FeatureUpdateKey {
+        feature: it.feature.as_str().into(),
+        max_version_level: it.level,
+        ..Default::default()
+    });
+    let request = UpdateFeaturesRequest {
+        timeout_ms: ADMIN_TIMEOUT_MS,
+        feature_updates: updates.collect(),
+        validate_only: update.validate_only,
+    };
+    let response = common.client().await?.call_controller(&request).await?;
+    check("update features", response.error_code, response.error_message.as_deref())?;
+    let mut results = response.results.iter();
+    results.try_for_each(|it| check("update features", it.error_code, it.error_message.as_deref()))
+}

@@ -1,0 +1,85 @@
+//! Feature levels over gRPC: bootstrapping, reports, and commands of a newer release.
+
+use grpc::SubmitRequest;
+use metadata::control::UpdateFeatures;
+use metadata::features::{INITIAL, LATEST};
+use metadata::{Command, ControlError, Outcome, Uuid, codec};
+
+use crate::support::{CLUSTER, Ensemble, TestBroker};
+
+/// Submits without a build, as a release without feature levels does.
+async fn submit_raw(broker: &mut TestBroker, commands: Vec<Vec<u8>>) -> Vec<Outcome> {
+    let commands = commands.into_iter().map(Into::into).collect();
+    let request = SubmitRequest { cluster_id: CLUSTER.into(), commands, ..Default::default() };
+    let reply = broker.client.submit(request).await.unwrap().into_inner();
+    assert!(reply.outcomes.iter().all(|bytes| bytes[0] == 1), "the sender reads only format 1");
+    reply.outcomes.iter().map(|bytes| codec::decode_outcome(bytes).unwrap()).collect()
+}
+
+async fn register_outdated(broker: &mut TestBroker) -> Outcome {
+    broker.incarnation = Uuid::new_v4();
+    let command = codec::encode_command(&Command::RegisterBroker(broker.registration()));
+    submit_raw(broker, vec![command]).await.remove(0)
+}
+
+fn finalize() -> Command {
+    Command::UpdateFeatures(UpdateFeatures::finalize(LATEST))
+}
+
+#[tokio::test]
+async fn a_cluster_stays_at_the_level_of_its_oldest_server() {
+    let mut ensemble = Ensemble::new();
+    let active = ensemble.start(101).await;
+    ensemble.max_level = INITIAL;
+    let outdated = ensemble.start(102).await;
+    ensemble.elect(&active);
+    let mut first = active.broker(1).await;
+    first.serve().await;
+    assert_eq!(first.image.feature_levels, None);
+    let error = first.submit(finalize()).await.unwrap_err().to_string();
+    assert!(error.contains("controller 102 only supports levels up to 1"), "{error}");
+
+    drop(outdated);
+    ensemble.max_level = LATEST;
+    let upgraded = ensemble.start(102).await;
+    first
+        .until(|it| it.controllers.get(&102).is_some_and(|it| it.endpoint == upgraded.endpoint))
+        .await;
+    let mut second = active.broker(2).await;
+    second.try_register().await.unwrap();
+    let error = first.submit(finalize()).await.unwrap_err().to_string();
+    assert!(error.contains("broker 2 is unreachable"), "{error}");
+
+    // Broker 2 is rolled back.
+    register_outdated(&mut second).await.unwrap();
+    second.epoch += 1;
+    second.watch().await;
+    let error = first.submit(finalize()).await.unwrap_err().to_string();
+    assert!(error.contains("broker 2 only supports levels up to 1"), "{error}");
+
+    second.incarnation = Uuid::new_v4();
+    second.try_register().await.unwrap();
+    second.watch().await;
+    first.submit(finalize()).await.unwrap();
+    first.until(|image| image.level() == LATEST).await;
+    let rejected = register_outdated(&mut second).await;
+    assert!(matches!(rejected, Err(ControlError::UnsupportedVersion(_))), "{rejected:?}");
+}
+
+#[tokio::test]
+async fn a_command_of_a_newer_release_fails_alone() {
+    let ensemble = Ensemble::new();
+    let active = ensemble.start(101).await;
+    ensemble.elect(&active);
+    let mut broker = active.broker(1).await;
+    broker.serve().await;
+    assert_eq!(broker.image.level(), LATEST);
+    let (known, newer) =
+        (codec::encode_command(&Command::Reconcile), vec![codec::FORMAT_VERSION + 1, 99]);
+    let outcomes = submit_raw(&mut broker, vec![newer.clone(), known, newer]).await;
+    let unsupported = |it: &Outcome| matches!(it, Err(ControlError::UnsupportedVersion(_)));
+    assert!(
+        unsupported(&outcomes[0]) && outcomes[1].is_ok() && unsupported(&outcomes[2]),
+        "{outcomes:?}"
+    );
+}

@@ -1,0 +1,206 @@
+//! Feature levels: the table, finalizing, and the gate.
+
+use metadata::contract::broker;
+use metadata::control::{Report, Server, UpdateFeatures, admit, confine};
+use metadata::features::{
+    Build, FeatureUpdate, INITIAL, JANUS_VERSION, LATEST, Level, LevelError, Levels, Row, TABLE,
+    Table,
+};
+use metadata::{
+    Broker, ClusterImage, Command, Config, ConfigResource, ControlError, Controller, Defaults,
+    FeatureLevels, Mode, Outcome, Record, Store, Topic, Uuid, decide,
+};
+
+const TRANSACTIONS: &str = "transaction.version";
+const GROUPS: &str = "group.version";
+
+/// A table with features that depend on `janus.version`.
+const EXTENDED: Table = Table(&[
+    Row { feature: JANUS_VERSION, level: 2, requires: 2 },
+    Row { feature: JANUS_VERSION, level: 3, requires: 3 },
+    Row { feature: TRANSACTIONS, level: 1, requires: 3 },
+    Row { feature: TRANSACTIONS, level: 2, requires: 3 },
+    Row { feature: JANUS_VERSION, level: 4, requires: 4 },
+    Row { feature: GROUPS, level: 1, requires: 4 },
+]);
+
+fn levels(levels: &[(&str, Level)]) -> Levels {
+    levels.iter().map(|(name, level)| (name.to_string(), *level)).collect()
+}
+
+fn update(
+    from: &Levels,
+    to: &[(&str, Level)],
+    allow_downgrade: bool,
+) -> Result<Levels, LevelError> {
+    let update = |&(name, level): &(&str, Level)| FeatureUpdate {
+        feature: name.into(),
+        level,
+        allow_downgrade,
+    };
+    EXTENDED.update(from, &to.iter().map(update).collect::<Vec<_>>())
+}
+
+#[test]
+fn the_table_has_no_gaps_and_ends_at_the_latest_level() {
+    assert_eq!(TABLE.supported(Level::MAX), TABLE.supported(LATEST));
+    for level in INITIAL..=LATEST {
+        assert_eq!(TABLE.highest(level)[JANUS_VERSION], level);
+    }
+    for (feature, range) in TABLE.supported(LATEST) {
+        let rows = TABLE.0.iter().filter(|row| row.feature == feature);
+        assert!(rows.map(|row| row.level).eq(range.skip(1)), "{feature}");
+    }
+}
+
+#[test]
+fn kafkas_features_depend_on_the_janus_version() {
+    let second = levels(&[(JANUS_VERSION, 2)]);
+    let error = |from, to, downgrade| update(from, to, downgrade).unwrap_err().to_string();
+    assert_eq!(
+        error(&second, &[(TRANSACTIONS, 2)], false),
+        "transaction.version 2 requires janus.version 3"
+    );
+    let third = update(&second, &[(TRANSACTIONS, 2), (JANUS_VERSION, 3)], false).unwrap();
+    assert_eq!(third, EXTENDED.highest(3));
+    assert!(
+        error(&third, &[(TRANSACTIONS, 0)], false).contains("unless the update is a downgrade")
+    );
+    assert_eq!(update(&third, &[(TRANSACTIONS, 0)], true), Ok(levels(&[(JANUS_VERSION, 3)])));
+    assert!(error(&second, &[(JANUS_VERSION, 1)], true).contains("cannot be downgraded"));
+    assert!(error(&third, &[(JANUS_VERSION, 5)], false).contains("levels are 1 to 4"));
+    assert!(error(&third, &[(TRANSACTIONS, -1)], true).contains("levels are 0 to 2"));
+    assert!(error(&third, &[("metadata.version", 20)], false).contains("unknown feature"));
+    assert!(error(&third, &[(GROUPS, 0), (GROUPS, 0)], false).contains("more than once"));
+}
+
+#[test]
+fn a_new_cluster_takes_the_highest_levels_that_are_not_pinned() {
+    assert_eq!(EXTENDED.bootstrap(3, &levels(&[(JANUS_VERSION, 4)])), EXTENDED.highest(3));
+    assert_eq!(
+        EXTENDED.bootstrap(4, &levels(&[(JANUS_VERSION, 2)])),
+        levels(&[(JANUS_VERSION, 2)])
+    );
+    assert_eq!(
+        EXTENDED.bootstrap(4, &levels(&[(TRANSACTIONS, 1)])),
+        levels(&[(JANUS_VERSION, 4), (TRANSACTIONS, 1), (GROUPS, 1)])
+    );
+    assert!(EXTENDED.check_pinned(&levels(&[(JANUS_VERSION, 3), (GROUPS, 1)])).is_err());
+    assert!(EXTENDED.check_pinned(&levels(&[(JANUS_VERSION, 0)])).is_err());
+}
+
+fn controller() -> Controller {
+    Controller {
+        id: 101,
+        incarnation: Uuid::max(),
+        endpoint: "h:1".into(),
+        directory_id: Uuid::nil(),
+    }
+}
+
+/// A cluster at the initial level with a fenced broker 2, and a request with a report from every server.
+fn upgraded() -> (ClusterImage, UpdateFeatures) {
+    let image = ClusterImage::from_records(&[
+        Record::Controller(controller()),
+        Record::Broker(broker(1, 1)),
+        Record::Broker(Broker { fenced: true, ..broker(2, 2) }),
+    ]);
+    let report =
+        |it: Server| (it, Some(Report { incarnation: it.incarnation(&image), max_level: LATEST }));
+    let reports = Server::registered(&image).map(report).collect();
+    (image, UpdateFeatures { reports, ..UpdateFeatures::finalize(LATEST) })
+}
+
+fn finalize(image: &ClusterImage, request: &UpdateFeatures) -> Outcome {
+    decide(&Defaults::default(), image, &Command::UpdateFeatures(request.clone()))
+}
+
+#[test]
+fn finalizing_writes_one_record_once() {
+    let (mut image, request) = upgraded();
+    assert_eq!(
+        finalize(&image, &UpdateFeatures { validate_only: true, ..request.clone() }),
+        Ok(vec![])
+    );
+    assert_eq!(finalize(&image, &UpdateFeatures::finalize(INITIAL)), Ok(vec![]));
+    let record = Record::FeatureLevels(FeatureLevels::at(LATEST));
+    assert_eq!(finalize(&image, &request), Ok(vec![record.clone()]));
+    image.apply(&record);
+    assert_eq!(finalize(&image, &request), Ok(vec![]));
+    assert_eq!(image.records()[0], record, "a snapshot starts with the level");
+}
+
+#[test]
+fn finalizing_names_every_server_that_is_not_ready() {
+    let (mut image, mut request) = upgraded();
+    image.apply(&Record::Broker(Broker { incarnation: Uuid::max(), ..broker(1, 3) }));
+    request.reports.remove(&Server::Broker(2));
+    let outdated = Report { incarnation: Some(Uuid::max()), max_level: INITIAL };
+    request
+        .reports
+        .extend([(Server::Controller(101), Some(outdated)), (Server::Controller(102), None)]);
+    let error = finalize(&image, &request).unwrap_err().to_string();
+    for obstacle in [
+        "broker 1 has just restarted",
+        "broker 2 is unreachable",
+        "controller 101 only supports levels up to 1",
+        "controller 102 is unreachable",
+    ] {
+        assert!(error.contains(obstacle), "{error}");
+    }
+}
+
+#[test]
+fn finalizing_is_rejected_during_a_mode_switch() {
+    let (mut image, request) = upgraded();
+    let serves = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
+    let next = Some(Store::ZooKeeper { connect: "z:1".into() });
+    let mode = Mode { generation: 1, serves, next, left_at_ms: 0 };
+    image.apply(&Record::Mode(mode.clone()));
+    assert!(finalize(&image, &request).unwrap_err().to_string().contains("during a mode switch"));
+    image.apply(&Record::Mode(Mode { next: None, ..mode }));
+    assert!(finalize(&image, &request).is_ok());
+}
+
+#[test]
+fn an_auto_created_internal_topic_blocks_finalizing_but_one_from_kafka_does_not() {
+    let (mut image, request) = upgraded();
+    let name = "__transaction_state";
+    image.apply(&Record::Topic(Topic { name: name.into(), id: Uuid::max(), partitions: 1 }));
+    assert!(finalize(&image, &request).unwrap_err().to_string().contains(name));
+    let values = [("cleanup.policy".into(), "compact".into())].into();
+    image.apply(&Record::Config(Config { resource: ConfigResource::Topic(name.into()), values }));
+    assert!(finalize(&image, &request).is_ok());
+}
+
+#[test]
+fn nothing_passes_the_gate_that_a_server_cannot_read() {
+    let initial = ClusterImage::default();
+    let level = Record::FeatureLevels(FeatureLevels::at(LATEST));
+    let finalized = ClusterImage::from_records([&level]);
+    let new = Record::TombstoneRemoved(1);
+    let passes = |image, records: &[&Record]| {
+        confine(image, Ok(records.iter().copied().cloned().collect()), LATEST).is_ok()
+    };
+    assert!(!passes(&initial, &[&new]) && !passes(&initial, &[&new, &level]));
+    assert!(passes(&finalized, &[&new]) && passes(&initial, &[&level, &new]));
+    let error = Err(ControlError::InvalidFeatureUpdate("why".into()));
+    assert_eq!(
+        confine(&finalized, error, INITIAL),
+        Err(ControlError::InvalidRequest("why".into()))
+    );
+
+    let register = Command::RegisterController(controller());
+    assert_eq!(admit(&initial, &register, INITIAL), Ok(()));
+    assert_eq!(admit(&finalized, &register, LATEST), Ok(()));
+    assert!(matches!(
+        admit(&finalized, &register, INITIAL),
+        Err(ControlError::UnsupportedVersion(_))
+    ));
+}
+
+#[test]
+fn a_reported_build_is_bounded_and_printable() {
+    assert_eq!(Build::reported("", 0), Build { id: "unknown".into(), max_level: INITIAL });
+    assert_eq!(Build::reported(&"a\n\x1b".repeat(1000), 2).id, "a".repeat(64));
+}
