@@ -12,7 +12,7 @@ use indicatif::ProgressBar;
 use crate::Usage;
 use crate::commands::{
     bench, brokers, completions, config, console, consume, context, demo, features, format, groups,
-    lab, metadata, mode, produce, quorum, servers, status, topics, up,
+    lab, metadata, mode, produce, quorum, servers, status, strays, topics, up,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, confirm, is_person_there};
@@ -107,6 +107,8 @@ enum Command {
     #[command(subcommand)]
     Metadata(metadata::Metadata),
     Features(features::FeaturesCommand),
+    #[command(subcommand)]
+    Strays(strays::Strays),
     Format(format::FormatCommand),
     #[command(subcommand)]
     Context(context::ContextCommand),
@@ -146,6 +148,7 @@ impl Arguments {
             Command::Quorum(it) => it.run(common).await,
             Command::Metadata(it) => it.run(common).await,
             Command::Features(it) => it.run(common).await,
+            Command::Strays(it) => it.run(common).await,
             Command::Format(it) => it.run(common),
             Command::Context(it) => it.run(common),
             Command::Console(it) => it.run(common).await,

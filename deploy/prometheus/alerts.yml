@@ -37,6 +37,20 @@ groups:
         annotations:
           summary: "Offline replicas on {{ $labels.instance }}: {{ $value }}"
           action: "Check the broker log for disk failures, permission errors or corrupt files."
+      - alert: HaltedReplicas
+        expr: janus_halted_replicas > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Followers whose leader lacks committed records on {{ $labels.instance }}: {{ $value }}"
+          action: "Run `janus strays list`, then `janus strays restore --replace` or `janus strays resume`."
+      - alert: StrayLogs
+        expr: janus_stray_logs > 0
+        for: 15m
+        labels: { severity: warning }
+        annotations:
+          summary: "Stray logs on {{ $labels.instance }}: {{ $value }}"
+          action: "Run `janus strays list`, then restore or delete them. They may be the only copy."
       - alert: FollowerLag
         expr: kafka_server_replicafetchermanager_maxlag > 100000
         for: 5m

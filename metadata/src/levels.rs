@@ -57,6 +57,7 @@ impl Command {
             | Self::Recover(_)
             | Self::FormCluster { .. }
             | Self::ReassignPartition { .. }
+            | Self::ElectReplica { .. }
             | Self::RemoveController { .. } => INITIAL,
             Self::AlterConfigs(it) => {
                 let operations = it.operations.iter().map(|(_, it)| operation(it));

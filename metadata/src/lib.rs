@@ -30,6 +30,7 @@ pub mod recovery;
 mod store;
 pub mod switch;
 pub mod target;
+pub mod tombstone;
 
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};

@@ -49,6 +49,10 @@ mutants! {
     KeepCheckpointsOfDeleted = "keep-checkpoints-of-deleted",
     /// A replica whose log does not open gets an empty one, although its records are counted on.
     ReplaceUnopened = "replace-unopened",
+    /// A broker deletes a log that the metadata does not assign to it, without proof of a deletion or reassignment.
+    DeleteOnAbsence = "delete-on-absence",
+    /// A follower truncates below its high watermark when the leader tells it to, and keeps no copy.
+    TruncateCommitted = "truncate-committed",
     /// A recovery keeps the leaders and ISRs of the recovered copy instead of asking the replicas for their log ends.
     TrustOldIsr = "trust-old-isr",
     /// A controller counts an entry of the raft log as stored before the disk has it.

@@ -53,6 +53,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ),
     ("partition-log", &["records"]),
     ("replica", &["metadata"]),
+    ("strays", &["kafka"]),
     ("coordinator", &[]),
     ("group", &["coordinator", "kafka"]),
     (
@@ -69,12 +70,13 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "records",
             "recovery",
             "replica",
+            "strays",
             "startup",
             "telemetry",
         ],
     ),
-    ("client", &["config", "kafka"]),
-    ("cluster", &["client", "config", "grpc", "kafka", "metadata"]),
+    ("client", &["strays", "config", "kafka"]),
+    ("cluster", &["strays", "client", "config", "grpc", "kafka", "metadata"]),
     ("container", &["client", "config", "kafka"]),
     ("lab", &["client", "cluster", "kafka"]),
     ("console", &["client", "cluster", "kafka", "records"]),
@@ -83,8 +85,8 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "janus",
         &[
-            "bench", "client", "cluster", "config", "console", "demo", "grpc", "kafka", "lab",
-            "metadata", "recovery",
+            "bench", "client", "cluster", "config", "console", "strays", "demo", "grpc", "kafka",
+            "lab", "metadata", "recovery",
         ],
     ),
 ];
@@ -101,7 +103,6 @@ const CIRCLES: &[(&str, &str, &str, &str)] = &[
     ("broker/group", "context", "group", "a step may look at the whole group that it changes"),
     ("broker/group", "request", "reply", "every request knows its refusal"),
     ("broker/group", "reply", "group", "a description names the state of the group"),
-    ("broker/log", "log", "open", "a log opens itself"),
     ("broker/log", "directory", "log", "the error of a log that does not open"),
     ("cli", "arguments", "commands", "clap: the program's arguments are those of its commands"),
     ("cli/bench", "load", "probe", "what is measured after a load belongs to its result"),
@@ -212,10 +213,39 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
         "rand",
         "Uuid::new_v4",
     ];
-    for core in ["metadata/src/", "broker/replica/src/", "broker/group/src/"] {
+    for core in ["metadata/src/", "broker/replica/src/", "broker/strays/src/", "broker/group/src/"]
+    {
         let named = lines(core).filter(|(_, line)| impure.iter().any(|word| names(line, word)));
         nothing(&format!("{core} is a function of what it is given"), named);
     }
+}
+
+/// In `disk.rs`, these calls take a `Removal` or reject files of records.
+#[test]
+fn records_are_removed_only_with_a_reason() {
+    let destructive = [
+        "remove_file",
+        "remove_dir",
+        "remove_dir_all",
+        "set_len",
+        "ftruncate",
+        "unlinkat",
+        "fs::rename",
+        "fs::write",
+        "File::create",
+        "OpenOptions",
+    ];
+    let found = sources("broker/").filter_map(|(path, text)| {
+        // The control plane has files of its own, and no access to logs.
+        let exempt = ["broker/log/src/disk.rs", "broker/src/control/", "/tests", "/examples/"];
+        if exempt.iter().any(|it| path.contains(it)) {
+            return None;
+        }
+        let code = text.split("#[cfg(test)]\nmod tests {").next()?;
+        let line = code.lines().find(|line| destructive.iter().any(|call| names(line, call)))?;
+        Some((path, line.to_owned()))
+    });
+    nothing("go through broker/log/src/removal.rs", found);
 }
 
 #[test]

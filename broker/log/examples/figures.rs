@@ -12,6 +12,7 @@ use partition_log::{Log, LogConfig, Recovery, Shared};
 use records::BatchBuilder;
 
 const CLEAN: Recovery = Recovery {
+    replicated: false,
     recovery_point: 0,
     log_start_offset: 0,
     cleaned_offset: None,

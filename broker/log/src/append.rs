@@ -12,6 +12,7 @@ use crate::append_error::AppendError;
 use crate::disk::StorageError;
 use crate::epochs::EpochEntry;
 use crate::log::{Log, LogError};
+use crate::removal::Reason;
 use crate::segment::{AppendFailure, Segment};
 use crate::validate::{Batches, Validated};
 
@@ -97,7 +98,8 @@ impl Log {
             if header.base_offset < next_offset {
                 if checked.is_empty() && self.starts_inside(&header) {
                     // The leader's log starts inside this batch, and it sends whole ones.
-                    self.truncate_fully_and_start_at(header.base_offset).map_err(storage)?;
+                    self.truncate_fully_and_start_at(header.base_offset, Reason::LeaderLogStart)
+                        .map_err(storage)?;
                 } else {
                     let log_end_offset = self.log_end_offset;
                     let first = header.base_offset;

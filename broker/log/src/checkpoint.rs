@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use uuid::Uuid;
+
 use crate::disk::{self, StorageError};
 
 /// Up to where each log is on disk for sure: recovery starts there.
@@ -16,6 +18,7 @@ pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
 pub const LOG_START_OFFSETS: &str = "log-start-offset-checkpoint";
 /// Up to where each compacted log has been cleaned.
 pub const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
+const LOG_DIRS: &str = "janus-log-dirs";
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
 /// Offsets by topic and partition.
@@ -71,6 +74,20 @@ pub fn write<'a>(
         lines += &format!("{topic} {partition} {offset}\n");
     }
     disk::write_atomically(&log_directory.join(name), format!("0\n{count}\n{lines}").as_bytes())
+}
+
+/// The ids of all log directories of the broker when it last used this one; `None` if they are unknown.
+pub fn read_log_dirs(log_directory: &Path) -> Option<Vec<Uuid>> {
+    let lines = read_lines(&log_directory.join(LOG_DIRS)).ok().filter(|it| !it.is_empty())?;
+    lines.iter().map(|fields| fields.first()?.parse().ok()).collect()
+}
+
+/// Durable on return.
+pub fn write_log_dirs(log_directory: &Path, ids: &[Uuid]) -> Result<(), StorageError> {
+    let lines: String = ids.iter().map(|id| format!("{id}\n")).collect();
+    let text = format!("0\n{}\n{lines}", ids.len());
+    disk::write_atomically(&log_directory.join(LOG_DIRS), text.as_bytes())?;
+    sync(log_directory)
 }
 
 /// Makes the checkpoints durable that were written so far.

@@ -31,6 +31,7 @@ use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, PlannedFile, StorageError};
 use crate::log::Log;
 use crate::offset_map::OffsetMap;
+use crate::removal::{Extent, Reason, Removal};
 use crate::segment::{AppendFailure, Home, Segment, Walk, WalkError};
 use crate::shared::{FileId, segment_path};
 
@@ -242,12 +243,15 @@ impl Log {
         // Where a rename fails, files and segments no longer agree: the log has to be opened again.
         self.damaged = true;
         let delete_at_ms = now_ms.saturating_add(self.config.file_delete_delay_ms);
+        let extent = Extent::Superseded(self.log_start_offset, cleaned.end_offset);
+        let removal = Removal::begin(&self.home.directory, extent, Reason::Compaction);
         for mut group in cleaned.groups {
             let range = self.range_of(&group).expect("all groups were found just now");
             group.cleaned.restage(&self.home, ".swap")?;
             for segment in &self.segments[range.clone()] {
                 let kept = segment.base_offset == group.cleaned.base_offset;
-                let retired = segment.retire(&self.home, if kept { &["snapshot"] } else { &[] })?;
+                let retired =
+                    segment.retire(&self.home, if kept { &["snapshot"] } else { &[] }, &removal)?;
                 self.retired.extend(retired.into_iter().map(|path| (path, delete_at_ms)));
             }
             group.cleaned.restage(&self.home, "")?;

@@ -12,10 +12,12 @@ use uuid::Uuid;
 use crate::config::LogConfig;
 use crate::disk::{self, DirectoryEntry, DiskFile, StorageError};
 use crate::log::LogError;
+use crate::removal::{Extent, Reason, Removal};
 use crate::segment::{FileSizes, Home, REPLACED_SUFFIXES, Segment, Walk, WalkError};
 use crate::shared::segment_path;
 
 const METADATA: &str = "partition.metadata";
+pub(crate) const HOLD: &str = "janus-hold";
 const TRUNCATED: &str = "truncated-recovery-point";
 
 /// What the name of a directory says: `<topic>-<partition>`, or that its log is no longer one.
@@ -25,9 +27,9 @@ pub enum PartitionDirectory {
         topic: String,
         partition: i32,
     },
-    /// Renamed by [`crate::Log::delete`] (or Kafka): remove it.
+    /// Renamed by [`crate::DeletedLog::rename`] (or Kafka): remove it.
     Deleted,
-    /// Set aside for a person to look at.
+    /// Kept, but not served.
     Stray,
 }
 
@@ -43,6 +45,39 @@ impl PartitionDirectory {
         let (topic, partition) = name.rsplit_once('-')?;
         let partition = partition.parse().ok().filter(|partition: &i32| *partition >= 0)?;
         (!topic.is_empty()).then(|| Self::Partition { topic: topic.to_owned(), partition })
+    }
+}
+
+/// `<topic>-<partition>.<unique>-<kind>` beside `path`. As in Kafka, the topic is shortened to fit a file name.
+pub(crate) fn retired_path(path: &Path, unique: Uuid, kind: &str) -> PathBuf {
+    const NAME_BYTES_MAX: usize = 255;
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let stray = name.strip_suffix("-stray").and_then(|it| it.rsplit_once('.'));
+    let name = stray.map_or(&*name, |(name, _)| name);
+    let (topic, partition) = name.rsplit_once('-').unwrap_or((name, "0"));
+    let suffix = format!("-{partition}.{}-{kind}", unique.simple());
+    let room = topic.floor_char_boundary(NAME_BYTES_MAX.saturating_sub(suffix.len()));
+    path.with_file_name(format!("{}{suffix}", &topic[..room]))
+}
+
+/// A file with batches that were truncated from the log: `<start offset>-<end offset>-<time>.truncated`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct TailCopy {
+    pub(crate) start_offset: i64,
+    pub(crate) end_offset: i64,
+    pub(crate) created_ms: i64,
+}
+
+impl TailCopy {
+    fn parse(name: &str) -> Option<Self> {
+        let mut numbers = name.strip_suffix(".truncated")?.splitn(3, '-');
+        let mut next = || numbers.next()?.parse().ok();
+        Some(Self { start_offset: next()?, end_offset: next()?, created_ms: next()? })
+    }
+
+    pub(crate) fn path(self, directory: &Path) -> PathBuf {
+        let Self { start_offset, end_offset, created_ms } = self;
+        directory.join(format!("{start_offset:020}-{end_offset}-{created_ms}.truncated"))
     }
 }
 
@@ -71,6 +106,19 @@ impl Listing {
 
     pub(crate) fn has(&self, name: &str) -> bool {
         self.entries.iter().any(|entry| entry.name == name)
+    }
+
+    pub(crate) fn tail_copies(&self) -> Vec<TailCopy> {
+        self.entries.iter().filter_map(|entry| TailCopy::parse(&entry.name)).collect()
+    }
+
+    /// See [`crate::Log::hold`]. A malformed file holds the whole log.
+    pub(crate) fn hold(&self, directory: &Path) -> Result<Option<i64>, StorageError> {
+        if !self.has(HOLD) {
+            return Ok(None);
+        }
+        let bytes = disk::read_small(&directory.join(HOLD))?.unwrap_or_default();
+        Ok(Some(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or(0)))
     }
 
     /// How long a file is; 0 where there is none of that name.
@@ -198,10 +246,15 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
     for swap in &swaps {
         let swapped = path(&format!("{swap:020}.log.swap"));
         let end = end_of_file(&swapped, *swap)?.max(swap + 1);
+        let removal =
+            Removal::begin(&home.directory, Extent::Superseded(*swap, end), Reason::Compaction);
         for replaced in entries.iter().filter_map(|entry| parse_name(&entry.name, "log")) {
             if (*swap..end).contains(&replaced) {
                 for suffix in REPLACED_SUFFIXES {
-                    disk::remove(&segment_path(&home.directory, replaced, suffix))?;
+                    disk::remove_records(
+                        &segment_path(&home.directory, replaced, suffix),
+                        &removal,
+                    )?;
                 }
             }
         }
@@ -235,7 +288,7 @@ fn end_of_file(path: &Path, base_offset: i64) -> Result<i64, LogError> {
     Ok(end)
 }
 
-fn size_of(path: &Path, len: u64) -> Result<u32, LogError> {
+pub(crate) fn size_of(path: &Path, len: u64) -> Result<u32, LogError> {
     u32::try_from(len).map_err(|_| LogError::Unreadable {
         path: path.to_owned(),
         what: "the segment exceeds the maximum size of 4 GiB".into(),
@@ -255,7 +308,7 @@ fn snapshots(entries: &[DirectoryEntry]) -> Vec<i64> {
 }
 
 /// The offset in `<20 digits>.<suffix>`.
-fn parse_name(name: &str, suffix: &str) -> Option<i64> {
+pub(crate) fn parse_name(name: &str, suffix: &str) -> Option<i64> {
     let digits = name.strip_suffix(suffix)?.strip_suffix('.')?;
     let all_digits = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     // Beyond this there would be no room for offsets within the segment.

@@ -12,6 +12,8 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 
+use crate::removal::{self, Removal};
+
 /// A file system call that failed. The replica is offline until its directory is opened again;
 /// `KAFKA_STORAGE_ERROR` to clients.
 #[derive(Debug, thiserror::Error)]
@@ -130,8 +132,29 @@ impl DiskFile {
         self.file.write_all_at(bytes, position).map_err(StorageError::of("write to", &self.path))
     }
 
+    /// Shortens a file that contains no records.
     pub(crate) fn truncate(&self, len: u64) -> Result<()> {
+        check_unprotected("truncate", &self.path)?;
+        self.set_len(len)
+    }
+
+    pub(crate) fn truncate_records(&self, len: u64, _: &Removal) -> Result<()> {
+        self.set_len(len)
+    }
+
+    fn set_len(&self, len: u64) -> Result<()> {
         self.file.set_len(len).map_err(StorageError::of("truncate", &self.path))
+    }
+
+    /// Copies a range of bytes to a new file.
+    pub(crate) fn copy_to(&self, bytes: std::ops::Range<u32>, path: &Path) -> Result<Self> {
+        const BLOCK_BYTES: usize = 1 << 20;
+        let copy = Self::open_with(path, OpenOptions::new().write(true).create_new(true))?;
+        for position in bytes.clone().step_by(BLOCK_BYTES) {
+            let len = BLOCK_BYTES.min((bytes.end - position) as usize);
+            copy.write_at((position - bytes.start).into(), &self.read_at(position.into(), len)?)?;
+        }
+        Ok(copy)
     }
 
     /// Sets when the file counts as written last.
@@ -262,12 +285,35 @@ pub(crate) fn sync_directory(directory: &Path) -> Result<()> {
         .map_err(StorageError::of("sync", directory))
 }
 
-pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
+fn check_unprotected(operation: &'static str, path: &Path) -> Result<()> {
+    if removal::is_protected(path) {
+        let error = io::Error::other("it contains records, and no reason was given");
+        return Err(StorageError::new(operation, path, error));
+    }
+    Ok(())
+}
+
+/// Takes a file of records out of its log.
+pub(crate) fn rename_records(from: &Path, to: &Path, _: &Removal) -> Result<()> {
     fs::rename(from, to).map_err(StorageError::of("rename", from))
 }
 
-/// Removes a file that may be gone already.
+pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
+    check_unprotected("rename", from)?;
+    fs::rename(from, to).map_err(StorageError::of("rename", from))
+}
+
+/// Removes a file that contains no records, if it exists.
 pub(crate) fn remove(path: &Path) -> Result<()> {
+    check_unprotected("remove", path)?;
+    unlink(path)
+}
+
+pub(crate) fn remove_records(path: &Path, _: &Removal) -> Result<()> {
+    unlink(path)
+}
+
+fn unlink(path: &Path) -> Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(StorageError::new("remove", path, error))
@@ -277,7 +323,10 @@ pub(crate) fn remove(path: &Path) -> Result<()> {
 }
 
 /// Removes a directory and everything in it; it may be gone already.
-pub(crate) fn remove_directory(directory: &Path) -> Result<()> {
+pub(crate) fn remove_directory(directory: &Path, _: &Removal) -> Result<()> {
+    if directory.is_file() {
+        return unlink(directory);
+    }
     match fs::remove_dir_all(directory) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => {
             Err(StorageError::new("remove", directory, error))

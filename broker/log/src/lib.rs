@@ -18,6 +18,7 @@
 //!   next one's base offset; only the last one is appended to.
 //! - `log_start_offset` and `recovery_point` are at most `log_end_offset`.
 //! - What is below the recovery point was synced, and the epochs of it too. It is never cut away.
+//! - Records are removed only with a [`Reason`], which `removal` logs.
 //! - A producer snapshot is written last: once the recovery point reaches it, everything below it
 //!   is on disk, indexes included, and is not read again when the log is opened.
 //! - What is in the tail cache is also in the file, is one piece, and ends at the log's end.
@@ -41,6 +42,7 @@ mod config;
 mod directory;
 mod disk;
 mod epochs;
+mod high_watermarks;
 mod index;
 mod legacy;
 mod lock;
@@ -49,11 +51,14 @@ mod offset_map;
 mod open;
 mod producers;
 mod read;
+mod removal;
 mod retention;
 mod segment;
 mod shared;
+pub mod stray;
 mod tail;
 mod timestamps;
+mod truncation;
 mod validate;
 
 pub use append::Appended;
@@ -63,12 +68,14 @@ pub use config::LogConfig;
 pub use directory::{PartitionDirectory, topic_id_of};
 pub use disk::{StorageError, claim_room};
 pub use epochs::EpochEntry;
+pub use high_watermarks::{HighWatermarkSlot, HighWatermarks};
 pub use legacy::{LegacySegment, find_legacy_segment};
 pub use log::{FlushPlan, Log, LogError};
 pub use offset_map::OffsetMap;
 pub use open::{Recovery, Worth};
 pub use producers::{ProducedBatch, ProducerError, ProducerState};
 pub use read::{ColdRead, Read, ReadError};
+pub use removal::Reason;
 pub use retention::{DeletedLog, Removed};
 pub use segment::WalkError;
 pub use shared::Shared;

@@ -1,4 +1,4 @@
-//! The log of one partition: its bounds, its epochs, truncation and syncing.
+//! The log of one partition: its bounds, its epochs and syncing.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use uuid::Uuid;
 
 use crate::checkpoint::CheckpointError;
 use crate::config::LogConfig;
-use crate::directory;
+use crate::directory::{self, TailCopy};
 use crate::disk::{self, DiskFile, PlannedFile, StorageError};
 use crate::epochs::{self, EpochEntry, Epochs};
-use crate::open;
+
 use crate::producers::{ProducerState, Producers};
 use crate::segment::{Home, Segment, WalkError};
 use crate::shared::segment_path;
@@ -59,8 +59,19 @@ pub struct Log {
     pub(crate) truncations: u32,
     /// Renamed files and when they may be removed.
     pub(crate) retired: Vec<(PathBuf, i64)>,
+    pub(crate) tail_copies: Vec<TailCopy>,
+    /// See [`Log::hold`].
+    pub(crate) hold: Option<i64>,
     /// A write or sync failed, and nobody knows what the disk holds.
     pub(crate) damaged: bool,
+}
+
+/// The start of a batch in the files of a log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Cut {
+    pub(crate) segment: usize,
+    pub(crate) position: u32,
+    pub(crate) offset: i64,
 }
 
 /// A log that cannot be opened or changed.
@@ -217,119 +228,6 @@ impl Log {
     /// Forgets producers that have been silent for `producer_id_expiration_ms`.
     pub fn expire_producers(&mut self, now_ms: i64) {
         self.producers.expire(now_ms, self.config.producer_id_expiration_ms);
-    }
-
-    /// Removes everything from `offset` on: a follower whose log parted from its leader's. Returns
-    /// the new log end offset, which is lower where `offset` lies inside a batch or a gap.
-    pub fn truncate_to(&mut self, offset: i64) -> Result<i64, LogError> {
-        if offset >= self.log_end_offset {
-            // A leadership without a record leaves an epoch at the end, which its successor lacks:
-            // kept, the two would find their logs different for ever.
-            self.epochs_unwritten |= self.epochs.truncate_end(self.log_end_offset);
-            self.write_epochs()?;
-            return Ok(self.log_end_offset);
-        }
-        if offset <= self.segments[0].base_offset {
-            self.truncate_fully_and_start_at(offset)?;
-            return Ok(offset);
-        }
-        tracing::info!(
-            directory = %self.home.directory.display(),
-            from = self.log_end_offset,
-            to = offset,
-            "truncating"
-        );
-        self.truncations += 1;
-        self.tail.clear();
-        let active = self.segments.partition_point(|segment| segment.base_offset <= offset) - 1;
-        for segment in self.segments.drain(active + 1..) {
-            for path in segment.retire(&self.home, &[])? {
-                disk::remove(&path)?;
-            }
-        }
-        let end_offset = self.cut_active(offset)?;
-        self.log_end_offset = end_offset;
-        self.log_start_offset = self.log_start_offset.min(end_offset);
-        self.epochs_unwritten |= self.epochs.truncate_end(end_offset);
-        self.write_epochs()?;
-        self.correct_checkpoints(end_offset)?;
-        open::load_producers(self, directory::list_snapshots(&self.home.directory)?)?;
-        // Before anything new counts as synced, the snapshots that went must be gone for good.
-        self.directory_changes += 1;
-        Ok(end_offset)
-    }
-
-    /// Removes everything from a damaged batch on, and the whole log where the files are too damaged
-    /// for that. Only for a replica on which nobody counts: records go that were committed.
-    pub fn truncate_damaged(&mut self, offset: i64) -> Result<i64, LogError> {
-        let start_offset = self.log_start_offset;
-        match self.truncate_to(offset.max(start_offset)) {
-            Ok(end_offset) => Ok(end_offset),
-            Err(error) => {
-                let directory = self.home.directory.display();
-                tracing::warn!(%directory, offset, %error, "cannot cut the log before the damage");
-                self.truncate_fully_and_start_at(start_offset)?;
-                Ok(start_offset)
-            }
-        }
-    }
-
-    /// Cuts the active segment before the batch that holds or follows `offset`. The log ends where
-    /// the last batch before it does: what the files say when they are opened again.
-    fn cut_active(&mut self, offset: i64) -> Result<i64, LogError> {
-        let segment = self.segments.last_mut().expect("a log has an active segment");
-        let mut walk = segment.walk_to(&self.home, offset)?;
-        let (mut position, mut cut_offset) = (segment.size, offset);
-        while let Some((at, header)) = walk.next_header()? {
-            if header.last_offset() >= offset {
-                position = at;
-                cut_offset = offset.min(header.base_offset);
-                break;
-            }
-        }
-        segment.truncate(&self.home, position)?;
-        segment.truncate_times(&self.home, cut_offset)?;
-        Ok(segment.resume(&self.home)?)
-    }
-
-    /// Removes everything and continues at `offset`: a follower whose leader no longer has what
-    /// would come next.
-    pub fn truncate_fully_and_start_at(&mut self, offset: i64) -> Result<(), LogError> {
-        tracing::info!(
-            directory = %self.home.directory.display(),
-            start = offset,
-            "removing everything and starting anew"
-        );
-        self.truncations += 1;
-        self.tail.clear();
-        // A failure in between must not go unseen. The log has a segment at any moment, and this can be tried again.
-        self.damaged = true;
-        loop {
-            for path in self.segments[0].retire(&self.home, &[])? {
-                disk::remove(&path)?;
-            }
-            if self.segments.len() == 1 {
-                break;
-            }
-            self.segments.remove(0);
-        }
-        self.segments[0] = Segment::without_file(&self.home, offset, 0);
-        self.segments[0].create_file(&self.home)?;
-        self.damaged = false;
-        self.directory_changes += 1;
-        self.log_start_offset = offset;
-        self.log_end_offset = offset;
-        self.epochs.clear();
-        self.epochs_unwritten = true;
-        self.write_epochs()?;
-        self.correct_checkpoints(offset)?;
-        // Nothing is there, so nothing has to be synced.
-        self.recovery_point = offset;
-        self.producers.clear();
-        self.snapshot_offset = -1;
-        self.damage = None;
-        open::remove_snapshots(&self.home.directory)?;
-        Ok(())
     }
 
     /// After a truncation less is synced and cleaned. The checkpoints of the log directory are

@@ -20,8 +20,9 @@ use crate::directory::{self, Listing};
 use crate::disk::{self, StorageError};
 use crate::epochs::{self, EpochEntry, Epochs};
 use crate::legacy::{self, LegacySegment};
-use crate::log::{Log, LogError};
+use crate::log::{Cut, Log, LogError};
 use crate::producers::Producers;
+use crate::removal::{Extent, Reason, Removal};
 use crate::segment::{Home, Segment, Walk, WalkError};
 use crate::shared::{Shared, segment_path};
 
@@ -45,6 +46,8 @@ pub struct Recovery {
     pub clean_shutdown: bool,
     /// How much depends on the log.
     pub worth: Worth,
+    /// The partition has other replicas, which would delete their records if this log started later.
+    pub replicated: bool,
 }
 
 /// How much a cluster depends on the records of a log, and so what is done where some are missing.
@@ -76,7 +79,8 @@ impl Log {
         let mut segments = listing.segments(&home, &config, irreplaceable)?;
         let created = segments.is_empty();
         if created {
-            let given = if irreplaceable { recovery.recovery_point } else { 0 };
+            let given =
+                if irreplaceable && !recovery.replicated { recovery.recovery_point } else { 0 };
             let begin = recovery.log_start_offset.max(given).max(0);
             segments.push(Segment::create(&home, begin, now_ms)?);
         }
@@ -119,6 +123,8 @@ impl Log {
             directory_synced: 0,
             truncations: 0,
             retired: Vec::new(),
+            tail_copies: listing.tail_copies(),
+            hold: listing.hold(directory)?,
             damaged: false,
         };
         if !is_new {
@@ -151,7 +157,7 @@ impl Log {
         }
         log.epochs_unwritten |= log.epochs.truncate_end(log.log_end_offset);
         if log.log_start_offset > log.log_end_offset {
-            log.truncate_fully_and_start_at(log.log_start_offset)?;
+            log.truncate_fully_and_start_at(log.log_start_offset, Reason::BelowLogStart)?;
         }
         log.epochs_unwritten |= log.epochs.truncate_start(log.log_start_offset);
         log.write_epochs()?;
@@ -351,13 +357,10 @@ impl Log {
             error = %torn.error,
             "truncating an incomplete batch after an unclean shutdown"
         );
-        self.segments[index].truncate(&self.home, torn.position)?;
-        for segment in self.segments.drain(index + 1..) {
-            for path in segment.retire(&self.home, &[])? {
-                disk::remove(&path)?;
-            }
-        }
-        Ok(())
+        let cut = Cut { segment: index, position: torn.position, offset: self.log_end_offset };
+        let removal =
+            Removal::begin(&self.home.directory, Extent::From(cut.offset), Reason::TornTail);
+        Ok(self.truncate_files(cut, &removal)?)
     }
 
     /// Finds the leader epochs in the batches where their checkpoint is missing or unreadable.

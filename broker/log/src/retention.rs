@@ -1,11 +1,13 @@
 //! What leaves the log at its start: by age, by size, by DeleteRecords, and with the topic.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
+use crate::directory;
 use crate::disk::{self, StorageError};
 use crate::log::Log;
+use crate::removal::{Extent, Reason, Removal};
 
 /// What a deletion removed from the log.
 #[derive(Debug, Default)]
@@ -26,15 +28,28 @@ impl Removed {
 impl Log {
     /// Moves the log's start up to `to` (DeleteRecords, or a leader's start that a follower adopts).
     /// Segments before it go with the next [`Self::delete_old_segments`]. True where it moved.
-    pub fn advance_log_start_offset(&mut self, to: i64) -> Result<bool, StorageError> {
+    pub fn advance_log_start_offset(
+        &mut self,
+        to: i64,
+        reason: Reason,
+    ) -> Result<bool, StorageError> {
         let to = to.min(self.log_end_offset);
         if to <= self.log_start_offset {
             return Ok(false);
         }
-        self.log_start_offset = to;
-        self.epochs_unwritten |= self.epochs.truncate_start(to);
-        self.write_epochs()?;
+        let removal = Removal::begin(
+            &self.home.directory,
+            Extent::Offsets(self.log_start_offset, to),
+            reason,
+        );
+        self.move_start(to, &removal)?;
         Ok(true)
+    }
+
+    fn move_start(&mut self, to: i64, _: &Removal) -> Result<(), StorageError> {
+        self.log_start_offset = self.log_start_offset.max(to);
+        self.epochs_unwritten |= self.epochs.truncate_start(self.log_start_offset);
+        self.write_epochs()
     }
 
     /// Removes the segments that retention no longer keeps. None at or above `high_watermark` goes.
@@ -45,28 +60,34 @@ impl Log {
     ) -> Result<Removed, StorageError> {
         let mut removed = Removed::default();
         let mut size_bytes = self.size_bytes();
-        let mut doomed = 0;
-        while self.is_deletable(doomed, size_bytes, now_ms, high_watermark)? {
-            size_bytes -= u64::from(self.segments[doomed].size);
-            doomed += 1;
+        let mut reasons = Vec::new();
+        while let Some(reason) = self.expiry(reasons.len(), size_bytes, now_ms, high_watermark)? {
+            size_bytes -= u64::from(self.segments[reasons.len()].size);
+            reasons.push(reason);
         }
-        if doomed == self.segments.len() {
+        if reasons.len() == self.segments.len() {
             // Everything is too old: the log goes on, empty, at its end.
             match self.roll(self.log_end_offset, now_ms) {
                 // A full disk has no room for the next segment before the others are gone.
-                Err(error) if error.is_out_of_space() => doomed -= 1,
+                Err(error) if error.is_out_of_space() => drop(reasons.pop()),
                 rolled => rolled?,
             }
         }
-        let start_offset = self.segments[doomed].base_offset;
+
         let delete_at_ms = now_ms.saturating_add(self.config.file_delete_delay_ms);
-        for segment in self.segments.drain(..doomed) {
-            removed.segments += 1;
-            removed.bytes += u64::from(segment.size);
-            let paths = segment.retire(&self.home, &[])?;
-            self.retired.extend(paths.into_iter().map(|path| (path, delete_at_ms)));
+        for run in reasons.chunk_by(PartialEq::eq) {
+            let end_offset = self.segments[run.len()].base_offset;
+            let extent = Extent::Offsets(self.segments[0].base_offset, end_offset);
+            let removal = Removal::begin(&self.home.directory, extent, run[0]);
+            for segment in self.segments.drain(..run.len()) {
+                removed.segments += 1;
+                removed.bytes += u64::from(segment.size);
+                let paths = segment.retire(&self.home, &[], &removal)?;
+                self.retired.extend(paths.into_iter().map(|path| (path, delete_at_ms)));
+            }
+            self.move_start(end_offset, &removal)?;
         }
-        self.advance_log_start_offset(start_offset)?;
+        self.expire_tail_copies(now_ms)?;
         removed.expired = self
             .retired
             .extract_if(.., |(_, at_ms)| *at_ms <= now_ms)
@@ -75,24 +96,25 @@ impl Log {
         Ok(removed)
     }
 
-    fn is_deletable(
+    /// Why a segment is to be deleted; `None` if it is kept.
+    fn expiry(
         &self,
         index: usize,
         size_bytes: u64,
         now_ms: i64,
         high_watermark: i64,
-    ) -> Result<bool, StorageError> {
-        let Some(segment) = self.segments.get(index) else { return Ok(false) };
+    ) -> Result<Option<Reason>, StorageError> {
+        let Some(segment) = self.segments.get(index) else { return Ok(None) };
         let active = index + 1 == self.segments.len();
         let end = self.segments.get(index + 1).map_or(self.log_end_offset, |it| it.base_offset);
         if end > high_watermark || active && segment.size == 0 {
-            return Ok(false);
+            return Ok(None);
         }
         if !active && end <= self.log_start_offset {
-            return Ok(true);
+            return Ok(Some(Reason::BelowLogStart));
         }
         if !self.config.delete {
-            return Ok(false);
+            return Ok(None);
         }
         let too_old = self.config.retention_ms >= 0 && {
             let newest = segment.max_timestamp(&self.home)?;
@@ -102,38 +124,34 @@ impl Log {
         };
         let excess = self.config.retention_bytes >= 0
             && size_bytes.saturating_sub(segment.size.into()) >= self.config.retention_bytes as u64;
-        Ok(too_old || excess && !active)
-    }
-
-    /// Takes the log out of service: its directory gets a name by which nobody finds it.
-    /// `unique` tells it from earlier logs of that name.
-    pub fn delete(self, unique: Uuid) -> Result<DeletedLog, StorageError> {
-        let name = self.home.directory.file_name().unwrap_or_default().to_string_lossy();
-        let suffix = format!(".{}-delete", unique.simple());
-        // A file name takes 255 bytes, and a topic's 249.
-        let room = 255usize.saturating_sub(suffix.len());
-        let kept: String = name.chars().take(room).collect();
-        let path = self.home.directory.with_file_name(kept + &suffix);
-        disk::rename(&self.home.directory, &path)?;
-        Ok(DeletedLog { path })
+        let by_size = (excess && !active).then_some(Reason::RetentionSize);
+        Ok(too_old.then_some(Reason::RetentionTime).or(by_size))
     }
 }
 
-/// The directory of a log that was deleted.
+/// The directory of a deleted log, whose files have yet to be removed.
 #[derive(Debug)]
 pub struct DeletedLog {
     path: PathBuf,
+    removal: Removal,
 }
 
 impl DeletedLog {
-    /// A deleted log whose files an earlier process had no time to remove. `path` is its folder, whose name says that it
-    /// is deleted ([`crate::PartitionDirectory::Deleted`]).
+    /// Deletes a closed log or a stray by renaming its directory. `unique` makes the new name unique.
+    pub fn rename(directory: &Path, unique: Uuid, reason: Reason) -> Result<Self, StorageError> {
+        let removal = Removal::begin(directory, Extent::All, reason);
+        let path = directory::retired_path(directory, unique, "delete");
+        disk::rename_records(directory, &path, &removal)?;
+        Ok(Self { path, removal })
+    }
+
+    /// A directory that already has the name of a deleted log ([`crate::PartitionDirectory::Deleted`]).
     pub fn left_at(path: PathBuf) -> Self {
-        Self { path }
+        Self { removal: Removal::begin(&path, Extent::All, Reason::Interrupted), path }
     }
 
     /// Removes the files, which takes as long as there is data.
     pub fn remove(self) -> Result<(), StorageError> {
-        disk::remove_directory(&self.path)
+        disk::remove_directory(&self.path, &self.removal)
     }
 }

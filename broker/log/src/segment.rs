@@ -14,6 +14,7 @@ pub use self::scanner::WalkError;
 use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::index::{Index, Lookup, OffsetEntry, TimeEntry};
+use crate::removal::{Extent, Reason, Removal};
 use crate::shared::{FileId, Shared, segment_path};
 
 /// Suffixes of the files of a segment.
@@ -99,7 +100,7 @@ impl Segment {
         for suffix in REPLACED_SUFFIXES {
             let from =
                 segment_path(&home.directory, self.base_offset, &format!("{suffix}{before}"));
-            rename_if_there(&from, &self.path(home, suffix))?;
+            existed(disk::rename(&from, &self.path(home, suffix)))?;
         }
         // The open files of the old id know themselves by their old names.
         self.file_id = home.shared.next_file_id();
@@ -201,7 +202,9 @@ impl Segment {
     ) -> Result<(), AppendFailure> {
         let file = self.log(home).map_err(AppendFailure::Unchanged)?;
         if let Err(error) = file.write_at(self.size.into(), bytes) {
-            return Err(match file.truncate(self.size.into()) {
+            let removal =
+                Removal::begin(file.path(), Extent::Bytes(self.size), Reason::FailedAppend);
+            return Err(match file.truncate_records(self.size.into(), &removal) {
                 Ok(()) => AppendFailure::Unchanged(error),
                 Err(_) => AppendFailure::Damaged(error),
             });
@@ -435,8 +438,13 @@ impl Segment {
     }
 
     /// Cuts the segment at a position at which a batch begins.
-    pub(crate) fn truncate(&mut self, home: &Home, position: u32) -> Result<(), StorageError> {
-        self.log(home)?.truncate(position.into())?;
+    pub(crate) fn truncate(
+        &mut self,
+        home: &Home,
+        position: u32,
+        removal: &Removal,
+    ) -> Result<(), StorageError> {
+        self.log(home)?.truncate_records(position.into(), removal)?;
         self.size = position;
         self.offset_index.truncate(&*self.index_file(home)?, |entry| entry.position < position)
     }
@@ -459,13 +467,18 @@ impl Segment {
 
     /// Renames the files of the segment out of the way, except those with a suffix in `kept`.
     /// Returns their new names.
-    pub(crate) fn retire(&self, home: &Home, kept: &[&str]) -> Result<Vec<PathBuf>, StorageError> {
+    pub(crate) fn retire(
+        &self,
+        home: &Home,
+        kept: &[&str],
+        removal: &Removal,
+    ) -> Result<Vec<PathBuf>, StorageError> {
         self.close_files(home);
         let mut retired = Vec::new();
         for suffix in SUFFIXES.iter().filter(|suffix| !kept.contains(suffix)) {
             let deleted =
                 segment_path(&home.directory, self.base_offset, &format!("{suffix}.deleted"));
-            if rename_if_there(&self.path(home, suffix), &deleted)? {
+            if existed(disk::rename_records(&self.path(home, suffix), &deleted, removal))? {
                 retired.push(deleted);
             }
         }
@@ -473,8 +486,9 @@ impl Segment {
     }
 }
 
-fn rename_if_there(from: &Path, to: &Path) -> Result<bool, StorageError> {
-    match disk::rename(from, to) {
+/// Tolerates the renaming of a missing file.
+fn existed(renamed: Result<(), StorageError>) -> Result<bool, StorageError> {
+    match renamed {
         Ok(()) => Ok(true),
         Err(error) if error.source.kind() == std::io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(error),

@@ -69,6 +69,7 @@ open_to_everybody! {
     ProduceRequest
     SaslAuthenticateRequest
     SaslHandshakeRequest
+    strays::StraysRequest
     SyncGroupRequest
     UnregisterBrokerRequest
     UpdateFeaturesRequest

@@ -41,6 +41,7 @@ mod produce;
 mod produce_validation;
 mod refusal;
 mod sasl;
+mod strays;
 mod topics_on_demand;
 mod unregister_broker;
 mod update_features;
@@ -78,7 +79,7 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
         Err(error) => return Reply::Close(format!("request header: {error}")),
     };
     let RequestHeader { api_key: key, api_version: version, correlation_id, client_id } = header;
-    if !kafka::find_served(key).is_some_and(|served| served.has(version)) {
+    if !key.is_extension() && !kafka::find_served(key).is_some_and(|served| served.has(version)) {
         if key == ApiKey::ApiVersions {
             // KIP-511: the answer of version 0 tells the client which versions there are.
             return kafka::unsupported_api_versions(correlation_id)
@@ -158,6 +159,7 @@ impl Asked {
             ApiKey::UpdateFeatures => self.answer(update_features::update_features),
             ApiKey::DescribeCluster => self.answer(describe_cluster::describe_cluster),
             ApiKey::DescribeProducers => self.answer(describe_producers::describe_producers),
+            ApiKey::JanusStrays => self.answer(strays::strays),
             ApiKey::UnregisterBroker => self.answer(unregister_broker::unregister_broker),
             ApiKey::ListConfigResources => {
                 self.answer(list_config_resources::list_config_resources)

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use metadata::codec::{self, DecodeError};
 use metadata::identity::{self, Conflict, Mark, StoreState};
-use metadata::{ClusterImage, ControllerEpoch, Offset, Position, Record};
+use metadata::{ClusterImage, ControllerEpoch, Offset, Position, Record, Tombstone};
 
 use super::{Published, epoch};
 
@@ -19,6 +19,10 @@ use super::{Published, epoch};
 pub struct Update {
     pub published: Published,
     pub records: Vec<Record>,
+    /// It follows an update of the same stream, so `records` are what that controller decided in between.
+    pub incremental: bool,
+    /// Decided by the controller, but not stored in the image.
+    pub tombstones: Vec<Tombstone>,
 }
 
 /// Why the stream cannot be followed any further.
@@ -44,6 +48,8 @@ pub struct Received {
     /// The first update of the current stream must continue this.
     unchecked: Option<Mark>,
     trust: Trust,
+    /// The newest update came from the current stream.
+    is_streaming: bool,
     chunks: Chunks,
 }
 
@@ -104,6 +110,7 @@ impl Received {
     /// A new stream: what the one before left unfinished is worth nothing.
     pub fn begin(&mut self) {
         self.chunks = Chunks::default();
+        self.is_streaming = false;
         self.unchecked = self.mark();
     }
 
@@ -115,6 +122,8 @@ impl Received {
             return Ok(None);
         }
         let Chunks { full, records } = std::mem::take(&mut self.chunks);
+        let incremental = std::mem::take(&mut self.is_streaming) && !full;
+        let tombstones = decode_tombstones(&batch.tombstones)?;
         let (epoch, offset) = (epoch::from_wire(batch.epoch), batch.offset);
         if (epoch, offset) < self.newest.position() && self.unchecked.is_none() {
             // From a controller that has been replaced since: what is known is newer.
@@ -139,7 +148,8 @@ impl Received {
         (self.stored, self.unchecked) = (None, None);
         let records = if full { known.delta(&image) } else { records };
         self.newest = Published { image: Arc::new(image), epoch, offset };
-        Ok(Some(Update { published: self.newest.clone(), records }))
+        self.is_streaming = true;
+        Ok(Some(Update { published: self.newest.clone(), records, incremental, tombstones }))
     }
 
     /// The image that came about is not the controller's.
@@ -164,6 +174,15 @@ impl Received {
         );
         Ok(())
     }
+}
+
+fn decode_tombstones(bytes: &[u8]) -> Result<Vec<Tombstone>, DecodeError> {
+    let records = if bytes.is_empty() { Vec::new() } else { codec::decode_records(bytes)? };
+    let tombstones = records.into_iter().filter_map(|record| match record {
+        Record::Tombstone(tombstone) => Some(tombstone),
+        _ => None,
+    });
+    Ok(tombstones.collect())
 }
 
 #[cfg(test)]
@@ -237,6 +256,18 @@ mod tests {
         assert_eq!(received.known().1, 0);
         assert!(received.take(next(batch(3, true, &all, &all))).unwrap().is_some());
         assert!(received.take(next(other(batch(4, false, &[], &[])))).is_err(), "compared again");
+    }
+
+    #[test]
+    fn the_first_update_of_a_stream_is_not_incremental() {
+        let mut received = Received::default();
+        for (offset, begins) in [(1, true), (2, false), (3, true), (4, false)] {
+            if begins {
+                received.begin();
+            }
+            let update = received.take(batch(offset, offset == 1, &[], &[])).unwrap().unwrap();
+            assert_eq!(update.incremental, !begins);
+        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 
 mod disks;
 mod partitions;
+mod strays;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -96,6 +97,7 @@ impl Observed for Observer {
         }
         partitions::write(page, &self.broker, &self.broker.image());
         disks::write(page, &self.broker.replicas);
+        strays::write(page, &self.broker.replicas);
         let prefix = "kafka_server_replicamanager";
         page.counter(
             &format!("{prefix}_isrshrinks_total"),

@@ -8,12 +8,18 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard};
 
-use metadata::Uuid;
+use metadata::{TopicPartition, Uuid};
 use mutants::Mutant;
-use partition_log::{Log, StorageError, checkpoint};
+use partition_log::checkpoint::CheckpointError;
+use partition_log::stray::Summary;
+use partition_log::{HighWatermarks, Log, StorageError, checkpoint};
 
 /// Topic and partition, as the files name them.
 pub(super) type Name = (String, i32);
+
+pub(super) fn name_of(id: &TopicPartition) -> Name {
+    (id.topic.to_string(), id.partition)
+}
 
 /// What is kept of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,6 +35,11 @@ impl Kept {
     /// There were records once; how many is unknown.
     const LOST: Self =
         Self { high_watermark: 0, recovery_point: -1, log_start_offset: 0, cleaned_offset: None };
+
+    /// For a log without checkpoints. Recovery must not mistake the gaps of compaction for lost data.
+    pub(super) fn unknown(summary: &Summary) -> Self {
+        Self { recovery_point: summary.active_base_offset, ..Self::default() }
+    }
 
     pub(super) fn of(log: &Log, high_watermark: i64) -> Self {
         Self {
@@ -58,6 +69,9 @@ pub struct LogDirectory {
     pub clean_epoch: Option<i64>,
     /// No broker has served from it yet. It may replace a lost disk, and cannot say which replicas that had.
     pub(super) is_new: bool,
+    /// The ids of all of `log.dirs` when the broker last ran with this directory.
+    pub(super) last_log_dirs: Option<Vec<Uuid>>,
+    high_watermarks: Mutex<HighWatermarks>,
     contents: Mutex<Contents>,
 }
 
@@ -72,9 +86,9 @@ struct Contents {
 
 impl LogDirectory {
     /// Reads what an earlier run left.
-    pub fn read(path: PathBuf, id: Uuid) -> Result<Self, String> {
-        let offsets = |name| checkpoint::read(&path, name).map_err(|error| error.to_string());
-        let clean_epoch = checkpoint::clean_shutdown(&path).map_err(|error| error.to_string())?;
+    pub fn read(path: PathBuf, id: Uuid) -> Result<Self, CheckpointError> {
+        let offsets = |name| checkpoint::read(&path, name);
+        let clean_epoch = checkpoint::clean_shutdown(&path)?;
         let mut kept: BTreeMap<Name, Kept> = BTreeMap::new();
         for (name, offset) in offsets(checkpoint::HIGH_WATERMARKS)? {
             kept.entry(name).or_default().high_watermark = offset;
@@ -93,6 +107,8 @@ impl LogDirectory {
         Ok(Self {
             clean_epoch,
             is_new,
+            last_log_dirs: checkpoint::read_log_dirs(&path),
+            high_watermarks: Mutex::new(HighWatermarks::read(&path)?),
             contents: Mutex::new(Contents { kept, stale: [true; FILES.len()], held_back: is_new }),
             path,
             id,
@@ -101,8 +117,8 @@ impl LogDirectory {
 
     /// Takes the mark of a clean stop away: from now on, only another clean stop makes one. Call it before the first
     /// log is opened, and not earlier: a start that fails before that has changed nothing.
-    pub fn begin(&self) -> Result<(), String> {
-        checkpoint::clear_clean_shutdown(&self.path).map_err(|error| error.to_string())
+    pub fn begin(&self) -> Result<(), StorageError> {
+        checkpoint::clear_clean_shutdown(&self.path)
     }
 
     /// Has the files written from now on. Call it once the broker knows from the metadata which replicas belong here, and
@@ -113,6 +129,25 @@ impl LogDirectory {
 
     fn lock(&self) -> MutexGuard<'_, Contents> {
         self.contents.lock().expect("no panic under this lock")
+    }
+
+    pub(super) fn path_of(&self, (topic, partition): &Name) -> PathBuf {
+        self.path.join(format!("{topic}-{partition}"))
+    }
+
+    pub(super) fn high_watermarks(&self) -> MutexGuard<'_, HighWatermarks> {
+        self.high_watermarks.lock().expect("no panic under this lock")
+    }
+
+    /// Records `log.dirs`. That erases the evidence of a missing directory, so the entries of lost replicas are made
+    /// durable first.
+    pub(super) fn record_log_dirs(&self, ids: &[Uuid]) -> Result<(), StorageError> {
+        if self.last_log_dirs.as_deref() == Some(ids) {
+            return Ok(());
+        }
+        self.write(Vec::new)?;
+        checkpoint::sync(&self.path)?;
+        checkpoint::write_log_dirs(&self.path, ids)
     }
 
     pub(super) fn kept(&self, name: &Name) -> Option<Kept> {
@@ -135,12 +170,13 @@ impl LogDirectory {
         contents.write(&self.path)
     }
 
-    /// Remembers that there were records of a replica whose folder is gone.
-    pub(super) fn keep_lost(&self, name: Name) -> Result<(), StorageError> {
-        match self.kept(&name) {
-            Some(_) => Ok(()),
-            None => self.write(|| vec![(name, Kept::LOST)]),
+    /// Remembers that replicas whose directories are missing may have had records.
+    pub(super) fn keep_lost(&self, mut names: Vec<Name>) -> Result<(), StorageError> {
+        names.retain(|name| self.kept(name).unwrap_or_default() == Kept::default());
+        if names.is_empty() {
+            return Ok(());
         }
+        self.write(|| names.into_iter().map(|name| (name, Kept::LOST)).collect())
     }
 
     /// Removes the entries of some names. That is durable on return.
@@ -220,8 +256,7 @@ mod tests {
         };
         let replicas = ["deleted", "kept"].map(|topic| (name(topic), kept));
         directory.write(|| replicas.to_vec()).expect("written");
-        directory.keep_lost(name("lost")).expect("written");
-        directory.keep_lost(name("kept")).expect("written");
+        directory.keep_lost(vec![name("lost"), name("kept")]).expect("written");
         directory.forget(|it| it.0 == "deleted").expect("written");
 
         let directory = open();

@@ -39,6 +39,9 @@ pub enum ReplicaError {
     /// Damaged here, and no other replica is in sync: asking again does not help.
     #[error("corrupt: {0}")]
     Corrupt(String),
+    /// Only fetchers see this.
+    #[error("the follower is halted because its leader lacks committed records")]
+    Halted,
     #[error("storage: {0}")]
     Storage(String),
 }
@@ -71,7 +74,7 @@ impl ReplicaError {
     /// Kafka's error code for this refusal.
     pub fn code(&self) -> ErrorCode {
         match self {
-            Self::NotLeader => ErrorCode::NotLeaderOrFollower,
+            Self::NotLeader | Self::Halted => ErrorCode::NotLeaderOrFollower,
             Self::UnknownTopicOrPartition => ErrorCode::UnknownTopicOrPartition,
             Self::InternalTopic => ErrorCode::InvalidTopicException,
             Self::UnknownTopicId => ErrorCode::UnknownTopicId,

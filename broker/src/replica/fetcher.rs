@@ -11,14 +11,15 @@ use std::time::Duration;
 
 use kafka::ErrorCode;
 use kafka::messages::fetch::{
-    EpochEndOffset, FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic,
-    PartitionData, ReplicaState,
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic, PartitionData,
+    ReplicaState,
 };
 use metadata::{BrokerId, Uuid};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::Partition;
+use super::halted::Halts;
+use super::{Partition, ReplicaError};
 use crate::clock::now_ms;
 use crate::control::Images;
 use crate::limits::FETCHER_QUEUE;
@@ -33,6 +34,8 @@ const WRONG_PEER_LOG_INTERVAL: Duration = Duration::from_secs(30);
 const DISK_REST: Duration = Duration::from_secs(2);
 /// A leader that answers nothing for this long beyond the poll's wait is given up.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often a halted replica is asked whether it may fetch again.
+const HALT_POLL: Duration = Duration::from_millis(100);
 const REQUESTS_IN_FLIGHT: usize = 2;
 const UNKNOWN_OFFSET: i64 = -1;
 
@@ -65,6 +68,7 @@ pub struct Assignment {
 
 /// All fetchers of this broker, one for each leader.
 pub struct Fetchers {
+    pub(super) halts: Arc<Halts>,
     options: FetcherOptions,
     running: Mutex<BTreeMap<BrokerId, mpsc::Sender<Vec<Change>>>>,
     /// Which leader each partition is followed from.
@@ -73,7 +77,12 @@ pub struct Fetchers {
 
 impl Fetchers {
     pub fn new(options: FetcherOptions) -> Self {
-        Self { options, running: Mutex::default(), assigned: Mutex::default() }
+        Self {
+            halts: Arc::default(),
+            options,
+            running: Mutex::default(),
+            assigned: Mutex::default(),
+        }
     }
 
     /// Tells the fetchers what changes for them. All of one update go together: after a broker's death there may
@@ -111,7 +120,8 @@ impl Fetchers {
                 .entry(leader)
                 .or_insert_with(|| {
                     let (sender, changes) = mpsc::channel(FETCHER_QUEUE);
-                    let fetcher = Fetcher::new(self.options.clone(), leader, changes);
+                    let fetcher =
+                        Fetcher::new(self.options.clone(), leader, self.halts.clone(), changes);
                     tokio::spawn(fetcher.run());
                     sender
                 })
@@ -139,6 +149,7 @@ struct Following {
 }
 
 struct Fetcher {
+    halts: Arc<Halts>,
     options: FetcherOptions,
     leader: BrokerId,
     changes: mpsc::Receiver<Vec<Change>>,
@@ -170,11 +181,13 @@ impl Fetcher {
     fn new(
         options: FetcherOptions,
         leader: BrokerId,
+        halts: Arc<Halts>,
         changes: mpsc::Receiver<Vec<Change>>,
     ) -> Self {
         Self {
             options,
             leader,
+            halts,
             changes,
             following: BTreeMap::new(),
             stale: BTreeSet::new(),
@@ -341,7 +354,10 @@ impl Fetcher {
                 return;
             }
             self.retries.pop_first();
-            if self.following.contains_key(&key) {
+            let Some(following) = self.following.get(&key) else { continue };
+            if following.partition.halt().is_some() {
+                self.retries.insert((now + HALT_POLL, key));
+            } else {
                 self.stale.insert(key);
             }
         }
@@ -353,6 +369,11 @@ impl Fetcher {
         for key in std::mem::take(&mut self.stale) {
             let Some(following) = self.following.get_mut(&key) else { continue };
             let position = following.partition.fetch_position(following.leader_epoch);
+            if matches!(position, Err(ReplicaError::Halted))
+                && !self.retries.iter().any(|it| it.1 == key)
+            {
+                self.retries.insert((Instant::now() + HALT_POLL, key));
+            }
             // The role has changed: the change that says so is on its way.
             let Ok((fetch_offset, last_fetched_epoch, log_start_offset)) = position else {
                 continue;
@@ -432,13 +453,15 @@ impl Fetcher {
                     continue;
                 }
                 if request < following.positioned_by {
-                    if data.error_code != ErrorCode::None.code() {
+                    // The leader's high watermark does not apply to a log that may still diverge.
+                    if data.error_code != ErrorCode::None.code()
+                        || data.diverging_epoch.end_offset >= 0
+                    {
                         continue;
                     }
                     data.records = None;
-                    data.diverging_epoch = EpochEndOffset::default();
                 }
-                match take_data(following, data) {
+                match take_data(following, data, &self.halts) {
                     Taken::Nothing => following.retry = RETRY_MIN,
                     Taken::Advanced => {
                         following.retry = RETRY_MIN;
@@ -446,6 +469,8 @@ impl Fetcher {
                         self.stale.insert(key);
                     }
                     Taken::SetAside { rest } => {
+                        // A request in flight names the old position, which a resumed replica no longer has.
+                        following.since_request = self.requests_sent + 1;
                         let due = Instant::now() + following.retry.max(rest);
                         following.retry = (following.retry * 2).min(RETRY_MAX);
                         if following.in_session {
@@ -473,14 +498,14 @@ enum Taken {
     },
 }
 
-fn take_data(following: &Following, data: PartitionData) -> Taken {
+fn take_data(following: &Following, data: PartitionData, halts: &Halts) -> Taken {
     let Following { partition, leader_epoch, .. } = following;
     let leader_epoch = *leader_epoch;
     let outcome = match ErrorCode::from(data.error_code) {
         ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
             let diverging = data.diverging_epoch;
             tracing::info!(
-                "{}: truncating to the leader's end of epoch {} at {}",
+                "{}: diverged from the leader, whose epoch {} ends at offset {}",
                 partition.id,
                 diverging.epoch,
                 diverging.end_offset
@@ -508,7 +533,7 @@ fn take_data(following: &Following, data: PartitionData) -> Taken {
         }
         ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
             let start = data.log_start_offset;
-            tracing::warn!("{}: starting over at the leader's log start {start}", partition.id);
+            tracing::warn!("{}: out of range; the leader starts at offset {start}", partition.id);
             partition.restart_at(leader_epoch, start).map(|()| Taken::Advanced)
         }
         code => {
@@ -517,14 +542,18 @@ fn take_data(following: &Following, data: PartitionData) -> Taken {
             return Taken::SetAside { rest: Duration::ZERO };
         }
     };
-    outcome.unwrap_or_else(|error| match error.is_storage() {
-        true => {
+    outcome.unwrap_or_else(|error| match error {
+        ReplicaError::Halted => {
+            halts.add(partition);
+            Taken::SetAside { rest: Duration::ZERO }
+        }
+        _ if error.is_storage() => {
             // The disk has reported it.
             tracing::debug!("{}: following: {error}", partition.id);
             Taken::SetAside { rest: DISK_REST }
         }
-        false => {
-            tracing::warn!("{}: following: {error}", partition.id);
+        _ => {
+            tracing::warn!("{}: replication failed: {error}", partition.id);
             Taken::SetAside { rest: Duration::ZERO }
         }
     })

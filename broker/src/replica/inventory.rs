@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use metadata::log_report::{LogState, ReplicaLog};
+use metadata::log_report::{LogEnd, LogState, ReplicaLog};
 use metadata::{ClusterImage, Uuid};
 use partition_log::PartitionDirectory;
 
@@ -19,6 +19,7 @@ impl Replicas {
         if !self.has_recovered() {
             self.add_unopened(&mut logs)?;
         }
+        self.add_strays(&mut logs);
         for partition in image.partitions_on(self.options.me) {
             let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
             let state = match self.find(topic.id, partition.id.partition) {
@@ -52,5 +53,21 @@ impl Replicas {
             }
         }
         Ok(())
+    }
+
+    /// Only those that return when the partition is assigned to this broker; of several, the most complete.
+    fn add_strays(&self, logs: &mut Logs) {
+        for stray in self.strays().into_iter().filter(|it| it.reason.returns()) {
+            let Some(id) = stray.topic_id else { continue };
+            let epoch =
+                (stray.start_offset < stray.end_offset).then(|| stray.last_epoch.unwrap_or(-1));
+            let end = LogEnd { epoch, offset: stray.end_offset };
+            let log = ReplicaLog { topic: stray.topic.into(), state: LogState::Stray(end) };
+            if let LogState::Stray(best) =
+                &mut logs.entry((id, stray.partition)).or_insert(log).state
+            {
+                *best = end.max(*best);
+            }
+        }
     }
 }

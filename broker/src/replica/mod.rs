@@ -3,7 +3,9 @@
 //!
 //! ```text
 //!  metadata update --> replicas --> partition (log + role, one short lock)
-//!                       | opening: from a folder to a log, or to a replica that stays closed
+//!                       | locating, opening: from a directory to a log, or to an offline replica
+//!                       | disposal: logs that are no longer assigned are deleted on proof, or become strays
+//!                       | stray_store, restoring, halted: strays, and followers that must not truncate
 //!                                    |  waiting: producers and fetches that wait for the partition
 //!                      fetcher ------+  follower side: one task per leader broker
 //!                      isr ----------+  proposes ISR changes to the controller
@@ -16,15 +18,22 @@ mod checkpoints;
 mod cleaner;
 mod contacts;
 mod disks;
+mod disposal;
 mod error;
 pub mod fetch_session;
 mod fetcher;
+mod halted;
 mod inventory;
 mod isr;
+mod locating;
 mod maintenance;
 mod opening;
 mod partition;
 mod replicas;
+mod restoring;
+mod stray_store;
+#[cfg(test)]
+mod tests;
 mod topic_config;
 mod waiting;
 
@@ -33,6 +42,7 @@ pub use checkpoints::LogDirectory;
 pub use cleaner::Cleaner;
 pub use contacts::Contacts;
 pub use disks::Disks;
+pub use disposal::Evidence;
 pub use error::ReplicaError;
 pub use fetch_session::FetchSessions;
 pub use fetcher::{FetcherOptions, Fetchers, ReplicaKey};
@@ -40,6 +50,7 @@ pub use isr::{IsrChanges, IsrOptions};
 pub use maintenance::{Maintenance, MaintenanceOptions};
 pub use partition::{Fetch, Measured, Partition, Reader};
 pub(crate) use replicas::is_internal;
-pub use replicas::{GoneLogs, LeadershipChange, Replicas, ReplicasOptions};
+pub use replicas::{LeadershipChange, Replicas, ReplicasOptions};
+pub use stray_store::StrayError;
 pub(crate) use topic_config::dynamic_settings;
 pub use waiting::{Completion, Signal};

@@ -1,31 +1,58 @@
-//! Opening the logs of replicas: when to begin with an empty log, and what to do with one that does not open.
+//! Opens the logs of replicas.
 //!
 //! ```text
-//!  new      nothing was written here    begins with an empty log
-//!  open     the log is whole            serves
-//!  damaged  a record is unreadable      hands over, or serves all other records (`partition/state`)
-//!  closed   the log does not open       serves nothing, and is tried again every few seconds
+//!  new      nothing was written here          starts with an empty log
+//!  open     the log is complete               serves
+//!  corrupt  a record is unreadable            resigns, or serves all other records (`partition/state`)
+//!  offline  the log is lost or does not open  serves nothing, and is retried every few seconds
 //! ```
 //!
-//! Followers truncate their logs to what their leader has. A leader that began with an empty log in the place
-//! of a lost one would make them all delete the records. So a replica in the ISR or the ELR, which may be
-//! elected, never gets an empty log for one that does not open or is gone. Any other replica is fetched anew
-//! from its leader, and its old folder is set aside for a person to look at.
+//! A leader with an empty log in place of a lost one would reuse offsets. So a replica in the ISR or the ELR, which may
+//! be elected, never gets an empty log for one that is lost or does not open. Any other replica is fetched again from
+//! its leader, and its old directory becomes a stray.
 
-use std::collections::BTreeSet;
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use metadata::{BrokerId, TopicPartition, Uuid};
-use mutants::Mutant;
-use partition_log::{Log, LogError, Recovery, Worth};
+use metadata::{BrokerId, ClusterImage, TopicPartition};
+use partition_log::stray::Summary;
+use partition_log::{Log, LogError, Recovery, StorageError, Worth};
+use strays::Reason;
 
 use super::Partition;
-use super::checkpoints::{Kept, LogDirectory, Name};
+use super::checkpoints::{Kept, Name, name_of};
 use super::fetcher::ReplicaKey;
+use super::locating::Location;
 use super::replicas::Replicas;
+use super::stray_store::Entry;
 use super::topic_config::{TopicConfig, TopicConfigs};
+use crate::blocking::on_threads;
 use crate::clock::now_ms;
+
+/// Why a replica is offline.
+#[derive(Debug, thiserror::Error)]
+enum OpenError {
+    #[error(
+        "its directory is missing from log.dirs and may have contained committed records; put it \
+         back and restart this broker, or continue without it with `janus mode recover \
+         --accept-data-loss`"
+    )]
+    Lost,
+    #[error(
+        "both {} and {} contain records; stop this broker and append `.0-stray` to the name of one, \
+         which keeps it as a stray",
+        .0.display(),
+        .1.display()
+    )]
+    Ambiguous(PathBuf, PathBuf),
+    #[error("{} belongs to another topic and could not be renamed", .0.display())]
+    Occupied(PathBuf),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+}
 
 /// How much the cluster depends on the records of this broker's replica.
 fn worth_of(state: &metadata::Partition, me: BrokerId) -> Worth {
@@ -44,200 +71,204 @@ fn worth_of(state: &metadata::Partition, me: BrokerId) -> Worth {
 struct Opening {
     key: ReplicaKey,
     id: TopicPartition,
-    /// Which of `log.dirs` it lies in.
+    /// Index into `log.dirs`.
     directory: usize,
+    location: Location,
     config: TopicConfig,
-    kept: Kept,
-    /// What its folder says; `None` for a log that begins.
-    topic_id: Option<Uuid>,
     worth: Worth,
-    /// Whatever the checkpoints and the folder say is about an earlier topic of the same name.
-    is_new: bool,
+    replicated: bool,
 }
 
 impl Opening {
-    fn name(&self) -> Name {
-        (self.id.topic.to_string(), self.id.partition)
+    fn is_new(&self) -> bool {
+        matches!(self.location, Location::New | Location::Lost)
     }
 }
 
 impl Replicas {
-    /// Opens the logs of partitions that this broker holds, several at the same time.
+    /// Opens the logs of partitions assigned to this broker, in parallel. `chosen` are strays that replace a log.
     pub(super) fn open(
         &self,
+        image: &ClusterImage,
         configs: &mut TopicConfigs<'_>,
-        wanted: Vec<(ReplicaKey, Arc<metadata::Partition>)>,
+        wanted: &[(ReplicaKey, &Arc<metadata::Partition>)],
+        chosen: &BTreeMap<ReplicaKey, Entry>,
     ) {
-        let configured = wanted.into_iter().map(|(key, state)| {
-            let config = configs.of(&state.id.topic);
-            (key, state, config)
+        let located = on_threads(self.log_threads(), wanted.to_vec(), |(key, state)| {
+            self.locate(key, &name_of(&state.id), chosen.get(&key).cloned())
         });
-        let prepared = crate::blocking::on_threads(
-            self.log_threads(),
-            configured.collect(),
-            |(key, state, config)| (self.prepare(config, key, &state), key, state),
-        );
-        let mut openings = Vec::with_capacity(prepared.len());
-        for (opening, key, state) in prepared {
-            match opening {
+        let (locations, departures): (Vec<_>, Vec<_>) = located.into_iter().unzip();
+        self.dispose(image, &departures.into_iter().flatten().collect::<Vec<_>>());
+        let (mut openings, mut lost) = (Vec::with_capacity(wanted.len()), Vec::new());
+        for ((key, state), location) in wanted.iter().zip(locations) {
+            match self.prepare(*key, state, location, configs.of(&state.id.topic)) {
                 Ok(opening) => openings.push(opening),
-                Err(why) => self.stays_closed(key, &state.id, why),
+                Err(error) => {
+                    lost.extend(matches!(error, OpenError::Lost).then(|| name_of(&state.id)));
+                    self.stays_closed(*key, &state.id, error.to_string());
+                }
             }
         }
-        // An old checkpoint entry of the same name must not count for a new log.
-        let new: BTreeSet<Name> =
-            openings.iter().filter(|it| it.is_new).map(Opening::name).collect();
-        if let Err(error) = self.forget(&new) {
-            for opening in openings.extract_if(.., |it| it.is_new) {
-                self.stays_closed(opening.key, &opening.id, error.clone());
+        if let Err(error) = self.reset_checkpoints(&openings, lost) {
+            self.disks().report(&error);
+            for opening in
+                openings.extract_if(.., |it| !matches!(it.location, Location::Log { .. }))
+            {
+                self.stays_closed(opening.key, &opening.id, error.to_string());
             }
         }
-        let opened = crate::blocking::on_threads(self.log_threads(), openings, |opening| {
+        let opened = on_threads(self.log_threads(), openings, |opening| {
             (self.open_one(&opening).map(Arc::new), opening.key, opening.id)
         });
         for (partition, key, id) in opened {
             match partition {
                 Ok(partition) => self.host(key, partition),
-                Err(why) => self.stays_closed(key, &id, why),
+                Err(error) => self.stays_closed(key, &id, error.to_string()),
             }
         }
     }
 
-    /// Finds out what the directories have of a replica.
     fn prepare(
         &self,
-        config: TopicConfig,
         key: ReplicaKey,
         state: &metadata::Partition,
-    ) -> Result<Opening, String> {
-        let directories = self.directories();
-        let folder = state.id.to_string();
-        let mut having =
-            (0..directories.len()).filter(|at| directories[*at].path.join(&folder).is_dir());
-        let existing = having.next();
-        if let (Some(one), Some(other)) = (existing, having.next()) {
-            return Err(format!(
-                "{} and {} both have it; stop this broker, and move the older one out of the way",
-                directories[one].path.join(&folder).display(),
-                directories[other].path.display()
-            ));
-        }
-        let directory = self.place(key, existing);
-        let path = directories[directory].path.join(&folder);
-        let mut opening = Opening {
-            key,
-            id: state.id.clone(),
-            directory,
-            config,
-            kept: Kept::default(),
-            topic_id: None,
-            worth: worth_of(state, self.options.me),
-            is_new: existing.is_none(),
+        location: Location,
+        config: TopicConfig,
+    ) -> Result<Opening, OpenError> {
+        let worth = worth_of(state, self.options.me);
+        let existing = match &location {
+            Location::Log { directory, .. } => Some(*directory),
+            Location::Stray { entry, .. } => {
+                self.directories().iter().position(|it| entry.path.parent() == Some(&it.path))
+            }
+            Location::Lost if worth != Worth::Replaceable && !state.recovering => {
+                return Err(OpenError::Lost);
+            }
+            Location::New | Location::Lost => None,
+            Location::Ambiguous(a, b) => return Err(OpenError::Ambiguous(a.clone(), b.clone())),
         };
-        let name = opening.name();
-        if existing.is_some() {
-            let kept = directories[directory].kept(&name).unwrap_or_default();
-            // The first sync of a log makes its topic id durable, too. A folder without one may be that of
-            // a deleted topic, which a power cut has brought back.
-            let found = partition_log::topic_id_of(&path);
-            opening.is_new = match found {
-                Ok(None) => kept.recovery_point <= 0,
-                Ok(Some(found)) => found != key.0,
-                Err(_) => false,
-            };
-            if !opening.is_new {
-                opening.kept = kept;
-                opening.topic_id = found.ok().flatten();
-            }
-        } else if opening.worth != Worth::Replaceable && !state.recovering && self.was_here(&name) {
-            if let Err(error) = directories[directory].keep_lost(name) {
-                self.disks().report(&error);
-            }
-            return Err(format!(
-                "{} is gone, and the cluster counts on its records; bring the folder back while this \
-                 broker is stopped, or make an empty one in its place to go on without them",
-                path.display()
-            ));
-        }
-        Ok(opening)
+        let (id, replicated) = (state.id.clone(), state.replicas.len() > 1);
+        Ok(Opening {
+            key,
+            id,
+            directory: self.place(key, existing),
+            location,
+            config,
+            worth,
+            replicated,
+        })
     }
 
-    fn open_one(&self, opening: &Opening) -> Result<Partition, String> {
-        let Opening { key, id, config, worth, is_new, .. } = opening;
-        let directory = &self.directories()[opening.directory];
-        let path = directory.path.join(id.to_string());
-        let open = |kept: Kept, topic_id, worth| {
-            let recovery = Recovery {
-                topic_id,
-                recovery_point: kept.recovery_point.max(0),
-                log_start_offset: kept.log_start_offset,
-                cleaned_offset: kept.cleaned_offset,
-                clean_shutdown: directory.clean_epoch.is_some(),
-                worth,
-            };
-            Log::open(&path, config.log.clone(), self.options.shared.clone(), recovery, now_ms())
-        };
-        if *is_new && path.is_dir() {
-            set_aside(&path, "it is not of this topic, but of a deleted one of the same name")?;
+    /// An old entry of the same name must not apply to a new log, and a returning stray gets its own entry back.
+    fn reset_checkpoints(&self, openings: &[Opening], lost: Vec<Name>) -> Result<(), StorageError> {
+        self.directories()[0].keep_lost(lost)?;
+        let new: BTreeSet<Name> =
+            openings.iter().filter(|it| it.is_new()).map(|it| name_of(&it.id)).collect();
+        self.forget(&new)?;
+        for (at, directory) in self.directories().iter().enumerate() {
+            let returning: Vec<(Name, Kept)> = openings
+                .iter()
+                .filter_map(|it| match &it.location {
+                    Location::Stray { entry, .. } if it.directory == at => {
+                        Some((name_of(&it.id), entry.kept()))
+                    }
+                    _ => None,
+                })
+                .collect();
+            if !returning.is_empty() {
+                directory.write(|| returning)?;
+            }
         }
-        let mut kept = opening.kept;
-        let worth_now = if *is_new { Worth::Replaceable } else { *worth };
-        let mut opened = open(kept, opening.topic_id, worth_now);
-        match &opened {
-            // The log may be whole, but the disk is full, or this process lacks something. Where nothing
-            // was written yet, the disk has refused a write, unless a file stands in the folder's place.
-            Err(LogError::Storage(error))
-                if *is_new && !path.is_file()
-                    || error.is_out_of_space()
-                    || error.is_out_of_resources() =>
-            {
-                self.disks().report(error);
-            }
-            Err(error) if *worth == Worth::Replaceable => {
-                let why = format!("{error}; it is fetched anew from the leader");
-                self.forget(&BTreeSet::from([opening.name()]))?;
-                set_aside(&path, &why)?;
-                kept = Kept::default();
-                opened = open(kept, None, Worth::Replaceable);
-            }
+        Ok(())
+    }
+
+    fn open_one(&self, opening: &Opening) -> Result<Partition, OpenError> {
+        let Opening { key, id, config, location, .. } = opening;
+        let directory = &self.directories()[opening.directory];
+        let name = name_of(id);
+        let path = directory.path_of(&name);
+        match location {
+            Location::Stray { entry, .. } => self.stray_store.take_back(entry, &path)?,
+            _ if opening.is_new() && path.is_dir() => return Err(OpenError::Occupied(path)),
             _ => {}
         }
-        if opened.is_err() && *is_new {
-            // The next try would take a folder that was made only in part for that of a deleted topic, and set it aside.
-            let _ = std::fs::remove_dir_all(&path);
-        }
-        let mut log = opened.map_err(|error| error.to_string())?;
+        let kept = directory.kept(&name).unwrap_or_default();
+        let mut log = self.open_log(opening, kept)?;
         if let Some(offset) = log.damage() {
             tracing::error!(
                 "{id}: records from offset {offset} on are unreadable, and no other replica is known \
-                 to have them; all others are served. Bring the files back while this broker is \
-                 stopped, or delete the records up to behind the damage, so that followers get past it"
+                 to have them; all other records are served. Stop this broker and restore the files, \
+                 or delete the records up to the end of the corruption so that followers can catch up"
             );
         }
-        log.assign_topic_id(key.0).map_err(|error| error.to_string())?;
+        log.assign_topic_id(key.0)?;
+        let mut high_watermark =
+            directory.high_watermarks().recover(*key, &log, kept.high_watermark);
+        if let Location::Stray { replaces_blank, .. } = location {
+            high_watermark = high_watermark.max(kept.high_watermark);
+            // The leader may still have such an empty log, and the stray's high watermark may be unknown.
+            if *replaces_blank {
+                log.set_hold(Some(log.log_start_offset()))?;
+            }
+        }
+        for entry in self.stray_store.returning(*key) {
+            tracing::warn!("{id} has another log, so stray {} is not restored", entry.stray.name);
+            if let Err(error) =
+                self.stray_store.update(entry, |it| it.stray.reason = Reason::Superseded)
+            {
+                self.disks().report(&error);
+            }
+        }
+        let slot = directory.high_watermarks().slot(*key)?;
         let traffic = self.options.metrics.topics.of(&id.topic);
         let (id, disks) = (id.clone(), self.disks().clone());
-        Ok(Partition::new(id, key.0, log, kept.high_watermark, config.min_isr, traffic, disks))
+        let partition =
+            Partition::new(id, key.0, log, high_watermark, config.min_isr, traffic, disks);
+        Ok(partition.with_slot(slot))
     }
 
-    /// Whether this broker may have had records of a partition, as far as its directories can tell.
-    fn was_here(&self, name: &Name) -> bool {
-        // Once this broker has started, a partition without a folder is new: it hears of each before a
-        // client can write to it.
-        let may_have_been_lost = !self.has_recovered();
-        let was_in = |directory: &LogDirectory| match directory.kept(name) {
-            Some(kept) => kept != Kept::default(),
-            None => may_have_been_lost && directory.is_new,
+    /// Opens the log, or an empty one in place of a corrupt log that other replicas have.
+    fn open_log(&self, opening: &Opening, kept: Kept) -> Result<Log, OpenError> {
+        let Opening { key, id, config, location, worth, replicated, .. } = opening;
+        let directory = &self.directories()[opening.directory];
+        let name = name_of(id);
+        let path = directory.path_of(&name);
+        let open = |recovery| {
+            Log::open(&path, config.log.clone(), self.options.shared.clone(), recovery, now_ms())
         };
-        !mutants::active(Mutant::ReplaceUnopened) && self.directories().iter().any(was_in)
+        let is_from_last_run = matches!(location, Location::Log { .. }) && !self.has_recovered();
+        let opened = open(match opening.is_new() {
+            true => Recovery::default(),
+            false => Recovery {
+                topic_id: matches!(location, Location::Log { has_topic_id: true, .. })
+                    .then_some(key.0),
+                recovery_point: kept.recovery_point.max(0),
+                log_start_offset: kept.log_start_offset,
+                cleaned_offset: kept.cleaned_offset,
+                clean_shutdown: is_from_last_run && directory.clean_epoch.is_some(),
+                worth: *worth,
+                replicated: *replicated,
+            },
+        });
+        match opened {
+            // These say nothing about the log. For a new log the disk rejected a write, unless a file has its name.
+            Err(LogError::Storage(error))
+                if opening.is_new() && !path.is_file()
+                    || error.is_out_of_space()
+                    || error.is_out_of_resources() =>
+            {
+                self.disks().report(&error);
+                Err(error.into())
+            }
+            Err(error) if *worth == Worth::Replaceable => {
+                tracing::warn!("{id}: {error}; replicating the log again from the leader");
+                self.forget(&BTreeSet::from([name.clone()]))
+                    .inspect_err(|error| self.disks().report(error))?;
+                let summary = Summary::read(&path).unwrap_or_default();
+                self.stray_store.set_aside(&path, name, Reason::Corrupt, summary, kept)?;
+                Ok(open(Recovery::default())?)
+            }
+            opened => Ok(opened?),
+        }
     }
-}
-
-/// Renames what is in the place of a replica's folder, for a person to look at.
-pub(super) fn set_aside(path: &Path, why: &str) -> Result<(), String> {
-    let name = path.file_name().and_then(|it| it.to_str()).unwrap_or_default();
-    let aside = path.with_file_name(format!("{name}.{}-stray", Uuid::new_v4().simple()));
-    tracing::warn!("renamed {} to {}: {why}", path.display(), aside.display());
-    std::fs::rename(path, aside)
-        .map_err(|error| format!("{why}, but {} cannot be renamed: {error}", path.display()))
 }

@@ -7,17 +7,8 @@ use metadata::{ClusterImage, Record};
 use tokio::sync::mpsc;
 
 use crate::broker::Broker;
-use crate::control::{Published, Update};
-use crate::replica::GoneLogs;
-
-/// Whether topics may be unknown that nobody has deleted.
-///
-/// A switch of the mode raises the generation by one, a recovery by more, and the copy that served may have been an old
-/// one. Within a generation offsets only rise, unless the store has lost its data.
-fn may_have_forgotten(known: &Published, now: &Published) -> bool {
-    let (before, generation) = (known.epoch.generation, now.epoch.generation);
-    before > 0 && (generation > before + 1 || generation == before && now.offset < known.offset)
-}
+use crate::control::Update;
+use crate::replica::Evidence;
 
 pub(super) struct Applier {
     pub(super) broker: Arc<Broker>,
@@ -31,7 +22,7 @@ impl Applier {
                 update = updates.recv() => update,
                 () = self.broker.replicas.closed_are_due() => {
                     let image = self.broker.image();
-                    self.broker.replicas.apply(&image, &[], GoneLogs::Delete).await;
+                    self.broker.replicas.apply(&image, &[]).await;
                     continue;
                 }
             };
@@ -48,15 +39,14 @@ impl Applier {
         }
     }
 
-    async fn apply(&self, Update { published, records }: Update) {
+    async fn apply(&self, Update { published, records, incremental, tombstones }: Update) {
         let broker = &self.broker;
-        let known = broker.membership.images.published();
-        let gone_logs = match may_have_forgotten(&known, &published) {
-            true => GoneLogs::SetAside,
-            false => GoneLogs::Delete,
-        };
-        broker.replicas.apply(&published.image, &records, gone_logs).await;
-        self.count_isr_changes(&broker.image(), &records);
+        let known = broker.image();
+        let evidence =
+            Evidence { continues: incremental.then_some(&*known), tombstones: &tombstones };
+        broker.replicas.learn(&published.image, &records, &evidence);
+        broker.replicas.apply(&published.image, &records).await;
+        self.count_isr_changes(&known, &records);
         broker.membership.images.publish(published);
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {
             broker.groups.topics_deleted();
@@ -87,27 +77,7 @@ impl Applier {
         replicas.recovered(&image);
         let (count, topics) = (replicas.all().len(), image.topics.len());
         tracing::info!("recovered: {count} replicas of {topics} topics");
+        tokio::spawn(replicas.clone().watch_halted(self.broker.membership.images.clone()));
         tokio::spawn(replicas.disks().clone().run(self.broker.membership.intent.clone()));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use metadata::ControllerEpoch;
-
-    use super::*;
-
-    #[test]
-    fn metadata_that_went_back_deletes_nothing() {
-        let at = |generation, offset| {
-            let epoch = ControllerEpoch { generation, term: 7 };
-            Published { epoch, offset, ..Published::default() }
-        };
-        let known = at(1, 500);
-        // Decided; switched to the other mode, whose store counts anew.
-        assert!(!may_have_forgotten(&known, &at(1, 501)) && !may_have_forgotten(&known, &at(2, 3)));
-        // The ensemble came back empty; the cluster was recovered.
-        assert!(may_have_forgotten(&known, &at(1, 3)) && may_have_forgotten(&known, &at(3, 900)));
-        assert!(!may_have_forgotten(&Published::default(), &at(1, 3)));
     }
 }

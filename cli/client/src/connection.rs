@@ -65,6 +65,9 @@ impl Connection {
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
+        if served.supported_features.iter().any(|it| &*it.name == "janus.version") {
+            connection.versions.insert(kafka::ApiKey::JanusStrays.code(), (0, 0));
+        }
         Ok(connection)
     }
 

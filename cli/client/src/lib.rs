@@ -26,6 +26,7 @@ mod patience;
 pub mod placement;
 mod position;
 mod reassignment;
+mod strays;
 mod topics;
 mod trouble;
 pub mod words;

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use serde::Serialize;
 
-use super::status::{BrokerState, ControllerRole, Status};
+use super::status::{BrokerState, BrokerStatus, ControllerRole, Status};
 
 /// How many names stand in a sentence.
 const NAMES_MAX: usize = 3;
@@ -132,6 +132,7 @@ fn brokers(status: &Status, problems: &mut Problems) {
         problems.add(Health::Degraded, sentence);
     }
     for broker in &status.brokers {
+        replicas(broker, problems);
         if let Some(directory) = &broker.failed_directory {
             let directory = directory.display();
             problems.add(Health::Degraded, format!("broker {} cannot use {directory}", broker.id));
@@ -145,6 +146,29 @@ fn brokers(status: &Status, problems: &mut Problems) {
                 format!("a disk of broker {} has {percent} % free space", broker.id),
             );
         }
+    }
+}
+
+fn replicas(broker: &BrokerStatus, problems: &mut Problems) {
+    let mut add = |health, what: String| {
+        problems.add(health, format!("broker {} {what}; see `janus strays list`", broker.id))
+    };
+    let (halted, offline) = (&broker.halted_replicas, &broker.offline_replicas);
+    if !halted.is_empty() {
+        let names = some(halted, halted.len());
+        add(
+            Health::Failing,
+            format!("stopped replicating {names}: the leader lacks committed records"),
+        );
+    }
+    // A replica stays offline only while it is, or may become, the leader.
+    if !offline.is_empty() {
+        add(Health::Failing, format!("has no usable log of {}", some(offline, offline.len())));
+    }
+    match broker.strays {
+        None | Some(0) => {}
+        Some(1) => add(Health::Healthy, "keeps 1 stray log".to_owned()),
+        Some(count) => add(Health::Healthy, format!("keeps {count} stray logs")),
     }
 }
 

@@ -93,6 +93,12 @@ pub struct BrokerStatus {
     pub disk_bytes: Option<u64>,
     /// A log directory that it cannot use.
     pub failed_directory: Option<PathBuf>,
+    /// How many strays it keeps. `None` if it does not report them.
+    pub strays: Option<usize>,
+    /// Partitions that it stopped replicating because the leader lacks committed records.
+    pub halted_replicas: Vec<String>,
+    /// Partitions whose log is missing or does not open.
+    pub offline_replicas: Vec<String>,
 }
 
 /// Whether a broker serves.

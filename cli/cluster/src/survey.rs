@@ -119,9 +119,16 @@ impl BrokerStatus {
     /// Leaves everything as it is when the broker does not answer at once.
     async fn ask_for_disks(&mut self) {
         let address = format!("{}:{}", self.host, self.port);
-        let ask =
-            async { Disks::fetch(&mut Connection::open(&address, ANSWER_TIMEOUT).await?).await };
-        let Ok(Ok(disks)) = tokio::time::timeout(ANSWER_TIMEOUT, ask).await else { return };
+        let Ok(mut connection) = Connection::open(&address, ANSWER_TIMEOUT).await else { return };
+        let Ok(disks) = Disks::fetch(&mut connection).await else { return };
+        if let Ok(report) = connection.strays(&strays::StraysRequest::Status).await {
+            let name = |topic: &str, partition| format!("{}-{partition}", topic.escape_debug());
+            self.strays = Some(report.stray_count);
+            self.halted_replicas =
+                report.halted.iter().map(|it| name(&it.topic, it.partition)).collect();
+            self.offline_replicas =
+                report.offline.iter().map(|it| name(&it.topic, it.partition)).collect();
+        }
         self.size_bytes = Some(disks.size());
         (self.free_bytes, self.disk_bytes) = disks.space.unzip();
         self.failed_directory = disks.failed.into_iter().next();
@@ -349,6 +356,9 @@ fn registered_broker(id: i32, broker: &BrokerView, view: &View) -> BrokerStatus 
         free_bytes: None,
         disk_bytes: None,
         failed_directory: None,
+        strays: None,
+        halted_replicas: Vec::new(),
+        offline_replicas: Vec::new(),
     }
 }
 

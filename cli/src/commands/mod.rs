@@ -20,6 +20,7 @@ mod recover;
 pub(crate) mod servers;
 pub(crate) mod shop_page;
 pub(crate) mod status;
+pub(crate) mod strays;
 pub(crate) mod topics;
 pub(crate) mod up;
 pub(crate) mod voters;

@@ -15,7 +15,12 @@ use tokio::sync::watch;
 use tonic::Status;
 
 use grpc::{Leases, MetadataBatch};
-use metadata::{BrokerId, ClusterImage, ControllerEpoch, Offset, Position, Record, codec};
+use imbl::OrdMap;
+use metadata::features::DATA_SAFETY;
+use metadata::tombstone::{self, Assignments, TOMBSTONES_MAX};
+use metadata::{
+    BrokerId, ClusterImage, ControllerEpoch, Offset, Position, Record, Tombstone, codec,
+};
 use mutants::Mutant;
 
 use crate::epoch;
@@ -57,6 +62,8 @@ pub struct Change {
 pub struct Published {
     snapshot: Snapshot,
     change: Option<Change>,
+    /// Decided in this term, at a feature level that cannot store them. By offset and sequence.
+    tombstones: OrdMap<(Offset, u64), Tombstone>,
     full: OnceLock<Arc<[Bytes]>>,
     /// The difference from the image of this [`Snapshot::state`].
     difference: OnceLock<(StateId, Arc<[Bytes]>)>,
@@ -71,6 +78,31 @@ impl Deref for Published {
 }
 
 impl Published {
+    /// The unstored tombstones once `change` has led from this image to `next`.
+    fn tombstones_after(
+        &self,
+        change: &Change,
+        next: &Snapshot,
+    ) -> OrdMap<(Offset, u64), Tombstone> {
+        let mut tombstones = self.tombstones.clone();
+        if self.image.level() < DATA_SAFETY {
+            let assignments = Assignments::between(&self.image, &next.image);
+            for new in tombstone::derive(&self.image, &change.records, assignments) {
+                tombstones.insert((next.offset, new.sequence), new);
+                if tombstones.len() > TOMBSTONES_MAX {
+                    tombstones = tombstones.without_min().1;
+                }
+            }
+        }
+        tombstones
+    }
+
+    fn encode_tombstones(&self, from: Offset) -> Bytes {
+        let records: Vec<Record> =
+            self.tombstones.range((from, 0)..).map(|(_, it)| Record::Tombstone(*it)).collect();
+        if records.is_empty() { Bytes::new() } else { codec::encode_records(&records).into() }
+    }
+
     fn full(&self) -> Arc<[Bytes]> {
         self.full.get_or_init(|| chunks(&self.image.records())).clone()
     }
@@ -109,7 +141,15 @@ impl Publication {
     pub fn publish(&self, snapshot: Snapshot, change: Option<Change>) {
         self.remember(snapshot.clone());
         let (full, difference) = (OnceLock::new(), OnceLock::new());
-        let published = Published { snapshot, change, full, difference };
+        let tombstones = match (self.current(), &change) {
+            (Some(before), Some(change))
+                if (before.epoch, before.offset) == (snapshot.epoch, change.after) =>
+            {
+                before.tombstones_after(change, &snapshot)
+            }
+            _ => OrdMap::new(),
+        };
+        let published = Published { snapshot, change, tombstones, full, difference };
         self.current.send_replace(Some(Arc::new(published)));
     }
 
@@ -163,7 +203,15 @@ impl Publication {
         current.mark_changed();
         let queue = VecDeque::new();
         let leases = Box::new(leases);
-        let state = Sending { current, epoch, sent, queue, leases, _connection: connection };
+        let state = Sending {
+            current,
+            epoch,
+            sent,
+            queue,
+            tombstones_from: 0,
+            leases,
+            _connection: connection,
+        };
         stream::unfold(state, |mut state| async move {
             let batch = state.next().await?;
             Some((Ok(batch), state))
@@ -176,6 +224,8 @@ struct Sending {
     current: watch::Receiver<Option<Arc<Published>>>,
     epoch: Option<ControllerEpoch>,
     sent: Option<Snapshot>,
+    /// The tombstones of earlier offsets were sent on this stream.
+    tombstones_from: Offset,
     queue: VecDeque<MetadataBatch>,
     /// What a broker with an image is to hold.
     leases: Box<dyn Fn(&ClusterImage) -> Leases + Send + Sync>,
@@ -195,6 +245,7 @@ impl Sending {
                 return None;
             }
             self.queue = self.update(&newest);
+            self.tombstones_from = newest.offset + 1;
             self.sent = Some(newest.snapshot.clone());
         }
     }
@@ -216,6 +267,10 @@ impl Sending {
             leases: (index == last).then(|| (self.leases)(&newest.image)),
             fingerprint: (index == last).then(|| newest.image.fingerprint.value()),
             left: String::new(),
+            tombstones: match index == last {
+                true => newest.encode_tombstones(self.tombstones_from),
+                false => Bytes::new(),
+            },
         };
         chunks.iter().enumerate().map(batch).collect()
     }

@@ -29,6 +29,8 @@ pub use self::features::{Report, Server, UpdateFeatures, admit, confine};
 pub use self::state::Defaults;
 use self::state::State;
 pub use self::topic::check_name as check_topic_name;
+use crate::features::DATA_SAFETY;
+use crate::tombstone::{self, Assignments};
 use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, Mode, Record,
     TopicPartition,
@@ -108,6 +110,13 @@ pub enum Command {
     UpdateFeatures(UpdateFeatures),
     /// Writes ordinary records, so it works at every feature level.
     Recover(crate::recovery::Step),
+    /// An unclean election of one broker, whose log ends in the leader epoch `log_epoch` (`janus strays restore`).
+    ElectReplica {
+        topic_id: Uuid,
+        partition: i32,
+        broker: BrokerId,
+        log_epoch: i32,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -187,6 +196,19 @@ pub type Outcome = Result<Vec<Record>, ControlError>;
 
 /// The whole controller, as a function. Every prefix of the records is a valid state.
 pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> Outcome {
+    let mut records = decide_changes(defaults, image, command)?;
+    if image.level() >= DATA_SAFETY {
+        // In the rare case that fencing completes a reassignment, a removed replica that is down becomes a stray.
+        let assignments = match command {
+            Command::FenceBroker { .. } => Assignments::Unchanged,
+            _ => Assignments::MayHaveChanged,
+        };
+        tombstone::append(image, &mut records, assignments);
+    }
+    Ok(records)
+}
+
+fn decide_changes(defaults: &Defaults, image: &ClusterImage, command: &Command) -> Outcome {
     let state = State { defaults, image };
     match command {
         Command::RegisterBroker(it) => broker::register(state, it),
@@ -219,6 +241,9 @@ pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> O
         Command::FormCluster { cluster_id } => reconcile::form_cluster(state, cluster_id),
         Command::ReassignPartition { partition, replicas } => {
             reassignment::reassign(state, partition, replicas.as_deref())
+        }
+        Command::ElectReplica { topic_id, partition, broker, log_epoch } => {
+            reassignment::elect_replica(state, (*topic_id, *partition), *broker, *log_epoch)
         }
         Command::ChangeMode(wanted) => mode::change(state, wanted),
         Command::RemoveController { id } => Ok(broker::remove_controller(state, *id)),

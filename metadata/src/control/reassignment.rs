@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::election::{Rules, change};
 use super::state::State;
 use super::{Outcome, topic};
-use crate::{BrokerId, BrokerIds, ControlError, Partition, Record, TopicPartition};
+use crate::{BrokerId, BrokerIds, ControlError, Partition, Record, TopicPartition, Uuid};
 
 /// Begins or changes a reassignment; with `None` takes back the one that is under way. No records:
 /// the partition is as wanted.
@@ -25,6 +25,45 @@ pub(super) fn reassign(
         None => cancel(state, partition)?,
     };
     Ok(after.into_iter().map(Record::from).collect())
+}
+
+/// Makes `broker` the leader by an unclean election, in an epoch above `log_epoch`. It becomes a replica if it is none.
+pub(super) fn elect_replica(
+    state: State<'_>,
+    (topic_id, partition): (Uuid, i32),
+    broker: BrokerId,
+    log_epoch: i32,
+) -> Outcome {
+    let topic = state.image.topic_by_id(&topic_id).ok_or(ControlError::UnknownTopicId(topic_id))?;
+    let id = TopicPartition::new(topic.name.clone(), partition);
+    let unknown = || ControlError::UnknownTopicOrPartition(Some(id.to_string()));
+    let before = state.image.partitions.get(&id).ok_or_else(unknown)?;
+    if !state.image.is_active(broker) {
+        return Err(ControlError::EligibleLeadersNotAvailable);
+    }
+    // The epoch of a batch is not covered by its CRC. Leave room for later elections.
+    if log_epoch > before.leader_epoch.max(i32::MAX - 1_000_000) {
+        return Err(ControlError::InvalidRequest(format!("invalid leader epoch {log_epoch}")));
+    }
+    let mut after = Partition {
+        leader: Some(broker),
+        isr: BrokerIds::from_iter([broker]),
+        elr: BrokerIds::new(),
+        last_known_leader: None,
+        recovering: true,
+        leader_epoch: before.leader_epoch.max(log_epoch) + 1,
+        partition_epoch: before.partition_epoch + 1,
+        ..Partition::clone(before)
+    };
+    if !after.replicas.contains(&broker) {
+        after.replicas.push(broker);
+        topic::check_replaced(
+            state,
+            &id,
+            [&after.replicas, &after.adding_replicas, &after.removing_replicas],
+        )?;
+    }
+    Ok(vec![Record::from(after)])
 }
 
 fn begin(

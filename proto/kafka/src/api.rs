@@ -3,7 +3,7 @@
 /// Defines the enum and its tables from one list of key, name and first flexible version.
 macro_rules! api_keys {
     ($($key:literal $name:ident $flexible_from:expr;)*) => {
-        /// Every API that Kafka 4.3 knows, those it no longer serves included.
+        /// Every API that Kafka 4.3 knows, those it no longer serves included, and the extension of Janus.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {
@@ -134,9 +134,15 @@ api_keys! {
     90 DescribeShareGroupOffsets 0;
     91 AlterShareGroupOffsets 0;
     92 DeleteShareGroupOffsets 0;
+    32000 JanusStrays i16::MAX;
 }
 
 impl ApiKey {
+    /// Whether only Janus has this API. Such an API is not advertised, and checks its version itself.
+    pub const fn is_extension(self) -> bool {
+        matches!(self, Self::JanusStrays)
+    }
+
     /// The number on the wire.
     pub const fn code(self) -> i16 {
         self as i16

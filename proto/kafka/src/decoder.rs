@@ -57,6 +57,9 @@ pub enum DecodeReason {
     /// The values of this frame would take more memory than a frame of its size may.
     #[error("message needs too much memory for its size")]
     TooMuchMemory,
+    /// The body of an extension API is not the expected document.
+    #[error("invalid JSON body")]
+    InvalidJson,
     /// The message is not known in this version.
     #[error("unsupported version {version} of {message}")]
     UnsupportedVersion {

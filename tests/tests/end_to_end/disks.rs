@@ -185,7 +185,7 @@ fn a_damaged_batch_is_never_served_and_comes_back_from_another_replica() {
         let words = format!("orders-0: {} at byte ", segment.display());
         let line = log.lines().find(|line| line.contains(&words)).expect("it is logged");
         assert!(line.contains(", offset "), "{line}");
-        assert!(log.contains("orders-0: cut at offset "), "{log}");
+        assert!(log.contains("orders-0: truncated to offset "), "{log}");
 
         // It has everything again: it may lead, and every record comes from it.
         cluster.kill(&format!("broker {after}"));

@@ -34,6 +34,7 @@ mod shipped;
 mod shop;
 mod storage;
 mod store_identity;
+mod strays;
 mod switches;
 mod upgrades;
 mod voters;

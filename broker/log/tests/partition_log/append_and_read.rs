@@ -1,7 +1,7 @@
 //! A log through its public interface: what is appended comes back, after any kind of reopening.
 
 use crate::support::{Fixture, batch, headers, produced, read_all, sequenced};
-use partition_log::{AppendError, LogConfig, ReadError};
+use partition_log::{AppendError, LogConfig, ReadError, Reason};
 
 #[test]
 fn appended_batches_are_read_from_the_tail_and_from_the_disk() {
@@ -81,7 +81,7 @@ fn a_follower_takes_over_what_the_leader_has() {
     assert_eq!(read_all(&follower.log), read_all(&leader.log));
     assert_eq!(follower.log.leader_epochs(), leader.log.leader_epochs());
     assert_eq!(follower.log.end_offset_for_epoch(2), (1, 4));
-    assert_eq!(follower.log.truncate_to(4).expect("truncate"), 4);
+    assert_eq!(follower.log.truncate_to(4, Reason::Diverged).expect("truncate"), 4);
     assert_eq!(follower.log.last_epoch(), Some(1));
     assert_eq!(read_all(&follower.log), read_all(&leader.log)[..4]);
 }
@@ -92,7 +92,7 @@ fn a_truncation_at_the_end_forgets_a_leadership_without_records() {
     fixture.log.append_as_leader(produced(2), 1, 0).expect("append");
     fixture.log.assign_leader_epoch(3, 2);
     assert_eq!(fixture.log.last_epoch(), Some(3));
-    assert_eq!(fixture.log.truncate_to(2).expect("truncate"), 2);
+    assert_eq!(fixture.log.truncate_to(2, Reason::Diverged).expect("truncate"), 2);
     assert_eq!(fixture.log.last_epoch(), Some(1));
     assert_eq!(fixture.log.log_end_offset(), 2);
 }

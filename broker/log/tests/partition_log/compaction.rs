@@ -7,7 +7,9 @@ use std::ops::ControlFlow;
 use std::path::Path;
 
 use bytes::Bytes;
-use partition_log::{CleanError, CleanStatistics, Log, LogConfig, OffsetMap, Recovery, Shared};
+use partition_log::{
+    CleanError, CleanStatistics, Log, LogConfig, OffsetMap, Reason, Recovery, Shared,
+};
 use proptest::prelude::*;
 use records::{BatchBuilder, Codec, Record};
 
@@ -253,7 +255,7 @@ fn what_comes_after_a_truncation_is_not_cleaned_yet() {
     let mut fixture = dirty();
     let cleaned_offset = clean(&mut fixture.log, 0);
     assert!(cleaned_offset > 20);
-    let truncated = fixture.log.truncate_to(20).expect("truncate");
+    let truncated = fixture.log.truncate_to(20, Reason::Diverged).expect("truncate");
     for _ in 0..60 {
         let record_set = keyed(&[(b"key-0", Some(b"some value or other"))], 0);
         fixture.log.append_as_leader(record_set, 1, 0).expect("append");
@@ -337,7 +339,7 @@ fn a_cleaning_can_be_cancelled_and_leaves_nothing() {
     let plan = fixture.log.plan_cleaning(cleanable).expect("plan");
     let mut go_on = |_| ControlFlow::Continue(());
     let cleaned = plan.execute(&mut OffsetMap::new(0), 0, &mut go_on).expect("clean");
-    fixture.log.truncate_to(40).expect("truncate");
+    fixture.log.truncate_to(40, Reason::Diverged).expect("truncate");
     let superseded = fixture.log.finish_cleaning(cleaned, 0);
     assert!(matches!(superseded, Err(CleanError::Superseded)));
     assert_eq!(read_all(&fixture.log), expected[..40]);

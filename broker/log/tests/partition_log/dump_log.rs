@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use partition_log::{LogConfig, OffsetMap};
+use partition_log::{LogConfig, OffsetMap, Reason};
 use records::{BatchBuilder, Codec, TimestampType};
 
 use crate::support::{Fixture, batch, keyed, sequenced};
@@ -121,7 +121,7 @@ fn segments_indexes_and_snapshots_are_kafkas() {
     // A cut, and what comes after it.
     let end = fixture.log.log_end_offset();
     fixture.reopen_clean();
-    assert_eq!(fixture.log.truncate_to(end - 2).expect("truncate"), end - 2);
+    assert_eq!(fixture.log.truncate_to(end - 2, Reason::Diverged).expect("truncate"), end - 2);
     fixture.log.append_as_leader(batch(50, 100_000), 7, 100_000).expect("append");
     fixture.log.close().expect("close");
     check(&fixture.directory, batches, Offsets::Consecutive);

@@ -4,7 +4,7 @@
 use std::fs::OpenOptions;
 
 use bytes::Bytes;
-use partition_log::{LogConfig, ReadError, Recovery};
+use partition_log::{LogConfig, ReadError, Reason, Recovery};
 use proptest::prelude::*;
 use records::{BatchBuilder, Codec, Record, RecordIter, batches};
 
@@ -193,7 +193,7 @@ impl Model {
             }
             Step::Truncate { share } => {
                 let to = self.share(share);
-                let end = self.fixture.log.truncate_to(to).expect("truncate");
+                let end = self.fixture.log.truncate_to(to, Reason::Diverged).expect("truncate");
                 self.forget_from(to);
                 let straddled = self.end.min(to);
                 assert!(end <= straddled, "the log ends at {end}, beyond {straddled}");
@@ -203,13 +203,20 @@ impl Model {
             }
             Step::StartAnew { gap } => {
                 let at = self.end + i64::from(gap);
-                self.fixture.log.truncate_fully_and_start_at(at).expect("truncate");
+                self.fixture
+                    .log
+                    .truncate_fully_and_start_at(at, Reason::LeaderLogStart)
+                    .expect("truncate");
                 self.batches.clear();
                 (self.start, self.end) = (at, at);
             }
             Step::AdvanceStart { share } => {
                 let to = self.share(share);
-                let moved = self.fixture.log.advance_log_start_offset(to).expect("advance");
+                let moved = self
+                    .fixture
+                    .log
+                    .advance_log_start_offset(to, Reason::DeleteRecords)
+                    .expect("advance");
                 assert_eq!(moved, to > self.start);
                 self.start = self.start.max(to);
             }

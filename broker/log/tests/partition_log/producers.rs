@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use partition_log::{AppendError, Appended, LogConfig};
+use partition_log::{AppendError, Appended, LogConfig, Reason};
 
 use crate::support::{Fixture, sequenced};
 
@@ -132,11 +132,11 @@ fn a_truncation_forgets_what_was_removed() {
         append(&mut fixture, 0, sequence, 1).expect("append");
     }
     for keep in [15, 6, 5] {
-        fixture.log.truncate_to(keep).expect("truncate");
+        fixture.log.truncate_to(keep, Reason::Diverged).expect("truncate");
         assert!(out_of_order(append(&mut fixture, 0, keep as i32 + 1, 1)));
         append(&mut fixture, 0, keep as i32, 1).expect("the removed one is new again");
     }
-    fixture.log.truncate_fully_and_start_at(100).expect("truncate");
+    fixture.log.truncate_fully_and_start_at(100, Reason::LeaderLogStart).expect("truncate");
     assert_eq!(fixture.log.producers().count(), 0);
 }
 

@@ -3,7 +3,9 @@
 use std::fs;
 use std::path::PathBuf;
 
-use partition_log::{AppendError, Log, LogConfig, LogError, ReadError, Recovery, Shared, Worth};
+use partition_log::{
+    AppendError, Log, LogConfig, LogError, ReadError, Reason, Recovery, Shared, Worth,
+};
 use proptest::prelude::*;
 use records::batches;
 use uuid::Uuid;
@@ -144,7 +146,7 @@ proptest! {
             let _ = log.offset_of_max_timestamp(60).and_then(|search| search.execute());
             let _ = log.end_offset_for_epoch(1);
             if log.append_as_leader(batch(2, 0), 9, 0).is_ok() {
-                let _ = log.truncate_to(log.log_end_offset() / 2);
+                let _ = log.truncate_to(log.log_end_offset() / 2, Reason::Diverged);
             }
             let _ = log.delete_old_segments(1 << 40, 10);
             let _ = log.close();
@@ -415,7 +417,7 @@ fn a_truncation_holds_against_an_older_checkpoint() {
     let mut fixture = filled();
     fixture.log.flush().expect("flush");
     let checkpoint = fixture.log.recovery_point();
-    let truncated = fixture.log.truncate_to(20).expect("truncate");
+    let truncated = fixture.log.truncate_to(20, Reason::Diverged).expect("truncate");
     fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
     assert!(fixture.log.log_end_offset() < checkpoint);
     let base = fixture.log.active_base_offset();
@@ -530,10 +532,16 @@ fn a_log_that_cannot_begin_anew_has_a_segment_all_the_same() {
     let mut fixture = filled();
     let next = fixture.directory.join(format!("{:020}.log", 5000));
     fs::create_dir(&next).expect("create");
-    fixture.log.truncate_fully_and_start_at(5000).expect_err("a folder is in the way");
+    fixture
+        .log
+        .truncate_fully_and_start_at(5000, Reason::LeaderLogStart)
+        .expect_err("a folder is in the way");
     assert!(fixture.log.is_damaged() && fixture.log.active_base_offset() == 5000);
     fs::remove_dir(&next).expect("remove");
-    fixture.log.truncate_fully_and_start_at(5000).expect("nothing is in the way");
+    fixture
+        .log
+        .truncate_fully_and_start_at(5000, Reason::LeaderLogStart)
+        .expect("nothing is in the way");
     assert_eq!(fixture.log.append_as_leader(batch(1, 0), 9, 0).expect("append").base_offset, 5000);
 }
 
@@ -574,7 +582,10 @@ fn a_sync_that_takes_long_leaves_newer_epochs_as_they_are() {
     let end = fixture.log.log_end_offset();
     fixture.log.append_as_leader(batch(1, 0), 9, 0).expect("append");
     // That writes the epochs.
-    assert_eq!(fixture.log.truncate_to(end + 1).expect("nothing to cut"), end + 1);
+    assert_eq!(
+        fixture.log.truncate_to(end + 1, Reason::Diverged).expect("nothing to cut"),
+        end + 1
+    );
     plan.execute().expect("sync");
     fixture.log.flushed(&plan);
     let written = fs::read_to_string(fixture.directory.join("leader-epoch-checkpoint"));

@@ -1,7 +1,7 @@
 //! What a leader refuses, and what it changes in what it accepts.
 
 use bytes::Bytes;
-use partition_log::{AppendError, LogConfig, RecordError};
+use partition_log::{AppendError, LogConfig, Reason, RecordError};
 use records::{BatchBuilder, Codec, TimestampType};
 
 use crate::support::{Fixture, batch, headers, keyed, produced, read_all};
@@ -163,7 +163,7 @@ fn a_follower_refuses_what_does_not_continue_its_log() {
     let refused = fixture.log.append_as_follower(flipped.into(), 0);
     assert!(matches!(refused, Err(AppendError::CorruptMessage(_))));
     // A leader whose log starts inside a batch sends all of it.
-    fixture.log.truncate_fully_and_start_at(11).expect("truncate");
+    fixture.log.truncate_fully_and_start_at(11, Reason::LeaderLogStart).expect("truncate");
     fixture.log.append_as_follower(at(10), 0).expect("append");
     assert_eq!((fixture.log.log_start_offset(), fixture.log.log_end_offset()), (10, 12));
 }

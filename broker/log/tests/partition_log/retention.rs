@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use partition_log::{LogConfig, ReadError, Recovery};
+use partition_log::{DeletedLog, LogConfig, ReadError, Reason, Recovery};
 use records::BatchBuilder;
 use uuid::Uuid;
 
@@ -111,8 +111,11 @@ fn segments_go_until_the_size_fits() {
 fn deleted_records_go_even_where_retention_keeps_everything() {
     let compacted = LogConfig { delete: false, compact: true, ..LogConfig::KAFKA };
     let mut fixture = ten_segments(compacted);
-    assert!(fixture.log.advance_log_start_offset(9).expect("advance"));
-    assert!(!fixture.log.advance_log_start_offset(5).expect("advance"), "never back");
+    assert!(fixture.log.advance_log_start_offset(9, Reason::DeleteRecords).expect("advance"));
+    assert!(
+        !fixture.log.advance_log_start_offset(5, Reason::DeleteRecords).expect("advance"),
+        "never back"
+    );
     assert_eq!(fixture.log.delete_old_segments(0, 20).expect("delete").segments, 4);
     assert_eq!(fixture.log.log_start_offset(), 9, "inside a segment");
     assert_eq!(read_all(&fixture.log)[0].offset, 8, "whole batches only");
@@ -151,7 +154,8 @@ fn a_deleted_log_leaves_its_name_to_a_new_one() {
     let parent = directory.parent().expect("parent").to_owned();
     assert_eq!(log.topic_id(), None);
     let (log, _root) = fixture.into_parts();
-    let deleted = log.delete(Uuid::nil()).expect("delete");
+    let deleted =
+        DeletedLog::rename(log.directory(), Uuid::nil(), Reason::TopicDeleted).expect("delete");
     let name = "topic-0.00000000000000000000000000000000-delete";
     assert!(parent.join(name).is_dir() && !parent.join("topic-0").exists());
     deleted.remove().expect("remove");
@@ -164,7 +168,7 @@ fn what_was_deleted_before_the_next_checkpoint_stays_deleted() {
     for round in 0..10 {
         fixture.log.append_as_leader(batch(2, round * 1000), round as i32 / 5, 0).expect("append");
     }
-    assert!(fixture.log.advance_log_start_offset(7).expect("advance"));
+    assert!(fixture.log.advance_log_start_offset(7, Reason::DeleteRecords).expect("advance"));
     // The process is killed: the checkpoint still says 0.
     let reopened = fixture.open(Recovery::default());
     assert_eq!((reopened.log_start_offset(), reopened.log_end_offset()), (7, 20));

@@ -4,7 +4,7 @@ use std::io::Write;
 
 use bytes::Bytes;
 use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
-use partition_log::{AppendError, LogConfig, Validated};
+use partition_log::{AppendError, LogConfig, Reason, Validated};
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -194,7 +194,7 @@ proptest! {
         for timestamps in &batches {
             fixture.log.append_as_leader(timed(Codec::None, timestamps), 0, 0).unwrap();
         }
-        fixture.log.advance_log_start_offset(start).unwrap();
+        fixture.log.advance_log_start_offset(start, Reason::DeleteRecords).unwrap();
         let visible = (0..start + length).zip(batches.concat()).skip(start as usize);
         let expected = visible.filter(|(_, timestamp)| *timestamp >= 0).min_by_key(|(_, timestamp)| -timestamp);
         let found = fixture.log.offset_of_max_timestamp(start + length).unwrap().execute().unwrap();

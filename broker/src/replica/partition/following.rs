@@ -1,12 +1,33 @@
 //! What a replica does as a follower: it appends what its leader sends, and truncates what its leader does
 //! not have. Each call names the leader epoch under which it fetched, and fails when that is over.
+//!
+//! Where the leader lacks records that may be committed, the follower halts instead ([`replica::TruncationGuard`]).
 
 use bytes::Bytes;
-use partition_log::Log;
+use mutants::Mutant;
+use partition_log::{Log, Reason, StorageError};
+use replica::{FollowerLog, Halt};
+use strays::Halted;
 
 use super::Partition;
 use super::state::{State, append_failed, change_failed, gone, perform};
 use crate::replica::ReplicaError;
+
+impl State {
+    /// The log, if this replica follows in `leader_epoch` and is not halted.
+    fn following(&self, leader_epoch: i32) -> Result<FollowerLog, ReplicaError> {
+        self.replica.follows(leader_epoch)?;
+        match self.halt {
+            Some(_) => Err(ReplicaError::Halted),
+            None => self.follower_log().ok_or_else(gone),
+        }
+    }
+
+    fn halt_if(&mut self, leader_epoch: i32, offset: Option<i64>) -> Result<(), ReplicaError> {
+        self.halt = offset.map(|offset| Halt { leader_epoch, offset });
+        self.halt.map_or(Ok(()), |_| Err(ReplicaError::Halted))
+    }
+}
 
 impl Partition {
     /// Appends what this follower fetched under `leader_epoch`, and takes over high watermark and
@@ -19,10 +40,13 @@ impl Partition {
         leader_log_start_offset: i64,
         now_ms: i64,
     ) -> Result<i64, ReplicaError> {
-        let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
-        replica.follows(leader_epoch)?;
+        let mut state = self.lock();
+        let halt = state.guard.accepted(&state.following(leader_epoch)?, leader_log_start_offset);
+        state.halt_if(leader_epoch, halt)?;
+        let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(gone)?;
+        // The leader has everything that this log has.
+        log.set_hold(None).map_err(|error| change_failed(&self.disks, error.into()))?;
         for chunk in record_set.into_iter().filter(|it| !it.is_empty()) {
             self.traffic.replication_bytes_in.add(chunk.len() as u64);
             self.disks
@@ -32,11 +56,13 @@ impl Partition {
         replica.followed(leader_high_watermark, log.log_end_offset());
         if leader_log_start_offset > log.log_start_offset() {
             let to = leader_log_start_offset.min(replica.high_watermark());
-            log.advance_log_start_offset(to)
+            log.advance_log_start_offset(to, Reason::LeaderLogStart)
                 .map_err(|error| change_failed(&self.disks, error.into()))?;
             replica.log_start_moved(log.log_start_offset(), perform);
         }
-        Ok(log.log_start_offset())
+        let log_start_offset = log.log_start_offset();
+        state.record_high_watermark(&self.disks);
+        Ok(log_start_offset)
     }
 
     /// The leader said where this follower's log differs: truncates to the last common offset.
@@ -46,26 +72,36 @@ impl Partition {
         common_epoch: i32,
         end_offset: i64,
     ) -> Result<(), ReplicaError> {
-        let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
-        replica.follows(leader_epoch)?;
-        let log = log.as_mut().ok_or_else(gone)?;
-        let local = log.end_offset_for_epoch(common_epoch);
-        let to = replica::common_end(common_epoch, end_offset, local, log.log_start_offset());
-        let truncated = log.truncate_to(to);
+        let mut state = self.lock();
+        let log = state.following(leader_epoch)?;
+        let local = state.log.as_ref().ok_or_else(gone)?.end_offset_for_epoch(common_epoch);
+        let to = replica::common_end(common_epoch, end_offset, local, log.start_offset);
+        let halt = state.guard.diverged(&log, to, end_offset);
+        state.halt_if(leader_epoch, halt)?;
+        let reason = match mutants::active(Mutant::TruncateCommitted) {
+            true => Reason::KeptAsStray,
+            false => Reason::Diverged,
+        };
+        self.truncate(&mut state, to, reason)
+    }
+
+    fn truncate(&self, state: &mut State, offset: i64, reason: Reason) -> Result<(), ReplicaError> {
+        let log = state.log.as_mut().ok_or_else(gone)?;
+        let truncated = self.disks.wait(|| log.truncate_to(offset, reason));
         // Records may be gone even if a later step has failed.
-        replica.truncated(log.log_end_offset());
-        truncated.map_err(|error| change_failed(&self.disks, error))?;
-        Ok(())
+        state.replica.truncated(log.log_end_offset());
+        state.record_high_watermark(&self.disks);
+        truncated.map(drop).map_err(|error| change_failed(&self.disks, error))
     }
 
     /// The leader no longer has what this follower would fetch next: starts over at its log start.
     pub fn restart_at(&self, leader_epoch: i32, offset: i64) -> Result<(), ReplicaError> {
-        let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
-        replica.follows(leader_epoch)?;
+        let mut state = self.lock();
+        let halt = state.guard.out_of_range(&state.following(leader_epoch)?, offset);
+        state.halt_if(leader_epoch, halt)?;
+        let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(gone)?;
-        let restarted = log.truncate_fully_and_start_at(offset);
+        let restarted = log.truncate_fully_and_start_at(offset, Reason::LeaderLogStart);
         // As above.
         replica.truncated(log.log_end_offset());
         restarted.map_err(|error| change_failed(&self.disks, error))?;
@@ -77,8 +113,55 @@ impl Partition {
     /// start offset), if it still follows under this epoch.
     pub fn fetch_position(&self, leader_epoch: i32) -> Result<(i64, i32, i64), ReplicaError> {
         let state = self.lock();
-        state.replica.follows(leader_epoch)?;
+        state.following(leader_epoch)?;
         let log: &Log = state.log.as_ref().ok_or_else(gone)?;
         Ok((log.log_end_offset(), log.last_epoch().unwrap_or(-1), log.log_start_offset()))
+    }
+
+    pub fn halt(&self) -> Option<Halt> {
+        self.look().halt
+    }
+
+    pub fn describe_halt(&self) -> Option<Halted> {
+        let state = self.look();
+        let FollowerLog { end_offset, last_epoch, high_watermark, .. } = state.follower_log()?;
+        Some(Halted {
+            topic: self.id.topic.to_string(),
+            partition: self.id.partition,
+            topic_id: self.topic_id,
+            start_offset: state.halt?.offset,
+            end_offset,
+            last_epoch,
+            high_watermark,
+        })
+    }
+
+    pub fn note_unclean_election(&self, leader_epoch: i32) {
+        self.look().guard.note_unclean_election(leader_epoch);
+    }
+
+    pub fn missed_unclean_election(&self) -> bool {
+        self.look().missed_unclean_election()
+    }
+
+    /// Records on disk that the log of a halted replica may be the last copy.
+    pub fn hold_halted(&self) -> Result<(), StorageError> {
+        match &mut *self.look() {
+            State { log: Some(log), halt: Some(halt), .. } => log.set_hold(Some(halt.offset)),
+            _ => Ok(()),
+        }
+    }
+
+    /// Ends a halt whose records have been copied to a stray. Returns false if it has ended otherwise.
+    pub fn truncate_halted(&self, halt: Halt) -> Result<bool, ReplicaError> {
+        let mut state = self.lock();
+        if state.halt != Some(halt) {
+            return Ok(false);
+        }
+        self.truncate(&mut state, halt.offset, Reason::KeptAsStray)?;
+        let log = state.log.as_mut().ok_or_else(gone)?;
+        log.set_hold(None).map_err(|error| change_failed(&self.disks, error.into()))?;
+        state.halt = None;
+        Ok(true)
     }
 }

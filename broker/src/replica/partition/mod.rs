@@ -15,8 +15,8 @@ use bytes::Bytes;
 use metadata::{BrokerId, TopicPartition, Uuid};
 use mutants::Mutant;
 use partition_log::{
-    Appended, CleanError, Cleaned, Log, LogConfig, Read, ReadError, Removed, StorageError,
-    Validated,
+    Appended, CleanError, Cleaned, HighWatermarkSlot, Log, LogConfig, Read, ReadError, Reason,
+    Removed, StorageError, Validated,
 };
 use replica::{Acknowledgement, Applied, IsrProposal, Moves, Peers, Proposed, Role};
 
@@ -157,6 +157,16 @@ impl Partition {
         }
     }
 
+    /// Makes the high watermark survive a kill.
+    pub(super) fn with_slot(self, slot: HighWatermarkSlot) -> Self {
+        self.look().slot = Some(slot);
+        self
+    }
+
+    pub(super) fn leader_epoch(&self) -> i32 {
+        self.look().replica.leader_epoch()
+    }
+
     /// For whatever may change the replica.
     fn lock(&self) -> MutexGuard<'_, State> {
         let state = self.look();
@@ -175,25 +185,39 @@ impl Partition {
 
     /// Takes over leadership and ISR as the controller committed them.
     pub fn apply(&self, partition: &metadata::Partition, me: BrokerId, now_ms: i64) -> Applied {
-        let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
+        let mut state = self.lock();
+        if partition.recovering && partition.leader.is_some() {
+            state.guard.note_unclean_election(partition.leader_epoch);
+        }
+        state.is_replicated = partition.replicas.len() > 1;
+        let leader_may_lack_records = state.missed_unclean_election();
+        let State { log, replica, halt, .. } = &mut *state;
         let Some(log) = log else { return Applied::Unchanged };
         let applied = replica.apply(partition, me, log.log_end_offset(), now_ms, perform);
         match applied {
             Applied::Unchanged => {}
             Applied::Leading => {
                 log.assign_leader_epoch(partition.leader_epoch, log.log_end_offset());
+                *halt = None;
+                if let Err(error) = log.set_hold(None) {
+                    self.disks.report(&error);
+                }
             }
             Applied::Following { .. } => {
+                // The next leader may have the records.
+                *halt = halt.filter(|_| partition.leader.is_none());
                 if mutants::active(Mutant::TruncateToHighWatermark) {
-                    log.truncate_to(replica.high_watermark()).ok();
+                    log.truncate_to(replica.high_watermark(), Reason::Diverged).ok();
                 }
-                if let Some(damage) = replica.cut_damage(partition, me) {
+                if !leader_may_lack_records
+                    && log.hold().is_none()
+                    && let Some(damage) = replica.cut_damage(partition, me)
+                {
                     match log.truncate_damaged(damage) {
                         Ok(end) => {
                             replica.truncated(end);
                             tracing::warn!(
-                                "{}: cut at offset {end}, to fetch it from there anew",
+                                "{}: truncated to offset {end} to replicate the corrupt part again",
                                 self.id
                             );
                         }
@@ -202,6 +226,7 @@ impl Partition {
                 }
             }
         }
+        state.record_high_watermark(&self.disks);
         applied
     }
 
@@ -267,7 +292,7 @@ impl Partition {
         now_ms: i64,
     ) -> Result<Fetched, ReplicaError> {
         let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
+        let State { log, replica, .. } = &mut *guard;
         if let Some(key) = subscription {
             replica.looks(key);
         }
@@ -316,6 +341,7 @@ impl Partition {
             fetched.may_join_isr =
                 replica.acknowledge(&acknowledgement, log_end_offset, now_ms, perform);
             fetched.high_watermark = replica.high_watermark();
+            guard.record_high_watermark(&self.disks);
         }
         Ok(fetched)
     }
@@ -345,6 +371,7 @@ impl Partition {
         let mut state = self.lock();
         let log_end_offset = state.log_end_offset();
         state.replica.withdraw_isr(proposal, log_end_offset, perform);
+        state.record_high_watermark(&self.disks);
     }
 
     pub fn subscribe(&self, signal: Arc<Signal>, index: u32, moves: Moves) -> usize {
@@ -398,7 +425,7 @@ impl Partition {
         work: impl FnOnce(&mut Log, i64) -> T,
     ) -> Result<T, ReplicaError> {
         let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
+        let State { log, replica, .. } = &mut *guard;
         replica.leader(current_leader_epoch)?;
         Ok(work(log.as_mut().ok_or_else(gone)?, replica.high_watermark()))
     }
@@ -414,7 +441,7 @@ impl Partition {
     /// Runs maintenance on the log in any role, with the high watermark; `None` once it is deleted.
     pub fn with_log<T>(&self, work: impl FnOnce(&mut Log, i64) -> T) -> Option<T> {
         let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
+        let State { log, replica, .. } = &mut *guard;
         log.as_mut().map(|log| work(log, replica.high_watermark()))
     }
 
@@ -460,7 +487,7 @@ impl Partition {
     /// deleted.
     pub fn retain(&self, now_ms: i64) -> Option<Result<Removed, StorageError>> {
         let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
+        let State { log, replica, .. } = &mut *guard;
         let log = log.as_mut()?;
         let log_start_offset = log.log_start_offset();
         let removed = log.delete_old_segments(now_ms, replica.high_watermark());
@@ -475,7 +502,7 @@ impl Partition {
     /// watermark.
     pub fn delete_records(&self, offset: i64) -> Result<i64, ReplicaError> {
         let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
+        let State { log, replica, .. } = &mut *guard;
         replica.leader(-1)?;
         let log = log.as_mut().ok_or_else(gone)?;
         let offset = if offset == -1 { replica.high_watermark() } else { offset };
@@ -483,7 +510,7 @@ impl Partition {
             return Err(ReplicaError::OffsetOutOfRange);
         }
         if offset > log.log_start_offset() {
-            log.advance_log_start_offset(offset)
+            log.advance_log_start_offset(offset, Reason::DeleteRecords)
                 .map_err(|error| change_failed(&self.disks, error.into()))?;
             replica.log_start_moved(log.log_start_offset(), perform);
         }
@@ -498,7 +525,7 @@ impl Partition {
         is_alive: impl Fn(BrokerId) -> bool,
     ) -> Result<i64, ReplicaError> {
         let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
+        let State { log, replica, .. } = &mut *guard;
         replica.looks(subscription);
         let log_start_offset = log.as_ref().ok_or_else(gone)?.log_start_offset();
         Ok(replica.leader(-1)?.low_watermark(log_start_offset, is_alive))
@@ -523,11 +550,12 @@ impl Partition {
 
     pub fn configure(&self, config: LogConfig, min_isr: usize) {
         let mut guard = self.lock();
-        let State { log, replica } = &mut *guard;
+        let State { log, replica, .. } = &mut *guard;
         if let Some(log) = log {
             log.update_config(config);
             replica.configure(min_isr, log.log_end_offset(), perform);
         }
+        guard.record_high_watermark(&self.disks);
     }
 
     /// Ends the replica: producers and fetchers are told to look elsewhere. The log is handed out,
@@ -535,6 +563,7 @@ impl Partition {
     pub fn take_log(&self) -> Option<Log> {
         let mut state = self.lock();
         state.replica.end(perform);
+        (state.halt, state.slot) = (None, None);
         state.log.take()
     }
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use partition_log::{AppendError, Log, LogError, ReadError, Validated};
-use replica::{Damage, Effect, Replica};
+use partition_log::{AppendError, HighWatermarkSlot, Log, LogError, ReadError, Validated};
+use replica::{Damage, Effect, FollowerLog, Halt, Replica, TruncationGuard};
 
 use super::{LeaderAppended, Offsets, Partition};
 use crate::replica::waiting::{Completion, Signal};
@@ -16,6 +16,12 @@ pub(super) struct State {
     /// `None` once the replica was deleted or its disk failed.
     pub(super) log: Option<Log>,
     pub(super) replica: Replica<Producer, Arc<Signal>>,
+    pub(super) guard: TruncationGuard,
+    /// Set while this follower must not fetch.
+    pub(super) halt: Option<Halt>,
+    pub(super) slot: Option<HighWatermarkSlot>,
+    /// A partition with one replica has no follower to protect, and saves the write to `slot`.
+    pub(super) is_replicated: bool,
 }
 
 /// Passes on to a waiting request what the core decided.
@@ -32,7 +38,42 @@ pub(super) fn perform(effect: Effect<'_, Producer, Arc<Signal>>) {
 impl State {
     pub(super) fn new(log: Log, high_watermark: i64, min_isr: usize) -> Self {
         let high_watermark = high_watermark.clamp(log.log_start_offset(), log.log_end_offset());
-        Self { replica: Replica::new(high_watermark, min_isr, log.damage()), log: Some(log) }
+        Self {
+            replica: Replica::new(high_watermark, min_isr, log.damage()),
+            log: Some(log),
+            guard: TruncationGuard::default(),
+            halt: None,
+            slot: None,
+            is_replicated: false,
+        }
+    }
+
+    pub(super) fn follower_log(&self) -> Option<FollowerLog> {
+        let log = self.log.as_ref()?;
+        Some(FollowerLog {
+            start_offset: log.log_start_offset(),
+            end_offset: log.log_end_offset(),
+            high_watermark: self.replica.high_watermark(),
+            last_epoch: log.epoch_of(log.log_end_offset() - 1),
+            hold: log.hold(),
+            is_compacted: log.config().compact || log.cleaned_offset().is_some(),
+        })
+    }
+
+    pub(super) fn missed_unclean_election(&self) -> bool {
+        self.follower_log().is_some_and(|log| self.guard.missed_unclean_election(&log))
+    }
+
+    /// Call it after the high watermark may have moved.
+    pub(super) fn record_high_watermark(&mut self, disks: &Disks) {
+        let high_watermark = self.replica.high_watermark();
+        if let (Some(slot), Some(log)) = (&mut self.slot, &self.log)
+            && self.is_replicated
+            && !slot.is_at(high_watermark)
+            && let Err(error) = disks.wait(|| slot.write(log, high_watermark))
+        {
+            disks.report(&error);
+        }
     }
 
     /// `None` once the log is gone.
@@ -80,7 +121,9 @@ impl State {
         if !appended.duplicate {
             self.replica.appended(log.log_end_offset(), perform);
         }
-        Ok(LeaderAppended { appended, log_start_offset: log.log_start_offset() })
+        let log_start_offset = log.log_start_offset();
+        self.record_high_watermark(disks);
+        Ok(LeaderAppended { appended, log_start_offset })
     }
 }
 

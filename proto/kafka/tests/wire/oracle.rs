@@ -137,7 +137,11 @@ fn java_has_the_same_tables() {
     assert_eq!(ours.collect::<Vec<_>>(), errors.split(' ').collect::<Vec<_>>());
 
     let apis: Vec<Vec<&str>> = apis.split(' ').map(|api| api.split(':').collect()).collect();
-    let ours: Vec<_> = ApiKey::ALL.iter().map(|key| (key.code().to_string(), key.name())).collect();
+    let ours: Vec<_> = ApiKey::ALL
+        .iter()
+        .filter(|key| !key.is_extension())
+        .map(|key| (key.code().to_string(), key.name()))
+        .collect();
     let theirs: Vec<_> = apis.iter().map(|api| (api[0].to_owned(), api[1])).collect();
     assert_eq!(ours, theirs);
     for served in SERVED {

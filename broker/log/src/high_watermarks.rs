@@ -1,0 +1,141 @@
+//! High watermarks that survive a kill.
+//!
+//! Kafka's checkpoint file is seconds old when a process dies, and a replica that restarts from it would take
+//! committed records for uncommitted ones. This file has a slot for each replica, overwritten in the page cache
+//! whenever the high watermark moves. It is never synced, and other versions do not update it, so an entry carries a
+//! CRC and the leader epoch of its last record: it applies only to a log that has this record.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut};
+use records::crc32c;
+use uuid::Uuid;
+
+use crate::disk::{self, DiskFile, StorageError};
+use crate::log::Log;
+
+const FILE_NAME: &str = "janus-high-watermarks";
+/// CRC of the rest, topic id, partition, offset, leader epoch, zeros. No slot crosses a sector.
+const SLOT_BYTES: usize = 64;
+
+/// Topic id and partition.
+type Key = (Uuid, i32);
+
+#[derive(Clone, Copy, Debug)]
+struct Entry {
+    position: u64,
+    offset: i64,
+    epoch: i32,
+}
+
+/// The file of one log directory.
+#[derive(Debug)]
+pub struct HighWatermarks {
+    path: PathBuf,
+    existed: bool,
+    file: Option<Arc<DiskFile>>,
+    /// The slots in use, with what they said when the file was read.
+    entries: BTreeMap<Key, Entry>,
+    free: Vec<u64>,
+}
+
+impl HighWatermarks {
+    /// Reads the file, if there is one. Invalid slots are free.
+    pub fn read(log_directory: &Path) -> Result<Self, StorageError> {
+        let path = log_directory.join(FILE_NAME);
+        let bytes = disk::read_small(&path)?;
+        let existed = bytes.is_some();
+        let (mut entries, mut free) = (BTreeMap::new(), Vec::new());
+        for (index, mut slot) in bytes.unwrap_or_default().chunks_exact(SLOT_BYTES).enumerate() {
+            let position = (index * SLOT_BYTES) as u64;
+            if slot.get_u32() != crc32c(slot) {
+                free.push(position);
+                continue;
+            }
+            let key = (Uuid::from_u128(slot.get_u128()), slot.get_i32());
+            let entry = Entry { position, offset: slot.get_i64(), epoch: slot.get_i32() };
+            free.extend(entries.insert(key, entry).map(|duplicate| duplicate.position));
+        }
+        Ok(Self { path, existed, file: None, entries, free })
+    }
+
+    /// Whether an earlier process recorded committed records of this replica.
+    pub fn had_records(&self, key: Key) -> bool {
+        self.entries.get(&key).is_some_and(|entry| entry.offset > 0)
+    }
+
+    /// The recorded high watermark of a closed log, if it is in the epoch of the last record.
+    pub fn of_closed(&self, key: Key, last_epoch: Option<i32>) -> Option<i64> {
+        self.entries.get(&key).filter(|it| Some(it.epoch) == last_epoch).map(|it| it.offset)
+    }
+
+    /// The high watermark of a log that was just opened, given the one in Kafka's checkpoint file.
+    pub fn recover(&self, key: Key, log: &Log, checkpointed: i64) -> i64 {
+        if !self.existed {
+            return checkpointed;
+        }
+        let recorded = self.entries.get(&key).and_then(|entry| {
+            let offset = entry.offset.clamp(0, log.log_end_offset());
+            (log.epoch_of(offset - 1) == Some(entry.epoch)).then_some(offset)
+        });
+        // Above the recovery point, a power loss may have undone a truncation: the checkpoint is about other records.
+        checkpointed.min(log.recovery_point()).max(recorded.unwrap_or(0))
+    }
+
+    /// The slot of a replica. Drop it before it is released.
+    pub fn slot(&mut self, key: Key) -> Result<HighWatermarkSlot, StorageError> {
+        let file = self.file()?;
+        let end = ((self.entries.len() + self.free.len()) * SLOT_BYTES) as u64;
+        let vacant = || Entry { position: self.free.pop().unwrap_or(end), offset: 0, epoch: -1 };
+        let entry = self.entries.entry(key).or_insert_with(vacant);
+        Ok(HighWatermarkSlot { file, key, position: entry.position, written: entry.offset })
+    }
+
+    /// Frees the slots of replicas that have left the directory.
+    pub fn release(&mut self, has_left: impl Fn(&Key) -> bool) -> Result<(), StorageError> {
+        let first = self.free.len();
+        let released = self.entries.extract_if(.., |key, _| has_left(key));
+        self.free.extend(released.map(|(_, entry)| entry.position));
+        for index in first..self.free.len() {
+            self.file()?.write_at(self.free[index], &[0; SLOT_BYTES])?;
+        }
+        Ok(())
+    }
+
+    fn file(&mut self) -> Result<Arc<DiskFile>, StorageError> {
+        match &self.file {
+            Some(file) => Ok(file.clone()),
+            None => Ok(self.file.insert(Arc::new(DiskFile::open_or_create(&self.path)?)).clone()),
+        }
+    }
+}
+
+/// Where one replica records its high watermark.
+#[derive(Debug)]
+pub struct HighWatermarkSlot {
+    file: Arc<DiskFile>,
+    key: Key,
+    position: u64,
+    written: i64,
+}
+
+impl HighWatermarkSlot {
+    pub fn is_at(&self, high_watermark: i64) -> bool {
+        self.written == high_watermark
+    }
+
+    pub fn write(&mut self, log: &Log, high_watermark: i64) -> Result<(), StorageError> {
+        let mut slot = [0; SLOT_BYTES];
+        let (crc, body) = slot.split_at_mut(4);
+        let mut fields = &mut *body;
+        fields.put_u128(self.key.0.as_u128());
+        fields.put_i32(self.key.1);
+        fields.put_i64(high_watermark);
+        fields.put_i32(log.epoch_of(high_watermark - 1).unwrap_or(-1));
+        crc.copy_from_slice(&crc32c(body).to_be_bytes());
+        self.written = high_watermark;
+        self.file.write_at(self.position, &slot)
+    }
+}

@@ -1,0 +1,122 @@
+//! The one gate through which records leave a disk.
+//!
+//! Every function that deletes or shortens a file of records takes a [`Removal`], and the only way to get one is to
+//! state a [`Reason`], which is logged. The other functions of `disk` reject such files. A tidy test keeps the rest of
+//! the broker from calling the file system for this.
+
+use std::fmt;
+use std::path::Path;
+
+/// Why records are removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reason {
+    RetentionTime,
+    RetentionSize,
+    DeleteRecords,
+    /// A follower adopts the log start offset of its leader.
+    LeaderLogStart,
+    /// The log start offset has already moved past the records, for one of the reasons above.
+    BelowLogStart,
+    Compaction,
+    /// Recovery found an incomplete batch above the recovery point.
+    TornTail,
+    /// A write failed part of the way, and was not acknowledged.
+    FailedAppend,
+    /// The leader lacks records that this follower does not know to be committed.
+    Diverged,
+    /// The replica is out of the ISR and fetches the records again.
+    Corrupt,
+    /// A durable copy exists as a stray.
+    KeptAsStray,
+    /// The records of a stray are durable in the log of their partition.
+    Restored,
+    TopicDeleted,
+    Reassigned,
+    /// `janus strays delete`
+    Operator,
+    /// The directory contains no record.
+    Empty,
+    /// An earlier process began the removal, or did not complete a copy.
+    Interrupted,
+    /// The copy of a truncated tail has expired.
+    CopyExpired,
+}
+
+impl Reason {
+    /// Whether the records are only presumed to be uncommitted, so that a copy is kept.
+    pub(crate) fn keeps_copy(self) -> bool {
+        matches!(self, Self::Diverged | Self::TornTail)
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::RetentionTime => "retention.ms exceeded",
+            Self::RetentionSize => "retention.bytes exceeded",
+            Self::DeleteRecords => "DeleteRecords request",
+            Self::LeaderLogStart => "the leader's log start offset moved",
+            Self::BelowLogStart => "below the log start offset",
+            Self::Compaction => "compaction",
+            Self::TornTail => "incomplete batch after an unclean shutdown",
+            Self::FailedAppend => "failed append",
+            Self::Diverged => "diverged from the leader",
+            Self::Corrupt => "corrupt batch, to be replicated again",
+            Self::KeptAsStray => "kept as a stray",
+            Self::Restored => "restored to its partition",
+            Self::TopicDeleted => "the topic was deleted",
+            Self::Reassigned => "the replica was reassigned",
+            Self::Operator => "requested by an operator",
+            Self::Empty => "it contains no records",
+            Self::Interrupted => "left by an interrupted deletion or copy",
+            Self::CopyExpired => "the copy of a truncated tail expired",
+        })
+    }
+}
+
+/// What a removal covers.
+pub(crate) enum Extent {
+    /// From the first offset up to the second, exclusive.
+    Offsets(i64, i64),
+    /// The records in that range that compaction does not keep.
+    Superseded(i64, i64),
+    /// From this offset to the end of the files.
+    From(i64),
+    /// From this byte to the end of one file.
+    Bytes(u32),
+    All,
+}
+
+impl fmt::Display for Extent {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Offsets(from, to) => write!(f, "offsets [{from}, {to})"),
+            Self::Superseded(from, to) => write!(f, "superseded records in [{from}, {to})"),
+            Self::From(offset) => write!(f, "everything from offset {offset}"),
+            Self::Bytes(position) => write!(f, "everything from byte {position}"),
+            Self::All => f.write_str("all"),
+        }
+    }
+}
+
+/// Permission to remove records: their removal has been logged.
+#[derive(Debug)]
+pub(crate) struct Removal {
+    reason: Reason,
+}
+
+impl Removal {
+    pub(crate) fn begin(path: &Path, extent: Extent, reason: Reason) -> Self {
+        tracing::info!("removing {extent} of {}: {reason}", path.display());
+        Self { reason }
+    }
+
+    pub(crate) fn reason(&self) -> Reason {
+        self.reason
+    }
+}
+
+/// Whether changing the file takes a [`Removal`]. A `.deleted` file got its name with one.
+pub(crate) fn is_protected(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log" || extension == "truncated")
+}

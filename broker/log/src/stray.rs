@@ -1,0 +1,211 @@
+//! The files of strays: logs, or suffixes of logs, that are kept but not served.
+//!
+//! A stray is a partition directory under Kafka's name for one, `<topic>-<partition>.<unique>-stray`.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::append_error::AppendError;
+use crate::directory;
+use crate::disk::{self, DiskFile, StorageError};
+use crate::log::{Log, LogError};
+use crate::retention::DeletedLog;
+use crate::segment::{Walk, WalkError};
+use crate::shared::segment_path;
+
+/// What the broker knows about a stray. Its contents are the broker's concern.
+const DESCRIPTION: &str = "janus-stray.json";
+
+/// The extent of a log.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Summary {
+    pub start_offset: i64,
+    pub end_offset: i64,
+    /// The leader epoch of the last batch.
+    pub last_epoch: Option<i32>,
+    pub size_bytes: u64,
+    /// The base offset of the last segment.
+    pub active_base_offset: i64,
+    /// See [`Log::hold`].
+    pub is_held: bool,
+}
+
+impl Summary {
+    /// Reads the batch headers of the last segment of a closed log, up to the first invalid one. Changes nothing.
+    pub fn read(directory: &Path) -> Result<Self, LogError> {
+        let segments = segments(directory)?;
+        let active_base_offset = segments.last().map_or(0, |it| it.0);
+        let mut summary = Self {
+            start_offset: segments.first().map_or(0, |it| it.0),
+            end_offset: active_base_offset,
+            last_epoch: None,
+            size_bytes: segments.iter().map(|it| it.1).sum(),
+            active_base_offset,
+            is_held: directory.join(directory::HOLD).exists(),
+        };
+        let Some(last) = segments.iter().rfind(|it| it.1 > 0) else { return Ok(summary) };
+        let mut walk = walk(directory, *last)?;
+        loop {
+            match walk.next_header() {
+                Ok(Some((_, header))) => {
+                    summary.end_offset = summary.end_offset.max(header.next_offset());
+                    summary.last_epoch = Some(header.partition_leader_epoch);
+                }
+                Err(WalkError::Storage(error)) => return Err(error.into()),
+                Ok(None) | Err(WalkError::Corrupt { .. }) => return Ok(summary),
+            }
+        }
+    }
+}
+
+/// Whether a directory is known to contain no records, and never to have assigned an offset.
+pub fn is_blank(directory: &Path) -> bool {
+    let is_used = |file: &disk::DirectoryEntry| {
+        file.len > 0 && (file.name.contains(".log") || file.name.ends_with(".truncated"))
+            || directory::parse_name(&file.name, "log").is_some_and(|base_offset| base_offset > 0)
+    };
+    disk::list(directory).is_ok_and(|files| !files.iter().any(is_used))
+}
+
+/// The path for a new stray of the log in `directory`.
+pub fn path_for(directory: &Path, unique: Uuid) -> PathBuf {
+    directory::retired_path(directory, unique, "stray")
+}
+
+/// Turns a log into a stray, or back. Durable on return.
+pub fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
+    disk::rename(from, to)?;
+    to.parent().map_or(Ok(()), disk::sync_directory)
+}
+
+pub fn read_description(directory: &Path) -> Result<Option<Vec<u8>>, StorageError> {
+    disk::read_small(&directory.join(DESCRIPTION))
+}
+
+/// Durable on return.
+pub fn write_description(directory: &Path, description: &[u8]) -> Result<(), StorageError> {
+    disk::write_atomically(&directory.join(DESCRIPTION), description)?;
+    disk::sync_directory(directory)
+}
+
+pub fn remove_description(directory: &Path) -> Result<(), StorageError> {
+    disk::remove(&directory.join(DESCRIPTION))
+}
+
+/// Assigns a stray to a topic.
+pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageError> {
+    directory::write_topic_id(directory, topic_id)?;
+    directory::metadata_file(directory)?.sync()
+}
+
+/// A planned copy of the end of a log. Execute it without the partition's lock, while the log is not compacted.
+#[derive(Debug)]
+pub struct SuffixCopy {
+    pub summary: Summary,
+    /// The leader epoch of the record before the suffix; `None` if the suffix is the whole log.
+    pub previous_epoch: Option<i32>,
+    pub directory: PathBuf,
+    topic_id: Option<Uuid>,
+    /// The base offset of each new segment, and where its bytes are.
+    parts: Vec<(i64, PathBuf, Range<u32>)>,
+}
+
+impl SuffixCopy {
+    /// Creates the stray at [`path_for`] `unique`, durably. Until it is complete it has the name of a deleted log,
+    /// so a crash leaves no partial stray.
+    pub fn execute(&self, unique: Uuid, description: &[u8]) -> Result<(), StorageError> {
+        let partial = directory::retired_path(&self.directory, unique, "delete");
+        if let Err(error) = self.write(&partial, description) {
+            DeletedLog::left_at(partial).remove()?;
+            return Err(error);
+        }
+        rename(&partial, &path_for(&self.directory, unique))
+    }
+
+    fn write(&self, target: &Path, description: &[u8]) -> Result<(), StorageError> {
+        disk::create_directory(target)?;
+        for (base_offset, path, bytes) in &self.parts {
+            DiskFile::open(path)?
+                .copy_to(bytes.clone(), &segment_path(target, *base_offset, "log"))?
+                .sync()?;
+        }
+        if let Some(topic_id) = self.topic_id {
+            write_topic_id(target, topic_id)?;
+        }
+        write_description(target, description)
+    }
+}
+
+/// A stray could not be appended to a log.
+#[derive(Debug, thiserror::Error)]
+pub enum SpliceError {
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+}
+
+impl Log {
+    pub fn summary(&self) -> Summary {
+        Summary {
+            start_offset: self.log_start_offset,
+            end_offset: self.log_end_offset,
+            last_epoch: self.epoch_of(self.log_end_offset - 1),
+            size_bytes: self.size_bytes(),
+            active_base_offset: self.active_base_offset(),
+            is_held: self.hold.is_some(),
+        }
+    }
+
+    /// Plans a copy of what [`Log::truncate_to`] would remove.
+    pub fn plan_suffix_copy(&mut self, offset: i64) -> Result<SuffixCopy, LogError> {
+        // Discards a compaction that is in progress.
+        self.truncations += 1;
+        let cut = self.find_cut(offset)?;
+        let mut parts = Vec::new();
+        let mut position = cut.position;
+        for segment in &self.segments[cut.segment..] {
+            let bytes = std::mem::take(&mut position)..segment.size;
+            let path = segment_path(&self.home.directory, segment.base_offset, "log");
+            parts.push((segment.base_offset.max(cut.offset), path, bytes));
+        }
+        let summary = Summary {
+            start_offset: cut.offset.max(self.log_start_offset),
+            size_bytes: parts.iter().map(|part| part.2.len() as u64).sum(),
+            active_base_offset: self.active_base_offset().max(cut.offset),
+            ..self.summary()
+        };
+        let (directory, topic_id) = (self.home.directory.clone(), self.topic_id);
+        let previous_epoch = self.epoch_of(cut.offset - 1);
+        Ok(SuffixCopy { summary, previous_epoch, directory, topic_id, parts })
+    }
+
+    /// Appends the batches of a stray with their offsets and epochs, and syncs the log.
+    pub fn append_stray(&mut self, stray: &Path, now_ms: i64) -> Result<(), SpliceError> {
+        for segment in segments(stray)? {
+            let mut walk = walk(stray, segment)?;
+            while let Some((_, _, batch)) = walk.next_batch().map_err(LogError::from)? {
+                self.append_as_follower(batch, now_ms)?;
+            }
+        }
+        self.flush().map_err(LogError::from)?;
+        Ok(())
+    }
+}
+
+/// Base offset and size of each segment, in order.
+fn segments(directory: &Path) -> Result<Vec<(i64, u64)>, LogError> {
+    let files = disk::list(directory)?.into_iter().filter(|it| !it.is_directory);
+    let mut segments: Vec<_> =
+        files.filter_map(|it| Some((directory::parse_name(&it.name, "log")?, it.len))).collect();
+    segments.sort_unstable();
+    Ok(segments)
+}
+
+fn walk(directory: &Path, (base_offset, len): (i64, u64)) -> Result<Walk, LogError> {
+    let path = segment_path(directory, base_offset, "log");
+    Ok(Walk::new(Arc::new(DiskFile::open(&path)?), 0, directory::size_of(&path, len)?))
+}

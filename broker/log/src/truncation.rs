@@ -1,0 +1,218 @@
+//! Removes records from the end of a log.
+//!
+//! A follower learns the high watermark one fetch late, so it cannot prove that a diverging tail was never committed.
+//! Such a tail is kept for a while in a `.truncated` file beside the segments, and so is a torn one.
+
+use crate::directory::{self, TailCopy};
+use crate::disk::{self, StorageError};
+use crate::log::{Cut, Log, LogError};
+use crate::open;
+use crate::removal::{Extent, Reason, Removal};
+use crate::segment::Segment;
+use crate::shared::segment_path;
+
+/// Kafka's default retention time.
+const TAIL_COPY_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
+
+impl Log {
+    /// Removes everything from `offset` on. Returns the new log end offset, which is lower if `offset` is inside a
+    /// batch or a gap.
+    pub fn truncate_to(&mut self, offset: i64, reason: Reason) -> Result<i64, LogError> {
+        if offset >= self.log_end_offset {
+            // A leader that appended nothing has an epoch that its successor lacks. If that entry stayed, the two
+            // logs would be reported as diverging forever.
+            self.epochs_unwritten |= self.epochs.truncate_end(self.log_end_offset);
+            self.write_epochs()?;
+            return Ok(self.log_end_offset);
+        }
+        if offset <= self.segments[0].base_offset {
+            self.truncate_fully_and_start_at(offset, reason)?;
+            return Ok(offset);
+        }
+        let cut = self.find_cut(offset)?;
+        let extent = Extent::Offsets(cut.offset, self.log_end_offset);
+        let removal = Removal::begin(&self.home.directory, extent, reason);
+        self.truncations += 1;
+        self.tail.clear();
+        self.truncate_files(cut, &removal)?;
+        let active = &mut self.segments[cut.segment];
+        active.truncate_times(&self.home, cut.offset)?;
+        let end_offset = active.resume(&self.home)?;
+        self.log_end_offset = end_offset;
+        self.log_start_offset = self.log_start_offset.min(end_offset);
+        self.epochs_unwritten |= self.epochs.truncate_end(end_offset);
+        self.write_epochs()?;
+        self.correct_checkpoints(end_offset)?;
+        open::load_producers(self, directory::list_snapshots(&self.home.directory)?)?;
+        // The removal of the snapshots must be durable before anything new counts as synced.
+        self.directory_changes += 1;
+        Ok(end_offset)
+    }
+
+    /// Removes everything from a corrupt batch on, or the whole log if that batch cannot be located. Only for a
+    /// replica outside the ISR and the ELR: it removes committed records.
+    pub fn truncate_damaged(&mut self, offset: i64) -> Result<i64, LogError> {
+        let start_offset = self.log_start_offset;
+        self.truncate_to(offset.max(start_offset), Reason::Corrupt).or_else(|error| {
+            let directory = self.home.directory.display();
+            tracing::warn!(%directory, offset, %error, "failed to truncate at the corrupt batch");
+            self.truncate_fully_and_start_at(start_offset, Reason::Corrupt)?;
+            Ok(start_offset)
+        })
+    }
+
+    /// Removes everything and continues at `offset`.
+    pub fn truncate_fully_and_start_at(
+        &mut self,
+        offset: i64,
+        reason: Reason,
+    ) -> Result<(), LogError> {
+        let extent = Extent::Offsets(self.segments[0].base_offset, self.log_end_offset);
+        let removal = Removal::begin(&self.home.directory, extent, reason);
+        self.truncations += 1;
+        self.tail.clear();
+        // Stays set after a failure. The log has a segment at every step, so the call can be retried.
+        self.damaged = true;
+        loop {
+            self.remove_segment_files(0, &removal)?;
+            if self.segments.len() == 1 {
+                break;
+            }
+            self.segments.remove(0);
+        }
+        self.segments[0] = Segment::without_file(&self.home, offset, 0);
+        self.segments[0].create_file(&self.home)?;
+        self.damaged = false;
+        self.directory_changes += 1;
+        self.log_start_offset = offset;
+        self.log_end_offset = offset;
+        self.epochs.clear();
+        self.epochs_unwritten = true;
+        self.write_epochs()?;
+        self.correct_checkpoints(offset)?;
+        // An empty log has nothing to sync.
+        self.recovery_point = offset;
+        self.producers.clear();
+        self.snapshot_offset = -1;
+        self.damage = None;
+        open::remove_snapshots(&self.home.directory)?;
+        Ok(())
+    }
+
+    /// The offset from which this may be the only copy of committed records. It survives restarts.
+    pub fn hold(&self) -> Option<i64> {
+        self.hold
+    }
+
+    pub fn set_hold(&mut self, hold: Option<i64>) -> Result<(), StorageError> {
+        if self.hold == hold {
+            return Ok(());
+        }
+        let path = self.home.directory.join(directory::HOLD);
+        match hold {
+            Some(offset) => disk::write_atomically(&path, offset.to_string().as_bytes())?,
+            None => disk::remove(&path)?,
+        }
+        self.hold = hold;
+        disk::sync_directory(&self.home.directory)
+    }
+
+    /// Locates the batch that contains or follows `offset`.
+    pub(crate) fn find_cut(&self, offset: i64) -> Result<Cut, LogError> {
+        let segment =
+            self.segments.partition_point(|it| it.base_offset <= offset).saturating_sub(1);
+        let found = &self.segments[segment];
+        if offset <= found.base_offset {
+            return Ok(Cut { segment, position: 0, offset });
+        }
+        let mut walk = found.walk_to(&self.home, offset)?;
+        while let Some((position, header)) = walk.next_header()? {
+            if header.last_offset() >= offset {
+                return Ok(Cut { segment, position, offset: offset.min(header.base_offset) });
+            }
+        }
+        Ok(Cut { segment, position: found.size, offset })
+    }
+
+    /// Removes the last segment first, so that a crash leaves a log without holes.
+    pub(crate) fn truncate_files(
+        &mut self,
+        cut: Cut,
+        removal: &Removal,
+    ) -> Result<(), StorageError> {
+        if removal.reason().keeps_copy() && cut.position < self.segments[cut.segment].size {
+            match self.copy_tail(cut) {
+                // The log must open on a full disk, or retention could never free it.
+                Err(error) if error.is_out_of_space() && removal.reason() == Reason::TornTail => {
+                    tracing::warn!(%error, "no copy of the torn tail is kept");
+                }
+                copied => copied?,
+            }
+        }
+        while self.segments.len() > cut.segment + 1 {
+            self.remove_segment_files(self.segments.len() - 1, removal)?;
+            self.segments.pop();
+        }
+        self.segments[cut.segment].truncate(&self.home, cut.position, removal)
+    }
+
+    /// The copy is synced only if the original was, which keeps syncs out of an ordinary failover.
+    fn copy_tail(&mut self, cut: Cut) -> Result<(), StorageError> {
+        let (directory, segment) = (&self.home.directory, &self.segments[cut.segment]);
+        let copy = self.next_tail_copy(cut.offset);
+        let temporary = directory.join("tail.tmp");
+        disk::remove(&temporary)?;
+        let file = segment.log(&self.home)?.copy_to(cut.position..segment.size, &temporary)?;
+        disk::rename(&temporary, &copy.path(directory))?;
+        self.tail_copies.push(copy);
+        if cut.offset < self.recovery_point {
+            file.sync()?;
+            disk::sync_directory(directory)?;
+        }
+        Ok(())
+    }
+
+    fn remove_segment_files(
+        &mut self,
+        index: usize,
+        removal: &Removal,
+    ) -> Result<(), StorageError> {
+        let (directory, segment) = (&self.home.directory, &self.segments[index]);
+        let records = segment_path(directory, segment.base_offset, "log");
+        if removal.reason().keeps_copy() && segment.size > 0 && records.is_file() {
+            let copy = self.next_tail_copy(segment.base_offset);
+            disk::rename_records(&records, &copy.path(directory), removal)?;
+            self.tail_copies.push(copy);
+        }
+        segment.retire(&self.home, &[], removal)?.iter().try_for_each(|path| disk::remove(path))
+    }
+
+    fn next_tail_copy(&self, start_offset: i64) -> TailCopy {
+        // The end of a torn tail is unknown.
+        let end_offset = self.log_end_offset.max(start_offset + 1);
+        let mut copy = TailCopy { start_offset, end_offset, created_ms: self.appended_ms };
+        while self.tail_copies.contains(&copy) {
+            copy.created_ms += 1;
+        }
+        copy
+    }
+
+    /// Retires the copies that are too old, or entirely below the log start offset.
+    pub(crate) fn expire_tail_copies(&mut self, now_ms: i64) -> Result<(), StorageError> {
+        let is_expired = |copy: &mut TailCopy| {
+            copy.end_offset <= self.log_start_offset
+                || now_ms.saturating_sub(copy.created_ms) > TAIL_COPY_RETENTION_MS
+        };
+        for copy in self.tail_copies.extract_if(.., is_expired) {
+            let path = copy.path(&self.home.directory);
+            // An operator may have moved it away.
+            if path.is_file() {
+                let removal = Removal::begin(&path, Extent::All, Reason::CopyExpired);
+                let deleted = path.with_extension("deleted");
+                disk::rename_records(&path, &deleted, &removal)?;
+                self.retired.push((deleted, now_ms));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Decides whether a follower may remove what its leader lacks.
+//!
+//! If it may not, the follower halts: it fetches nothing more in this leader epoch. After an unclean election, or with
+//! an operator's consent, the broker then copies the records to a stray, truncates, and resumes.
+
+use mutants::Mutant;
+
+/// What the decision needs to know of a follower's log.
+#[derive(Clone, Copy, Debug)]
+pub struct FollowerLog {
+    pub start_offset: i64,
+    pub end_offset: i64,
+    pub high_watermark: i64,
+    /// The leader epoch of the last record.
+    pub last_epoch: Option<i32>,
+    /// An earlier leader lacked the committed records from this offset on.
+    pub hold: Option<i64>,
+    pub is_compacted: bool,
+}
+
+/// The leader of `leader_epoch` lacks this follower's records from `offset` on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Halt {
+    pub leader_epoch: i32,
+    pub offset: i64,
+}
+
+/// The methods named after a fetch response return the offset at which to halt, or `None` to do as the leader says.
+#[derive(Debug, Default)]
+pub struct TruncationGuard {
+    unclean_epoch: Option<i32>,
+}
+
+impl TruncationGuard {
+    pub fn note_unclean_election(&mut self, leader_epoch: i32) {
+        self.unclean_epoch = self.unclean_epoch.max(Some(leader_epoch));
+    }
+
+    /// Whether there was an unclean election since the last record of the log was written.
+    pub fn missed_unclean_election(&self, log: &FollowerLog) -> bool {
+        self.unclean_epoch > log.last_epoch
+    }
+
+    /// The logs agree up to `offset`. Their last common epoch ends at `leader_end_offset` on the leader.
+    pub fn diverged(&self, log: &FollowerLog, offset: i64, leader_end_offset: i64) -> Option<i64> {
+        // A leader that replicated a compacted log has not seen the epochs whose records were all superseded. It
+        // reports a divergence although it lacks nothing.
+        let skipped_epochs = log.is_compacted && leader_end_offset >= log.high_watermark;
+        let may_be_committed = offset < log.high_watermark && !skipped_epochs
+            || log.hold.is_some_and(|hold| offset <= hold)
+            || self.missed_unclean_election(log);
+        halt_at(log, offset).filter(|_| may_be_committed)
+    }
+
+    /// The leader rejected the fetch offset, and the follower is to start again at `leader_start_offset`.
+    pub fn out_of_range(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
+        // Otherwise the leader does not know this log's last epoch: it was elected from outdated metadata.
+        let is_behind = log.end_offset < leader_start_offset;
+        let has_expired = is_behind && log.hold.is_none() && !self.missed_unclean_election(log);
+        halt_at(log, log.start_offset).filter(|_| !has_expired)
+    }
+
+    /// The leader accepted the fetch offset. That says nothing about records below its log start offset.
+    pub fn accepted(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
+        let held = log.hold?.max(log.start_offset);
+        halt_at(log, held)
+            .filter(|_| held < leader_start_offset && log.end_offset <= leader_start_offset)
+    }
+}
+
+fn halt_at(log: &FollowerLog, offset: i64) -> Option<i64> {
+    (offset < log.end_offset && !mutants::active(Mutant::TruncateCommitted)).then_some(offset)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LOG: FollowerLog = FollowerLog {
+        start_offset: 5,
+        end_offset: 110,
+        high_watermark: 100,
+        last_epoch: Some(3),
+        hold: None,
+        is_compacted: false,
+    };
+
+    #[test]
+    fn a_follower_halts_below_its_high_watermark() {
+        let guard = TruncationGuard::default();
+        assert_eq!(guard.diverged(&LOG, 100, 100), None);
+        assert_eq!(guard.diverged(&LOG, 99, 99), Some(99));
+        assert_eq!(guard.diverged(&LOG, 10, 120), Some(10));
+        let compacted = FollowerLog { is_compacted: true, ..LOG };
+        assert_eq!(guard.diverged(&compacted, 10, 120), None);
+        assert_eq!(guard.diverged(&compacted, 10, 10), Some(10));
+    }
+
+    #[test]
+    fn after_an_unclean_election_the_whole_suffix_may_be_committed() {
+        let mut guard = TruncationGuard::default();
+        guard.note_unclean_election(3);
+        assert_eq!(guard.diverged(&LOG, 105, 105), None);
+        guard.note_unclean_election(4);
+        assert_eq!(guard.diverged(&LOG, 105, 105), Some(105));
+        assert_eq!(guard.diverged(&LOG, 110, 110), None);
+    }
+
+    #[test]
+    fn a_follower_starts_over_only_if_its_records_have_expired() {
+        let guard = TruncationGuard::default();
+        assert_eq!(guard.out_of_range(&LOG, 111), None);
+        assert_eq!(guard.out_of_range(&LOG, 0), Some(5));
+        let held = FollowerLog { hold: Some(10), ..LOG };
+        assert_eq!(guard.out_of_range(&held, 111), Some(5));
+        assert_eq!((guard.accepted(&held, 110), guard.accepted(&held, 50)), (Some(10), None));
+    }
+}

@@ -1,0 +1,105 @@
+//! JanusStrays: lists, restores and deletes strays, and resumes halted followers.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kafka::ErrorCode;
+use metadata::recovery::{RestoreTopic, Step};
+use metadata::{Command, Uuid};
+use strays::{Report, StrayId, StraysRequest, StraysResponse};
+
+use super::Context;
+use super::forward::forward;
+use super::refusal::Refusal;
+use crate::replica::{ReplicaKey, Replicas, StrayError, is_internal};
+
+const TIMEOUT: Duration = Duration::from_secs(25);
+
+pub(super) async fn strays(context: Context, request: StraysRequest) -> StraysResponse {
+    match handle(&context, request).await {
+        Ok(report) => StraysResponse { error: None, report },
+        Err(refusal) => StraysResponse { error: Some(refusal.message), report: Report::default() },
+    }
+}
+
+async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Refusal> {
+    let audit = |what: &str| {
+        let requester = context.requester();
+        tracing::info!("{} ({}) requested to {what}", requester.principal, requester.client);
+    };
+    match request {
+        StraysRequest::List => return blocking(context, |it| Ok(it.report())).await,
+        StraysRequest::Status => {
+            return blocking(context, |it| Ok(Report { strays: Vec::new(), ..it.report() })).await;
+        }
+        StraysRequest::Delete(stray) => {
+            audit("delete a stray");
+            blocking(context, move |it| it.delete_stray(&stray)).await?;
+        }
+        StraysRequest::Resume { topic_id, partition } => {
+            audit("resume a halted replica");
+            blocking(context, move |it| it.resume((topic_id, partition))).await?;
+        }
+        StraysRequest::Adopt { stray, topic, topic_id } => {
+            metadata::control::check_topic_name(&topic)?;
+            let image = context.broker.image();
+            if image.topic_by_id(&topic_id).is_some() && stray.topic_id != Some(topic_id) {
+                return Err(Refusal::invalid_request("the topic id belongs to another topic"));
+            }
+            audit("restore a stray");
+            blocking(context, move |it| it.adopt_stray(&stray, topic, topic_id)).await?;
+        }
+        StraysRequest::Create { topic, topic_id, replicas } => {
+            submit(context, create(&topic, topic_id, replicas)).await?
+        }
+        StraysRequest::Replace { topic_id, partition, stray } => {
+            audit("replace the log of a partition");
+            replace(context, (topic_id, partition), stray).await?;
+        }
+    }
+    Ok(Report::default())
+}
+
+/// The topic's configuration was lost with it, and the default retention might delete what is being restored.
+fn create(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>) -> Command {
+    let policy = if is_internal(topic) { "compact" } else { "delete" };
+    let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+    let configs = BTreeMap::from(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    Command::Recover(Step::Restore(RestoreTopic {
+        name: topic.into(),
+        id,
+        replicas,
+        configs,
+        epoch: 0,
+    }))
+}
+
+/// A stray takes the place of the log when this broker applies its own election: never within a leader epoch.
+async fn replace(
+    context: &Context,
+    key: ReplicaKey,
+    stray: Option<StrayId>,
+) -> Result<(), Refusal> {
+    let staged = blocking(context, move |it| it.stage_replacement(key, stray)).await?;
+    let ((topic_id, partition), broker) = (key, context.broker.options.id);
+    submit(
+        context,
+        Command::ElectReplica { topic_id, partition, broker, log_epoch: staged.log_epoch },
+    )
+    .await?;
+    blocking(context, move |it| it.check_replacement(&staged)).await
+}
+
+async fn submit(context: &Context, command: Command) -> Result<(), Refusal> {
+    forward(context, &[command], TIMEOUT).await.pop().expect("one outcome per command").map(drop)
+}
+
+async fn blocking<T: Send + 'static>(
+    context: &Context,
+    work: impl FnOnce(&Replicas) -> Result<T, StrayError> + Send + 'static,
+) -> Result<T, Refusal> {
+    let replicas = context.broker.replicas.clone();
+    let done = crate::blocking::run(move || work(&replicas)).await;
+    done.map_err(|_| ErrorCode::UnknownServerError)?
+        .map_err(|error| Refusal::invalid_request(error.to_string()))
+}

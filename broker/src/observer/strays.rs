@@ -1,0 +1,17 @@
+//! Records that this broker keeps but does not serve or replicate.
+
+use telemetry::Page;
+
+use crate::replica::Replicas;
+
+pub(super) fn write(page: &mut Page, replicas: &Replicas) {
+    let strays = replicas.strays();
+    let bytes = strays.iter().map(|it| it.size_bytes).fold(0, u64::saturating_add);
+    page.gauge("janus_stray_logs", "Logs and log suffixes kept as strays", strays.len());
+    page.gauge("janus_stray_bytes", "Size of the records in strays", bytes);
+    page.gauge(
+        "janus_halted_replicas",
+        "Followers that stopped replicating because the leader lacks committed records",
+        replicas.halted().len(),
+    );
+}

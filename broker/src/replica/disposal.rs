@@ -1,0 +1,184 @@
+//! Logs that leave service. They are deleted if [`Proofs`] allows it, and otherwise become strays.
+
+use std::collections::BTreeSet;
+
+use metadata::tombstone::{self, Assignments};
+use metadata::{ClusterImage, Record, Tombstone, Uuid};
+use partition_log::stray::{self, Summary};
+use partition_log::{DeletedLog, PartitionDirectory, StorageError};
+use replica::{Disposal, Proofs, UnassignedLog};
+use strays::Reason;
+
+use super::Replicas;
+use super::checkpoints::{Kept, Name};
+use super::stray_store::{names_in, remove_files};
+
+/// What a metadata update proves, beyond the tombstones in its image.
+pub struct Evidence<'a> {
+    /// The previous image, if it came from the same stream. The update then consists of that controller's decisions.
+    pub continues: Option<&'a ClusterImage>,
+    /// What the active controller decided in its term and could not store.
+    pub tombstones: &'a [Tombstone],
+}
+
+/// The directory of a closed log that must give up its name.
+pub(super) struct Departure {
+    /// Index into `log.dirs`.
+    pub(super) directory: usize,
+    pub(super) name: Name,
+    /// What kind of stray it becomes unless it is deleted.
+    pub(super) reason: Reason,
+    pub(super) kept: Option<Kept>,
+    /// Known if the log was open.
+    pub(super) summary: Option<Summary>,
+}
+
+impl Replicas {
+    /// Collects the proofs of an update. Call it before [`Replicas::apply`].
+    pub fn learn(&self, image: &ClusterImage, records: &[Record], evidence: &Evidence<'_>) {
+        let me = self.options.me;
+        let mut proofs = self.proofs();
+        // What another controller decided may have been lost in a recovery.
+        if evidence.continues.is_none() || proofs.is_full() {
+            *proofs = Proofs::of(image, me);
+        }
+        let witnessed = evidence
+            .continues
+            .map(|before| tombstone::derive(before, records, Assignments::between(before, image)));
+        let stored = records.iter().filter_map(|record| match record {
+            Record::Tombstone(tombstone) => Some(tombstone),
+            _ => None,
+        });
+        for tombstone in stored.chain(evidence.tombstones).chain(witnessed.iter().flatten()) {
+            proofs.add(tombstone, me);
+        }
+    }
+
+    /// For a log that was not open.
+    pub(super) fn departure(&self, directory: usize, name: Name, reason: Reason) -> Departure {
+        let kept = self.directories()[directory].kept(&name);
+        Departure { directory, name, reason, kept, summary: None }
+    }
+
+    /// After a failure the directory stays where it is, and no other log can take its name.
+    pub(super) fn dispose(&self, image: &ClusterImage, departures: &[Departure]) {
+        for (at, directory) in self.directories().iter().enumerate() {
+            let here = || departures.iter().filter(|it| it.directory == at);
+            let names: BTreeSet<&Name> = here().map(|it| &it.name).collect();
+            // The checkpoint entries go first, or they might apply to the next topic of that name. A full disk rejects
+            // the write, and needs the deletion all the more.
+            if !names.is_empty()
+                && let Err(error) = directory.forget(|name| names.contains(name))
+            {
+                self.disks().report(&error);
+            }
+            for departure in here() {
+                if let Err(error) = self.dispose_of(image, departure) {
+                    tracing::error!("failed to take a log out of service: {error}");
+                }
+            }
+        }
+    }
+
+    fn dispose_of(&self, image: &ClusterImage, departure: &Departure) -> Result<(), StorageError> {
+        let Departure { directory, name, reason, kept, summary } = departure;
+        let path = self.directories()[*directory].path_of(name);
+        if !path.exists() {
+            return Ok(());
+        }
+        let delete = |reason| DeletedLog::rename(&path, Uuid::new_v4(), reason).map(remove_files);
+        let unassigned = partition_log::topic_id_of(&path)
+            .ok()
+            .flatten()
+            .filter(|_| *reason == Reason::Unassigned);
+        match unassigned {
+            Some(id) if self.proofs().is_deleted(image, id) => {
+                return delete(partition_log::Reason::TopicDeleted);
+            }
+            // An empty log of a lost topic is kept: it shows that the partition existed.
+            None if stray::is_blank(&path) => return delete(partition_log::Reason::Empty),
+            _ => {}
+        }
+        // A log that cannot be read may contain anything.
+        let unreadable = |_| Summary { is_held: true, ..Summary::default() };
+        let summary = summary.unwrap_or_else(|| Summary::read(&path).unwrap_or_else(unreadable));
+        let Summary { last_epoch, is_held, .. } = summary;
+        let log = unassigned.map(|topic_id| UnassignedLog {
+            topic_id,
+            partition: name.1,
+            last_epoch,
+            is_held,
+        });
+        match log.and_then(|log| self.reason_to_delete(image, &log)) {
+            Some(reason) => delete(reason),
+            None => {
+                let recorded = unassigned.and_then(|id| {
+                    self.directories()[*directory]
+                        .high_watermarks()
+                        .of_closed((id, name.1), last_epoch)
+                });
+                let mut kept = kept.unwrap_or(Kept::unknown(&summary));
+                kept.high_watermark =
+                    kept.high_watermark.max(recorded.unwrap_or(0)).min(summary.end_offset);
+                self.stray_store.set_aside(&path, name.clone(), *reason, summary, kept)
+            }
+        }
+    }
+
+    fn reason_to_delete(
+        &self,
+        image: &ClusterImage,
+        log: &UnassignedLog,
+    ) -> Option<partition_log::Reason> {
+        match self.proofs().disposal(image, self.options.me, log) {
+            Disposal::TopicDeleted => Some(partition_log::Reason::TopicDeleted),
+            Disposal::Reassigned => Some(partition_log::Reason::Reassigned),
+            Disposal::Keep => None,
+        }
+    }
+
+    /// Deletes the strays whose proof has arrived since they were set aside.
+    pub(super) fn delete_proven_strays(&self, image: &ClusterImage) {
+        let proven = self.stray_store.filter_map(|entry| {
+            let stray = &entry.stray;
+            let log = UnassignedLog {
+                topic_id: stray.topic_id?,
+                partition: stray.partition,
+                last_epoch: stray.last_epoch,
+                is_held: entry.is_held || stray.reason != Reason::Unassigned,
+            };
+            self.reason_to_delete(image, &log).map(|reason| (entry.clone(), reason))
+        });
+        for (entry, reason) in proven {
+            if let Err(error) = self.stray_store.delete(&entry, reason) {
+                tracing::error!("failed to delete a stray: {error}");
+            }
+        }
+    }
+
+    /// At startup: disposes of every log that is not `assigned`, and finishes interrupted deletions.
+    pub(super) fn sweep(&self, image: &ClusterImage, assigned: &BTreeSet<Name>) {
+        let mut departures = Vec::new();
+        for (at, directory) in self.directories().iter().enumerate() {
+            for file in names_in(&directory.path) {
+                let path = directory.path.join(&file);
+                match PartitionDirectory::parse(&file) {
+                    Some(PartitionDirectory::Partition { topic, partition }) => {
+                        let name = (topic, partition);
+                        if !assigned.contains(&name) && path.is_dir() {
+                            departures.push(self.departure(at, name, Reason::Unassigned));
+                        }
+                    }
+                    Some(PartitionDirectory::Deleted) if path.is_dir() => {
+                        remove_files(DeletedLog::left_at(path))
+                    }
+                    _ => {}
+                }
+            }
+            if let Err(error) = directory.forget(|name| !assigned.contains(name)) {
+                self.disks().report(&error);
+            }
+        }
+        self.dispose(image, &departures);
+    }
+}

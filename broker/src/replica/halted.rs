@@ -1,0 +1,142 @@
+//! Followers that stopped replicating because their leader lacks records that are, or may be, committed.
+//!
+//! The fetcher only notes the halt. This task reports it or, after an unclean election, copies the records to a stray
+//! and truncates the log, which takes too long for a fetcher.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use metadata::{ClusterImage, ConfigResource};
+use replica::Halt;
+use strays::Halted;
+use tokio::sync::Notify;
+
+use super::{Partition, ReplicaKey, Replicas, StrayError, dynamic_settings};
+use crate::control::Images;
+
+const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+/// How often halted replicas are checked against the metadata.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// After a failed copy, which may have filled the disk for a moment.
+const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The replicas that halted, each with the halt that was last reported.
+type Registry = BTreeMap<ReplicaKey, (Arc<Partition>, Option<Halt>)>;
+
+#[derive(Default)]
+pub(super) struct Halts {
+    registry: Mutex<Registry>,
+    added: Notify,
+    /// Keeps an operator and the task from copying the same records.
+    copying: Mutex<()>,
+}
+
+impl Halts {
+    pub(super) fn add(&self, partition: &Arc<Partition>) {
+        self.lock().insert((partition.topic_id, partition.id.partition), (partition.clone(), None));
+        self.added.notify_one();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Registry> {
+        self.registry.lock().expect("no panic under this lock")
+    }
+
+    /// Forgets the replicas whose halt has ended.
+    fn current(&self) -> Vec<Arc<Partition>> {
+        let mut registry = self.lock();
+        registry.retain(|_, (partition, _)| partition.halt().is_some());
+        registry.values().map(|(partition, _)| partition.clone()).collect()
+    }
+}
+
+impl Replicas {
+    pub fn halted(&self) -> Vec<Halted> {
+        self.halts().current().iter().filter_map(|it| it.describe_halt()).collect()
+    }
+
+    /// Runs until the task is dropped.
+    pub async fn watch_halted(self: Arc<Self>, images: Images) {
+        loop {
+            let is_idle = self.halts().lock().is_empty();
+            tokio::select! {
+            () = self.halts().added.notified() => {}
+            () = tokio::time::sleep(CHECK_INTERVAL), if !is_idle => {}
+            }
+            let (replicas, image) = (self.clone(), images.load());
+            if !matches!(
+                crate::blocking::run(move || replicas.check_halted(&image)).await,
+                Ok(true)
+            ) {
+                tokio::time::sleep(RETRY_INTERVAL).await;
+            }
+        }
+    }
+
+    /// Returns whether everything succeeded.
+    fn check_halted(&self, image: &ClusterImage) -> bool {
+        let by_default =
+            dynamic_settings(&self.options.settings, image, self.options.me).bool(UNCLEAN_ELECTION);
+        let mut succeeded = true;
+        for partition in self.halts().current() {
+            let key = (partition.topic_id, partition.id.partition);
+            let configs = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));
+            let configured = configs.and_then(|it| it.get(UNCLEAN_ELECTION));
+            let is_configured =
+                configured.map_or(by_default, |it| it.trim().eq_ignore_ascii_case("true"));
+            self.tell_unclean_election(&partition);
+            let outcome = match is_configured || partition.missed_unclean_election() {
+                true => self.resume(key),
+                false => self.report_halt(key, &partition),
+            };
+            match outcome {
+                Ok(()) | Err(StrayError::NotHalted) => {}
+                Err(error) => {
+                    tracing::error!("{}: the replica stays halted: {error}", partition.id);
+                    succeeded = false;
+                }
+            }
+        }
+        succeeded
+    }
+
+    pub(super) fn tell_unclean_election(&self, partition: &Partition) {
+        let epoch = self.proofs().unclean_epoch(partition.topic_id, partition.id.partition);
+        if let Some(epoch) = epoch {
+            partition.note_unclean_election(epoch);
+        }
+    }
+
+    fn report_halt(&self, key: ReplicaKey, partition: &Partition) -> Result<(), StrayError> {
+        let (halt, halted) =
+            partition.halt().zip(partition.describe_halt()).ok_or(StrayError::NotHalted)?;
+        let reported = self.halts().lock().get_mut(&key).and_then(|it| it.1.replace(halt));
+        if reported != Some(halt) {
+            let Halted { topic, start_offset, end_offset, high_watermark, .. } = halted;
+            tracing::error!(
+                "{}: stopped replicating: the leader of epoch {} lacks offsets [{start_offset}, \
+                 {end_offset}), and this replica's high watermark is {high_watermark}. Run `janus \
+                 strays restore {topic} --replace` to make this replica the leader, or `janus strays \
+                 resume {topic}` to follow the leader and keep these records as a stray",
+                partition.id,
+                halt.leader_epoch
+            );
+        }
+        Ok(partition.hold_halted()?)
+    }
+
+    /// Keeps what the leader lacks as a stray, truncates the log, and lets the fetcher continue. Blocks.
+    pub fn resume(&self, key: ReplicaKey) -> Result<(), StrayError> {
+        let _copying = self.halts().copying.lock().expect("no panic under this lock");
+        let partition = self.hosted(key).ok_or(StrayError::NotHalted)?;
+        let halt = partition.halt().ok_or(StrayError::NotHalted)?;
+        let planned = partition
+            .with_log(|log, high_watermark| (log.plan_suffix_copy(halt.offset), high_watermark));
+        let (copy, high_watermark) = planned.ok_or(StrayError::NotHalted)?;
+        let copy = copy?;
+        if copy.summary.size_bytes > 0 {
+            self.stray_store.keep_suffix(&partition.id, key.0, &copy, high_watermark)?;
+        }
+        partition.truncate_halted(halt)?.then_some(()).ok_or(StrayError::NotHalted)
+    }
+}

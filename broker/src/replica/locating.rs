@@ -1,0 +1,104 @@
+//! Finds the log of a replica among the log directories and the strays. Changes nothing.
+
+use std::path::PathBuf;
+
+use mutants::Mutant;
+use partition_log::stray;
+use strays::Reason;
+
+use super::checkpoints::{Kept, LogDirectory, Name};
+use super::disposal::Departure;
+use super::stray_store::Entry;
+use super::{ReplicaKey, Replicas};
+
+/// Where the records of a replica are.
+pub(super) enum Location {
+    /// In this one of `log.dirs`. `has_topic_id`: its `partition.metadata` was read and matches.
+    Log { directory: usize, has_topic_id: bool },
+    /// `replaces_blank`: an empty log had taken its place.
+    Stray { entry: Box<Entry>, replaces_blank: bool },
+    /// As far as this broker can tell, it never had any.
+    New,
+    /// It may have had some, and has no directory.
+    Lost,
+    /// Two logs, and no telling which is current.
+    Ambiguous(PathBuf, PathBuf),
+}
+
+impl Replicas {
+    /// Also returns the directories that have the replica's name and must make way. `chosen` is the stray that an
+    /// operator wants as the log.
+    pub(super) fn locate(
+        &self,
+        key: ReplicaKey,
+        name: &Name,
+        chosen: Option<Entry>,
+    ) -> (Location, Vec<Departure>) {
+        let directories = self.directories();
+        let path = |at: usize| directories[at].path_of(name);
+        let (mut logs, mut departures) = (Vec::new(), Vec::new());
+        for at in (0..directories.len()).filter(|at| path(*at).is_dir()) {
+            let was_synced = || directories[at].kept(name).is_some_and(|it| it.recovery_point > 0);
+            match partition_log::topic_id_of(&path(at)) {
+                Ok(Some(id)) if id == key.0 => logs.push((at, true)),
+                // The first sync of a log makes its topic id durable. Before that, a directory without one may belong to
+                // a deleted topic that a power loss brought back.
+                Ok(None) if was_synced() => logs.push((at, false)),
+                Err(_) => logs.push((at, false)),
+                Ok(_) => departures.push(self.departure(at, name.clone(), Reason::Unassigned)),
+            }
+        }
+        let returning = chosen.or_else(|| {
+            let entry = self.stray_store.returning(key).pop()?;
+            // A stray is no substitute for a later log that was lost.
+            let is_later =
+                |it: Kept| it.recovery_point.max(it.high_watermark) > entry.stray.end_offset;
+            let is_latest = !directories.iter().any(|it| it.kept(name).is_some_and(is_later));
+            (is_latest && logs.iter().all(|log| stray::is_blank(&path(log.0)))).then_some(entry)
+        });
+        // Of several logs, one with records is preferred, and then one that was never left out of `log.dirs`.
+        let rank = |at: usize| (!stray::is_blank(&path(at)), !self.was_left_out(&directories[at]));
+        logs.sort_by_key(|log| rank(log.0));
+        let location = match (returning, &logs[..]) {
+            (Some(entry), _) => {
+                Location::Stray { entry: Box::new(entry), replaces_blank: !logs.is_empty() }
+            }
+            (None, [.., a, b]) if rank(a.0) == rank(b.0) && rank(a.0).0 => {
+                return (Location::Ambiguous(path(a.0), path(b.0)), Vec::new());
+            }
+            (None, &[.., (directory, has_topic_id)]) => {
+                logs.pop();
+                Location::Log { directory, has_topic_id }
+            }
+            (None, []) if departures.is_empty() && self.may_have_had(key, name) => Location::Lost,
+            (None, []) => Location::New,
+        };
+        departures
+            .extend(logs.iter().map(|log| self.departure(log.0, name.clone(), Reason::Superseded)));
+        (location, departures)
+    }
+
+    /// Whether the broker last ran without this directory.
+    fn was_left_out(&self, directory: &LogDirectory) -> bool {
+        let mut lists = self.directories().iter().filter_map(|it| it.last_log_dirs.as_ref());
+        lists.any(|ids| !ids.contains(&directory.id))
+    }
+
+    fn may_have_had(&self, key: ReplicaKey, name: &Name) -> bool {
+        let directories = self.directories();
+        let is_present = |id: &_| directories.iter().any(|it| it.id == *id);
+        // Only a directory knows what it contained. While the broker runs, a partition without a directory is new.
+        let may_lack_directory = |directory: &LogDirectory| {
+            let has_all =
+                directory.last_log_dirs.as_ref().is_some_and(|ids| ids.iter().all(is_present));
+            !self.has_recovered() && (directory.is_new || !has_all)
+        };
+        let had = |directory: &LogDirectory| {
+            directory.high_watermarks().had_records(key)
+                || directory
+                    .kept(name)
+                    .map_or_else(|| may_lack_directory(directory), |it| it != Kept::default())
+        };
+        !mutants::active(Mutant::ReplaceUnopened) && directories.iter().any(had)
+    }
+}

@@ -1,0 +1,306 @@
+//! The strays in this broker's log directories.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, OnceLock};
+
+use metadata::{TopicPartition, Uuid};
+use partition_log::stray::{self, SpliceError, SuffixCopy, Summary};
+use partition_log::{DeletedLog, LogError, PartitionDirectory, StorageError};
+use serde::{Deserialize, Serialize};
+use strays::{Reason, Stray, StrayId};
+
+use super::checkpoints::{Kept, Name};
+use super::{ReplicaError, ReplicaKey};
+
+/// An operation on a stray or a halted replica failed.
+#[derive(Debug, thiserror::Error)]
+pub enum StrayError {
+    #[error("no such stray; see `janus strays list`")]
+    NotFound,
+    #[error("the replica is not halted")]
+    NotHalted,
+    #[error(
+        "the stray starts at offset {0} and does not continue this broker's log; restore the stray \
+         that ends there first, or restore into a new topic with --as"
+    )]
+    NoContinuation(i64),
+    #[error("the broker was elected, but failed to restore the stray; see its log")]
+    NotRestored,
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+    #[error(transparent)]
+    Log(#[from] LogError),
+    #[error(transparent)]
+    Splice(#[from] SpliceError),
+    #[error(transparent)]
+    Replica(#[from] ReplicaError),
+}
+
+/// A stray and what is needed to open it again. It is stored in the stray's directory.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Entry {
+    pub(super) stray: Stray,
+    /// For a suffix, the leader epoch of the record before it.
+    pub(super) previous_epoch: Option<i32>,
+    pub(super) is_held: bool,
+    recovery_point: i64,
+    cleaned_offset: Option<i64>,
+    #[serde(skip)]
+    pub(super) path: PathBuf,
+}
+
+impl Entry {
+    fn new(
+        path: PathBuf,
+        (topic, partition): Name,
+        topic_id: Option<Uuid>,
+        reason: Reason,
+        summary: Summary,
+        kept: Kept,
+    ) -> Self {
+        let stray = Stray {
+            name: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
+            log_dir: path.parent().unwrap_or(&path).display().to_string(),
+            topic,
+            partition,
+            topic_id,
+            reason,
+            start_offset: summary.start_offset.max(kept.log_start_offset),
+            end_offset: summary.end_offset,
+            last_epoch: summary.last_epoch,
+            high_watermark: kept.high_watermark,
+            size_bytes: summary.size_bytes,
+        };
+        let Kept { recovery_point, cleaned_offset, .. } = kept;
+        Self {
+            stray,
+            previous_epoch: None,
+            is_held: summary.is_held,
+            recovery_point,
+            cleaned_offset,
+            path,
+        }
+    }
+
+    /// A description is ignored if it has another name: the directory was renamed by hand or by another version.
+    fn read(path: PathBuf, name: &str) -> Option<Self> {
+        let PartitionDirectory::Partition { topic, partition } =
+            PartitionDirectory::parse(name.strip_suffix("-stray")?.rsplit_once('.')?.0)?
+        else {
+            return None;
+        };
+        let topic_id = partition_log::topic_id_of(&path).ok().flatten();
+        let description = stray::read_description(&path).ok().flatten().unwrap_or_default();
+        if let Ok(entry) = serde_json::from_slice::<Self>(&description)
+            && entry.stray.name == name
+            && entry.stray.start_offset <= entry.stray.end_offset
+        {
+            let log_dir = path.parent()?.display().to_string();
+            return Some(Self {
+                stray: Stray { log_dir, topic_id, partition, ..entry.stray },
+                path,
+                ..entry
+            });
+        }
+        // A corrupt description may be that of a suffix, which must not return as a whole log.
+        let is_corrupt =
+            !description.is_empty() && serde_json::from_slice::<Self>(&description).is_err();
+        let summary = Summary::read(&path).unwrap_or_default();
+        let reason = if is_corrupt && summary.start_offset > 0 {
+            Reason::Truncated
+        } else {
+            Reason::Unknown
+        };
+        Some(Self::new(
+            path,
+            (topic, partition),
+            topic_id,
+            reason,
+            summary,
+            Kept::unknown(&summary),
+        ))
+    }
+
+    /// The checkpoints with which its log is opened.
+    pub(super) fn kept(&self) -> Kept {
+        Kept {
+            high_watermark: self.stray.high_watermark,
+            recovery_point: self.recovery_point,
+            log_start_offset: self.stray.start_offset,
+            cleaned_offset: self.cleaned_offset,
+        }
+    }
+
+    fn description(&self) -> Vec<u8> {
+        serde_json::to_vec_pretty(self).expect("plain data is valid JSON")
+    }
+}
+
+pub(super) struct StrayStore {
+    log_dirs: Vec<PathBuf>,
+    /// Read from disk when first needed.
+    entries: OnceLock<Mutex<BTreeMap<StrayId, Entry>>>,
+}
+
+impl StrayStore {
+    pub(super) fn new(log_dirs: Vec<PathBuf>) -> Self {
+        Self { log_dirs, entries: OnceLock::new() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<StrayId, Entry>> {
+        let scan = || {
+            let entries = self.log_dirs.iter().flat_map(|log_dir| {
+                names_in(log_dir)
+                    .into_iter()
+                    .filter_map(|name| Entry::read(log_dir.join(&name), &name))
+            });
+            Mutex::new(entries.map(|entry| (entry.stray.id(), entry)).collect())
+        };
+        self.entries.get_or_init(scan).lock().expect("no panic under this lock")
+    }
+
+    /// Omits strays that were removed by hand.
+    pub(super) fn list(&self) -> Vec<Stray> {
+        let all = self.filter_map(|entry| Some(entry.clone()));
+        all.into_iter().filter(|it| it.path.exists()).map(|it| it.stray).collect()
+    }
+
+    pub(super) fn filter_map<T>(&self, select: impl FnMut(&Entry) -> Option<T>) -> Vec<T> {
+        self.lock().values().filter_map(select).collect()
+    }
+
+    pub(super) fn get(&self, id: &StrayId) -> Result<Entry, StrayError> {
+        self.lock().get(id).filter(|it| it.path.exists()).cloned().ok_or(StrayError::NotFound)
+    }
+
+    /// The strays that would return as the log of a replica, the best last.
+    pub(super) fn returning(&self, (topic_id, partition): ReplicaKey) -> Vec<Entry> {
+        let first = StrayId { topic_id: Some(topic_id), partition, ..StrayId::default() };
+        let mut found: Vec<Entry> = self
+            .lock()
+            .range(first..)
+            .take_while(|(id, _)| (id.topic_id, id.partition) == (Some(topic_id), partition))
+            .filter(|(_, it)| it.stray.reason.returns() && it.path.is_dir())
+            .map(|(_, it)| it.clone())
+            .collect();
+        found.sort_by_key(|it| (it.stray.last_epoch, it.stray.end_offset));
+        found
+    }
+
+    /// Turns the closed log at `path` into a stray.
+    pub(super) fn set_aside(
+        &self,
+        path: &Path,
+        name: Name,
+        reason: Reason,
+        summary: Summary,
+        kept: Kept,
+    ) -> Result<(), StorageError> {
+        let topic_id = partition_log::topic_id_of(path).ok().flatten();
+        let entry = Entry::new(
+            stray::path_for(path, Uuid::new_v4()),
+            name,
+            topic_id,
+            reason,
+            summary,
+            kept,
+        );
+        // A full disk or a corrupt directory must not keep the name occupied.
+        if let Err(error) = stray::write_description(path, &entry.description()) {
+            tracing::warn!("failed to record why {} becomes a stray: {error}", path.display());
+        }
+        stray::rename(path, &entry.path)?;
+        self.add(entry);
+        Ok(())
+    }
+
+    /// Creates a stray from the end of an open log.
+    pub(super) fn keep_suffix(
+        &self,
+        id: &TopicPartition,
+        topic_id: Uuid,
+        copy: &SuffixCopy,
+        high_watermark: i64,
+    ) -> Result<(), StorageError> {
+        let unique = Uuid::new_v4();
+        let path = stray::path_for(&copy.directory, unique);
+        let kept =
+            Kept { high_watermark, recovery_point: copy.summary.end_offset, ..Kept::default() };
+        let name = (id.topic.to_string(), id.partition);
+        let mut entry =
+            Entry::new(path, name, Some(topic_id), Reason::Truncated, copy.summary, kept);
+        entry.previous_epoch = copy.previous_epoch;
+        copy.execute(unique, &entry.description())?;
+        self.add(entry);
+        Ok(())
+    }
+
+    fn add(&self, entry: Entry) {
+        let Stray { topic, partition, start_offset, end_offset, reason, .. } = &entry.stray;
+        tracing::warn!(
+            "{topic}-{partition}: keeping offsets [{start_offset}, {end_offset}) as stray {} ({reason}); \
+             see `janus strays list`",
+            entry.path.display()
+        );
+        self.lock().insert(entry.stray.id(), entry);
+    }
+
+    /// Turns a stray into the log at `path`.
+    pub(super) fn take_back(&self, entry: &Entry, path: &Path) -> Result<(), StorageError> {
+        stray::rename(&entry.path, path)?;
+        self.lock().remove(&entry.stray.id());
+        tracing::info!("restored stray {} as {}", entry.stray.name, path.display());
+        stray::remove_description(path)
+    }
+
+    /// Changes the description of a stray, and its topic id if that differs.
+    pub(super) fn update(
+        &self,
+        mut entry: Entry,
+        change: impl FnOnce(&mut Entry),
+    ) -> Result<(), StorageError> {
+        let before = entry.stray.id();
+        change(&mut entry);
+        if let Some(topic_id) = entry.stray.topic_id.filter(|it| before.topic_id != Some(*it)) {
+            stray::write_topic_id(&entry.path, topic_id)?;
+        }
+        stray::write_description(&entry.path, &entry.description())?;
+        let mut entries = self.lock();
+        entries.remove(&before);
+        entries.insert(entry.stray.id(), entry);
+        Ok(())
+    }
+
+    pub(super) fn delete(
+        &self,
+        entry: &Entry,
+        reason: partition_log::Reason,
+    ) -> Result<(), StorageError> {
+        if entry.path.exists() {
+            remove_files(DeletedLog::rename(&entry.path, Uuid::new_v4(), reason)?);
+        }
+        self.lock().remove(&entry.stray.id());
+        Ok(())
+    }
+}
+
+/// The names in a log directory, sorted.
+pub(super) fn names_in(log_dir: &Path) -> Vec<String> {
+    let entries = std::fs::read_dir(log_dir)
+        .inspect_err(|error| tracing::error!("failed to list {}: {error}", log_dir.display()));
+    let entries = entries.into_iter().flatten().flatten();
+    let mut names: Vec<String> =
+        entries.filter_map(|it| it.file_name().into_string().ok()).collect();
+    names.sort_unstable();
+    names
+}
+
+/// Removes the files in the background, since that takes as long as there is data.
+pub(super) fn remove_files(deleted: DeletedLog) {
+    drop(crate::blocking::run(move || {
+        if let Err(error) = deleted.remove() {
+            tracing::error!("failed to remove a deleted log: {error}");
+        }
+    }));
+}

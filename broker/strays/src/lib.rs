@@ -1,0 +1,12 @@
+//! What brokers and tools exchange about strays and halted replicas, and how a restore is planned.
+//!
+//! A stray is a log, or the end of one, that a broker keeps but does not serve. `docs/operations/strays.md` has the
+//! rules. This crate does no IO.
+
+mod protocol;
+mod report;
+mod restore;
+
+pub use protocol::{StraysRequest, StraysResponse};
+pub use report::{Halted, Offline, Reason, Report, Selection, Stray, StrayId};
+pub use restore::{ExistingTopic, Plan, PlanError, RestoreOptions, Source, plan_restore};

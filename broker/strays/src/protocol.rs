@@ -1,0 +1,84 @@
+//! The JanusStrays API: JSON in a Kafka frame, so that a tool needs no more than a bootstrap address.
+//!
+//! ApiVersions does not list it. Every broker that lists the feature `janus.version` supports it.
+
+use std::ops::RangeInclusive;
+
+use kafka::{ApiKey, DecodeError, DecodeReason, Decoder, EncodeError, Encoder, Message, Request};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::report::{Report, StrayId};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StraysRequest {
+    List,
+    /// Like `List`, but only counts the strays.
+    Status,
+    Delete(StrayId),
+    /// A halted follower keeps what its leader lacks as a stray, and replicates again.
+    Resume {
+        topic_id: Uuid,
+        partition: i32,
+    },
+    /// Makes a stray the log of its partition in a topic that is about to be created.
+    Adopt {
+        stray: StrayId,
+        topic: String,
+        topic_id: Uuid,
+    },
+    /// Creates the partitions that the metadata lacks. `replicas` starts at partition 0.
+    Create {
+        topic: String,
+        topic_id: Uuid,
+        replicas: Vec<Vec<i32>>,
+    },
+    /// Makes the broker the leader of an existing partition, with a stray or else with its halted replica.
+    Replace {
+        topic_id: Uuid,
+        partition: i32,
+        stray: Option<StrayId>,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StraysResponse {
+    pub error: Option<String>,
+    /// For `List` and `Status`.
+    pub report: Report,
+}
+
+impl Request for StraysRequest {
+    type Response = StraysResponse;
+}
+
+macro_rules! json_message {
+    ($message:ident, $bytes_max:expr) => {
+        impl Message for $message {
+            const NAME: &'static str = stringify!($message);
+            const API_KEY: i16 = ApiKey::JanusStrays.code();
+            const VERSIONS: RangeInclusive<i16> = 0..=0;
+            const FLEXIBLE_FROM: i16 = i16::MAX;
+
+            fn decode(d: &mut Decoder, version: i16) -> Result<Self, DecodeError> {
+                if !Self::VERSIONS.contains(&version) {
+                    let message = Self::NAME;
+                    return Err(d.error(DecodeReason::UnsupportedVersion { message, version }));
+                }
+                let json = d.bytes(false)?;
+                if json.len() > $bytes_max {
+                    return Err(d.error(DecodeReason::TooMuchMemory));
+                }
+                serde_json::from_slice(&json).map_err(|_| d.error(DecodeReason::InvalidJson))
+            }
+
+            fn encode(&self, e: &mut Encoder, _version: i16) -> Result<(), EncodeError> {
+                e.bytes(&serde_json::to_vec(self).expect("plain data is valid JSON"), false)
+            }
+        }
+    };
+}
+
+// The largest request carries the assignment of one topic.
+json_message!(StraysRequest, 1 << 20);
+json_message!(StraysResponse, 256 << 20);

@@ -1,0 +1,144 @@
+//! What a broker keeps without serving or replicating it.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub stray_count: usize,
+    /// Only in the response to [`crate::StraysRequest::List`].
+    pub strays: Vec<Stray>,
+    pub halted: Vec<Halted>,
+    pub offline: Vec<Offline>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stray {
+    /// The name of its directory.
+    pub name: String,
+    pub log_dir: String,
+    pub topic: String,
+    pub partition: i32,
+    /// `None` if its `partition.metadata` is missing or corrupt.
+    pub topic_id: Option<Uuid>,
+    pub reason: Reason,
+    pub start_offset: i64,
+    pub end_offset: i64,
+    /// The leader epoch of its last record.
+    pub last_epoch: Option<i32>,
+    /// A lower bound.
+    pub high_watermark: i64,
+    pub size_bytes: u64,
+}
+
+impl Stray {
+    pub fn id(&self) -> StrayId {
+        StrayId {
+            topic_id: self.topic_id,
+            partition: self.partition,
+            name: self.name.clone(),
+            log_dir: self.log_dir.clone(),
+        }
+    }
+}
+
+/// Identifies a stray on its broker, which looks it up and never uses it as a path.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StrayId {
+    pub topic_id: Option<Uuid>,
+    pub partition: i32,
+    pub name: String,
+    pub log_dir: String,
+}
+
+/// Why records became a stray.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Reason {
+    /// The metadata does not assign the log to the broker.
+    Unassigned,
+    /// Left by an earlier version, or by Apache Kafka.
+    Unknown,
+    /// The leader lacks these records, and their loss was accepted.
+    Truncated,
+    /// The broker has another log of the same partition.
+    Superseded,
+    /// The log did not open, and was replicated again.
+    Corrupt,
+}
+
+impl Reason {
+    /// Whether the stray becomes the replica's log again when its partition is assigned to the broker.
+    pub fn returns(self) -> bool {
+        matches!(self, Self::Unassigned | Self::Unknown)
+    }
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Unassigned => "unassigned",
+            Self::Unknown => "unknown",
+            Self::Truncated => "truncated",
+            Self::Superseded => "superseded",
+            Self::Corrupt => "corrupt",
+        })
+    }
+}
+
+/// A follower that stopped replicating because its leader lacks committed records.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Halted {
+    pub topic: String,
+    pub partition: i32,
+    pub topic_id: Uuid,
+    /// The first offset that the leader lacks.
+    pub start_offset: i64,
+    pub end_offset: i64,
+    pub last_epoch: Option<i32>,
+    pub high_watermark: i64,
+}
+
+/// A replica whose log is missing or does not open.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Offline {
+    pub topic: String,
+    pub partition: i32,
+    pub topic_id: Uuid,
+    pub error: String,
+}
+
+/// The strays or replicas that an operator means. The default is all of them.
+#[derive(Clone, Debug, Default)]
+pub struct Selection {
+    /// A topic, or the directory of one stray.
+    pub name: Option<String>,
+    pub topic_id: Option<Uuid>,
+    pub partition: Option<i32>,
+    pub broker: Option<i32>,
+}
+
+impl Selection {
+    pub fn has_stray(&self, broker: i32, stray: &Stray) -> bool {
+        [&stray.topic, &stray.name]
+            .iter()
+            .any(|name| self.has(broker, name, stray.topic_id, stray.partition))
+    }
+
+    pub fn has_halted(&self, broker: i32, halted: &Halted) -> bool {
+        self.has(broker, &halted.topic, Some(halted.topic_id), halted.partition)
+    }
+
+    pub fn has_offline(&self, broker: i32, offline: &Offline) -> bool {
+        self.has(broker, &offline.topic, Some(offline.topic_id), offline.partition)
+    }
+
+    fn has(&self, broker: i32, name: &str, topic_id: Option<Uuid>, partition: i32) -> bool {
+        self.name.as_ref().is_none_or(|it| it == name)
+            && self.topic_id.is_none_or(|it| Some(it) == topic_id)
+            && self.partition.is_none_or(|it| it == partition)
+            && self.broker.is_none_or(|it| it == broker)
+    }
+}

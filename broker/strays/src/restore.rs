@@ -1,0 +1,270 @@
+//! Plans how the selected records become readable again, at their original offsets.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use uuid::Uuid;
+
+use crate::protocol::StraysRequest;
+use crate::report::{Reason, Report, Selection, Stray};
+
+/// More than the assignment of one topic has room for.
+const PARTITIONS_MAX: i32 = 150_000;
+
+/// A topic in the metadata.
+#[derive(Clone, Debug)]
+pub struct ExistingTopic {
+    pub name: String,
+    pub id: Uuid,
+    pub partitions: i32,
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct RestoreOptions {
+    /// Restore into a new topic of this name.
+    pub rename: Option<String>,
+    /// Replace the logs of partitions that exist.
+    pub replace: bool,
+    /// Create partitions without a stray empty.
+    pub allow_missing: bool,
+    /// A random id, for a topic that cannot have its original one.
+    pub new_topic_id: Uuid,
+}
+
+/// A copy of a partition's records.
+#[derive(Clone, Debug)]
+pub struct Source {
+    pub broker: i32,
+    pub partition: i32,
+    pub start_offset: i64,
+    pub end_offset: i64,
+    /// `None`: a halted replica.
+    pub stray: Option<Stray>,
+    topic: String,
+    topic_id: Option<Uuid>,
+    last_epoch: Option<i32>,
+}
+
+impl Source {
+    fn rank(&self) -> (Option<i32>, i64) {
+        (self.last_epoch, self.end_offset)
+    }
+}
+
+#[derive(Debug)]
+pub struct Plan {
+    pub topic: String,
+    pub topic_id: Uuid,
+    pub is_new_topic: bool,
+    /// The best copy of each partition that is created.
+    pub created: Vec<Source>,
+    /// The best copy of each partition whose log is replaced.
+    pub replaced: Vec<Source>,
+    requests: Vec<(i32, StraysRequest)>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PlanError {
+    #[error("no stray or halted replica matches; see `janus strays list`")]
+    NothingSelected,
+    #[error(
+        "the strays belong to different topics of that name; select one with --topic-id or by its directory"
+    )]
+    SeveralTopics,
+    #[error("another topic is named {0}; choose a new name with --as")]
+    NameTaken(String),
+    #[error(
+        "the partitions exist in topic {0}; use --replace to serve the selected records instead \
+         of the current ones, or --as to restore strays into a new topic"
+    )]
+    PartitionsExist(String),
+    #[error(
+        "partition {0} has no stray; start its brokers, or use --allow-missing to create it empty"
+    )]
+    Missing(i32),
+    #[error("partition number {0} is too large")]
+    InvalidPartition(i32),
+}
+
+/// `reports` are the responses to [`StraysRequest::List`] by broker id.
+pub fn plan_restore(
+    reports: &BTreeMap<i32, Report>,
+    selection: &Selection,
+    topics: &[ExistingTopic],
+    options: &RestoreOptions,
+) -> Result<Plan, PlanError> {
+    let mut sources = select(reports, selection, options);
+    sources.sort_by_key(|it| (it.partition, Reverse(it.rank()), it.start_offset, it.broker));
+    let first = sources.first().ok_or(PlanError::NothingSelected)?;
+    if sources.iter().any(|it| it.topic_id != first.topic_id) {
+        return Err(PlanError::SeveralTopics);
+    }
+    let original = topics.iter().find(|it| Some(it.id) == first.topic_id);
+    let (topic, topic_id, existing) = match (original, &options.rename) {
+        (Some(original), None) => (&original.name, original.id, original.partitions),
+        (Some(_), Some(name)) => (name, options.new_topic_id, 0),
+        (None, name) => (
+            name.as_ref().unwrap_or(&first.topic),
+            first.topic_id.unwrap_or(options.new_topic_id),
+            0,
+        ),
+    };
+    if topics.iter().any(|it| it.name == *topic && it.id != topic_id) {
+        return Err(PlanError::NameTaken(topic.clone()));
+    }
+    let mut plan = Plan {
+        topic: topic.clone(),
+        topic_id,
+        is_new_topic: existing == 0,
+        created: Vec::new(),
+        replaced: Vec::new(),
+        requests: Vec::new(),
+    };
+    // Under its original id, an empty partition would reuse the offsets of a log that may still exist.
+    let allow_missing = options.allow_missing || first.topic_id != Some(topic_id);
+    let mut replicas = Vec::new();
+    for copies in sources.chunk_by(|a, b| a.partition == b.partition) {
+        let (best, partition) = (&copies[0], copies[0].partition);
+        let next = existing.max(replicas.len() as i32);
+        if !(0..PARTITIONS_MAX).contains(&partition) {
+            return Err(PlanError::InvalidPartition(partition));
+        } else if partition > next && !allow_missing {
+            return Err(PlanError::Missing(next));
+        } else if partition >= existing {
+            replicas.resize(partition as usize + 1, plan.create(copies));
+        } else if options.replace {
+            let stray = best.stray.as_ref().map(Stray::id);
+            plan.requests
+                .push((best.broker, StraysRequest::Replace { topic_id, partition, stray }));
+            plan.replaced.push(best.clone());
+        }
+    }
+    if !replicas.is_empty() {
+        let create = StraysRequest::Create { topic: topic.clone(), topic_id, replicas };
+        plan.requests.push((first.broker, create));
+    }
+    if plan.requests.is_empty() {
+        return Err(PlanError::PartitionsExist(plan.topic));
+    }
+    Ok(plan)
+}
+
+impl Plan {
+    /// What to send to which broker, in order.
+    pub fn requests(&self) -> &[(i32, StraysRequest)] {
+        &self.requests
+    }
+
+    /// Returns the replicas of a new partition. `copies` begins with the best.
+    fn create(&mut self, copies: &[Source]) -> Vec<i32> {
+        let (mut replicas, mut seen) = (Vec::new(), BTreeSet::new());
+        for copy in copies.iter().filter(|it| seen.insert(it.broker)) {
+            let Some(stray) = &copy.stray else { continue };
+            if !stray.reason.returns() || stray.topic_id != Some(self.topic_id) {
+                if (copy.rank(), copy.start_offset) != (copies[0].rank(), copies[0].start_offset) {
+                    continue;
+                }
+                let (stray, topic, topic_id) = (stray.id(), self.topic.clone(), self.topic_id);
+                self.requests.push((copy.broker, StraysRequest::Adopt { stray, topic, topic_id }));
+            }
+            replicas.push(copy.broker);
+        }
+        self.created.push(copies[0].clone());
+        replicas
+    }
+}
+
+/// Halted replicas take precedence: they are the current incident, and strays may be from earlier ones.
+fn select(
+    reports: &BTreeMap<i32, Report>,
+    selection: &Selection,
+    options: &RestoreOptions,
+) -> Vec<Source> {
+    let (mut halted, mut strays) = (Vec::new(), Vec::new());
+    for (&broker, report) in reports {
+        for it in report.halted.iter().filter(|it| selection.has_halted(broker, it)) {
+            halted.push(Source {
+                broker,
+                partition: it.partition,
+                start_offset: it.start_offset,
+                end_offset: it.end_offset,
+                stray: None,
+                topic: it.topic.clone(),
+                topic_id: Some(it.topic_id),
+                last_epoch: it.last_epoch,
+            });
+        }
+        for it in report.strays.iter().filter(|it| selection.has_stray(broker, it)) {
+            let is_named = selection.name.as_ref() == Some(&it.name);
+            if options.replace && it.reason == Reason::Corrupt && !is_named {
+                continue;
+            }
+            strays.push(Source {
+                broker,
+                partition: it.partition,
+                start_offset: it.start_offset,
+                end_offset: it.end_offset,
+                stray: Some(it.clone()),
+                topic: it.topic.clone(),
+                topic_id: it.topic_id,
+                last_epoch: it.last_epoch,
+            });
+        }
+    }
+    if halted.is_empty() || options.rename.is_some() { strays } else { halted }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: Uuid = Uuid::from_u128(7);
+
+    /// Plans for strays given as (broker, partition, end offset), with one partition of `orders` under `existing`.
+    fn plan(
+        strays: &[(i32, i32, i64)],
+        existing: Option<Uuid>,
+        options: &RestoreOptions,
+    ) -> Result<Vec<(i32, StraysRequest)>, PlanError> {
+        let mut reports: BTreeMap<i32, Report> = BTreeMap::new();
+        for &(broker, partition, end_offset) in strays {
+            reports.entry(broker).or_default().strays.push(Stray {
+                name: format!("orders-{partition}.0-stray"),
+                log_dir: "logs".into(),
+                topic: "orders".into(),
+                partition,
+                topic_id: Some(ID),
+                reason: Reason::Unassigned,
+                start_offset: 0,
+                end_offset,
+                last_epoch: Some(0),
+                high_watermark: 0,
+                size_bytes: 1,
+            });
+        }
+        let topic = existing.map(|id| ExistingTopic { name: "orders".into(), id, partitions: 1 });
+        Ok(plan_restore(&reports, &Selection::default(), topic.as_slice(), options)?.requests)
+    }
+
+    #[test]
+    fn a_lost_topic_is_created_on_the_brokers_that_have_it() {
+        let planned = plan(&[(1, 0, 5), (2, 0, 9), (3, 1, 4)], None, &RestoreOptions::default());
+        let replicas = vec![vec![2, 1], vec![3]];
+        let create = StraysRequest::Create { topic: "orders".into(), topic_id: ID, replicas };
+        assert_eq!(planned, Ok(vec![(2, create)]));
+    }
+
+    #[test]
+    fn nothing_is_replaced_or_left_empty_unless_asked() {
+        let error =
+            |strays, existing| plan(strays, existing, &RestoreOptions::default()).unwrap_err();
+        assert_eq!(error(&[], None), PlanError::NothingSelected);
+        assert_eq!(error(&[(1, 0, 5), (1, 2, 5)], None), PlanError::Missing(1));
+        assert_eq!(error(&[(1, i32::MAX, 5)], None), PlanError::InvalidPartition(i32::MAX));
+        assert_eq!(error(&[(1, 0, 5)], Some(ID)), PlanError::PartitionsExist("orders".into()));
+        assert_eq!(error(&[(1, 0, 5)], Some(Uuid::max())), PlanError::NameTaken("orders".into()));
+        let replace = RestoreOptions { replace: true, ..RestoreOptions::default() };
+        let planned = plan(&[(1, 0, 5), (2, 0, 9)], Some(ID), &replace).unwrap();
+        assert!(matches!(planned[..], [(2, StraysRequest::Replace { partition: 0, .. })]));
+    }
+}

@@ -1,0 +1,415 @@
+//! `janus strays`: records that brokers keep but do not serve, and followers that halted to protect theirs.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::{Args, Subcommand};
+use client::{CALL_TIMEOUT, Client, Connection};
+use config::directory::{format_uuid, parse_uuid};
+use indicatif::HumanBytes;
+use metadata::Uuid;
+use serde::Serialize;
+use serde_json::{Value, json};
+use strays::{
+    ExistingTopic, Plan, Report, RestoreOptions, Selection, Source, StraysRequest, plan_restore,
+};
+
+use super::status;
+use crate::Unknown;
+use crate::arguments::Common;
+use crate::output::{Table, confirm};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// List, restore and delete records that brokers keep but do not serve
+#[derive(Debug, Subcommand)]
+pub(crate) enum Strays {
+    List(List),
+    Restore(Restore),
+    Resume(Resume),
+    Delete(Delete),
+}
+
+/// List strays, halted followers and offline replicas
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  janus strays list")]
+pub(crate) struct List {
+    /// A topic, or the directory name of one stray [default: all]
+    name: Option<String>,
+    #[command(flatten)]
+    filter: Filter,
+}
+
+/// Serve the records of strays or halted followers again, at their original offsets
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  janus strays restore orders\n  \
+    janus strays restore orders --as orders-old\n  janus strays restore orders --replace")]
+pub(crate) struct Restore {
+    /// A topic, or the directory name of one stray
+    name: String,
+    #[command(flatten)]
+    filter: Filter,
+    /// Restore into a new topic
+    #[arg(long = "as", value_name = "TOPIC", value_parser = topic_name)]
+    rename: Option<String>,
+    /// Replace the logs of existing partitions; the displaced records become strays
+    #[arg(long, conflicts_with = "rename")]
+    replace: bool,
+    /// Continue although a broker does not respond or a partition has no stray
+    #[arg(long)]
+    allow_missing: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+/// Let halted followers follow their leader; the records that it lacks become strays
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  janus strays resume orders")]
+pub(crate) struct Resume {
+    #[command(flatten)]
+    target: Target,
+}
+
+/// Delete strays permanently
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  janus strays delete orders --broker 2")]
+pub(crate) struct Delete {
+    #[command(flatten)]
+    target: Target,
+}
+
+#[derive(Debug, Args)]
+struct Target {
+    /// A topic, or the directory name of one stray
+    #[arg(required_unless_present = "all")]
+    name: Option<String>,
+    /// Select all topics
+    #[arg(long, conflicts_with = "name")]
+    all: bool,
+    #[command(flatten)]
+    filter: Filter,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+struct Filter {
+    /// Only on this broker
+    #[arg(long, value_name = "ID")]
+    broker: Option<i32>,
+    /// Only this partition
+    #[arg(long, value_name = "N")]
+    partition: Option<i32>,
+    /// Only this topic id
+    #[arg(long, value_name = "ID", value_parser = topic_id, allow_hyphen_values = true)]
+    topic_id: Option<Uuid>,
+}
+
+impl Filter {
+    fn select(&self, name: Option<String>) -> Selection {
+        let Self { broker, partition, topic_id } = *self;
+        Selection { name, topic_id, partition, broker }
+    }
+}
+
+fn topic_id(text: &str) -> Result<Uuid> {
+    parse_uuid(text).context("expected a topic id as shown by `janus strays list`")
+}
+
+fn topic_name(text: &str) -> Result<String> {
+    metadata::control::check_topic_name(text)?;
+    Ok(text.to_owned())
+}
+
+impl Strays {
+    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+        match self {
+            Self::List(it) => it.run(common).await,
+            Self::Restore(it) => it.run(common).await,
+            Self::Resume(it) => it.run(common).await,
+            Self::Delete(it) => it.run(common).await,
+        }
+    }
+}
+
+/// What the brokers report of a selection.
+#[derive(Default)]
+struct Survey {
+    reports: BTreeMap<i32, Report>,
+    addresses: BTreeMap<i32, String>,
+    /// Why a broker has no report.
+    failures: BTreeMap<i32, String>,
+}
+
+impl Survey {
+    /// Includes fenced brokers: one whose disk is full may need its strays deleted.
+    async fn take(common: &Common, selection: &Selection) -> Result<Self> {
+        let mut brokers = status::fetch(common).await?.brokers;
+        brokers.retain(|it| selection.broker.is_none_or(|id| id == it.id));
+        ensure!(!brokers.is_empty(), "no such broker; see `janus brokers list`");
+        let addresses = brokers.iter().map(|it| (it.id, format!("{}:{}", it.host, it.port)));
+        let mut survey = Self { addresses: addresses.collect(), ..Self::default() };
+        let requests = brokers.iter().map(|it| survey.send(it.id, &StraysRequest::List));
+        let responses = futures::future::join_all(requests).await;
+        for (id, response) in brokers.iter().map(|it| it.id).zip(responses) {
+            match response {
+                Ok(mut report) => {
+                    report.strays.retain(|it| selection.has_stray(id, it));
+                    report.strays.sort_by_cached_key(|it| (it.topic.clone(), it.partition));
+                    report.halted.retain(|it| selection.has_halted(id, it));
+                    report.offline.retain(|it| selection.has_offline(id, it));
+                    survey.reports.insert(id, report);
+                }
+                Err(error) => drop(survey.failures.insert(id, format!("{error:#}"))),
+            }
+        }
+        Ok(survey)
+    }
+
+    async fn send(&self, broker: i32, request: &StraysRequest) -> Result<Report> {
+        let sending = async {
+            Connection::open(&self.addresses[&broker], CALL_TIMEOUT).await?.strays(request).await
+        };
+        sending.await.with_context(|| format!("broker {broker}"))
+    }
+
+    fn all<T>(&self, part: fn(&Report) -> &Vec<T>) -> Vec<(i32, &T)> {
+        self.reports
+            .iter()
+            .flat_map(|(id, report)| part(report).iter().map(|it| (*id, it)))
+            .collect()
+    }
+
+    fn check_complete(&self) -> Result<()> {
+        if self.failures.is_empty() {
+            return Ok(());
+        }
+        let failures: Vec<&str> = self.failures.values().map(String::as_str).collect();
+        Err(Unknown(format!("not all brokers reported their strays: {}", failures.join("; ")))
+            .into())
+    }
+}
+
+/// Adds the broker to each item, and writes topic ids as Kafka does.
+fn documents<T: Serialize>(items: &[(i32, &T)]) -> Vec<Value> {
+    let document = |(broker, item): &(i32, &T)| {
+        let mut document = json!(item);
+        let topic_id = document["topic_id"].as_str().and_then(|it| it.parse::<Uuid>().ok());
+        document["topic_id"] = json!(topic_id.as_ref().map(format_uuid));
+        document["broker"] = json!(broker);
+        document
+    };
+    items.iter().map(document).collect()
+}
+
+fn offsets(start: i64, end: i64) -> String {
+    if start < end { format!("{start}-{}", end - 1) } else { "-".to_owned() }
+}
+
+impl List {
+    async fn run(self, common: &Common) -> Result<()> {
+        let survey = Survey::take(common, &self.filter.select(self.name)).await?;
+        let (strays, halted, offline) = (
+            survey.all(|it| &it.strays),
+            survey.all(|it| &it.halted),
+            survey.all(|it| &it.offline),
+        );
+        let document = json!({
+            "strays": documents(&strays),
+            "halted": documents(&halted),
+            "offline": documents(&offline),
+            "unreachable_brokers": Vec::from_iter(survey.failures.keys()),
+        });
+        common.output().show(&document, || {
+            let mut table = Table::new([
+                "broker",
+                "partition",
+                "topic id",
+                "reason",
+                "offsets",
+                "size",
+                "detail",
+            ]);
+            let mut row =
+                |broker: &i32, topic: &str, partition: i32, id: Option<Uuid>, rest: [&str; 4]| {
+                    let [reason, offsets, size, detail] = rest;
+                    let id = id.as_ref().map_or("-".to_owned(), format_uuid);
+                    let (broker, partition) = (broker.to_string(), format!("{topic}-{partition}"));
+                    let cells: [&str; 7] =
+                        [&broker, &partition, &id, reason, offsets, size, detail];
+                    // The name of a directory may contain anything.
+                    table.row(cells.map(|it| it.replace(char::is_control, "?")));
+                };
+            for (broker, it) in &strays {
+                let (offsets, size) = (
+                    offsets(it.start_offset, it.end_offset),
+                    HumanBytes(it.size_bytes).to_string(),
+                );
+                row(
+                    broker,
+                    &it.topic,
+                    it.partition,
+                    it.topic_id,
+                    [&it.reason.to_string(), &offsets, &size, &it.name],
+                );
+            }
+            for (broker, it) in &halted {
+                let offsets = offsets(it.start_offset, it.end_offset);
+                let advice = "the leader lacks these records; use `restore --replace` or `resume`";
+                row(
+                    broker,
+                    &it.topic,
+                    it.partition,
+                    Some(it.topic_id),
+                    ["halted", &offsets, "-", advice],
+                );
+            }
+            for (broker, it) in &offline {
+                row(
+                    broker,
+                    &it.topic,
+                    it.partition,
+                    Some(it.topic_id),
+                    ["offline", "-", "-", &it.error],
+                );
+            }
+            table
+        })?;
+        survey.check_complete()
+    }
+}
+
+impl Restore {
+    async fn run(self, common: &Common) -> Result<()> {
+        let (output, selection) = (common.output(), self.filter.select(Some(self.name)));
+        let survey = Survey::take(common, &selection).await?;
+        if !self.allow_missing
+            && let Err(error) = survey.check_complete()
+        {
+            bail!("{error}; they may have better copies, so start them or use --allow-missing");
+        }
+        let mut client = common.client().await?;
+        let topics = client.metadata(None).await?.topics.into_iter().filter_map(|it| {
+            Some(ExistingTopic {
+                name: it.name?.to_string(),
+                id: it.topic_id,
+                partitions: it.partitions.len() as i32,
+            })
+        });
+        let options = RestoreOptions {
+            rename: self.rename,
+            replace: self.replace,
+            allow_missing: self.allow_missing,
+            new_topic_id: Uuid::new_v4(),
+        };
+        let plan =
+            plan_restore(&survey.reports, &selection, &topics.collect::<Vec<_>>(), &options)?;
+        let topic = topic_name(&plan.topic).context("choose another name with --as")?;
+        let describe = |it: &Source| {
+            let offsets = offsets(it.start_offset, it.end_offset);
+            format!("{topic}-{} with offsets {offsets} from broker {}", it.partition, it.broker)
+        };
+        if !plan.replaced.is_empty() && !self.yes {
+            let replaced: Vec<String> = plan.replaced.iter().map(describe).collect();
+            confirm(&format!(
+                "Replace {}? The displaced records become strays.",
+                replaced.join(", ")
+            ))?;
+        }
+        for (broker, request) in plan.requests() {
+            survey.send(*broker, request).await?;
+        }
+        wait_for_leaders(&mut client, &plan).await?;
+        let restored = || plan.replaced.iter().chain(&plan.created);
+        let partitions = restored().map(|it| {
+            json!({
+                "partition": it.partition,
+                "broker": it.broker,
+                "start_offset": it.start_offset,
+                "end_offset": it.end_offset,
+            })
+        });
+        let document = json!({
+            "topic": topic,
+            "topic_id": format_uuid(&plan.topic_id),
+            "restored": Vec::from_iter(partitions),
+        });
+        output.say(&document, || {
+            Vec::from_iter(restored().map(|it| format!("restored {}", describe(it)))).join("\n")
+        })?;
+        if plan.is_new_topic {
+            output.note("the topic has unlimited retention; set its configuration again");
+        }
+        Ok(())
+    }
+}
+
+async fn wait_for_leaders(client: &mut Client, plan: &Plan) -> Result<()> {
+    let mut wait = client.patience.wait();
+    loop {
+        let metadata = client.metadata(Some(std::slice::from_ref(&plan.topic))).await?;
+        let partitions = metadata.topics.iter().flat_map(|it| &it.partitions);
+        let leaders: BTreeMap<i32, i32> =
+            partitions.map(|it| (it.partition_index, it.leader_id)).collect();
+        if plan.created.iter().all(|it| leaders.get(&it.partition).is_some_and(|id| *id >= 0)) {
+            return Ok(());
+        }
+        wait.goes_on("the restored partitions have no leader yet")?;
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl Resume {
+    async fn run(self, common: &Common) -> Result<()> {
+        let Target { name, filter, yes, .. } = self.target;
+        let survey = Survey::take(common, &filter.select(name)).await?;
+        let halted = survey.all(|it| &it.halted);
+        if halted.is_empty() {
+            survey.check_complete()?;
+            bail!("no halted replica matches; see `janus strays list`");
+        }
+        let what = format!("{} replica{}", halted.len(), if halted.len() == 1 { "" } else { "s" });
+        if !yes {
+            confirm(&format!("Resume {what}? The records that the leader lacks become strays."))?;
+        }
+        for (broker, it) in &halted {
+            survey
+                .send(
+                    *broker,
+                    &StraysRequest::Resume { topic_id: it.topic_id, partition: it.partition },
+                )
+                .await?;
+        }
+        let document = json!({ "resumed": documents(&halted) });
+        common.output().say(&document, || format!("resumed {what}"))?;
+        survey.check_complete()
+    }
+}
+
+impl Delete {
+    async fn run(self, common: &Common) -> Result<()> {
+        let Target { name, filter, yes, .. } = self.target;
+        let survey = Survey::take(common, &filter.select(name)).await?;
+        let strays = survey.all(|it| &it.strays);
+        if strays.is_empty() {
+            survey.check_complete()?;
+            bail!("no stray matches; see `janus strays list`");
+        }
+        let size =
+            HumanBytes(strays.iter().map(|(_, it)| it.size_bytes).fold(0, u64::saturating_add));
+        let what =
+            format!("{} stray{} ({size})", strays.len(), if strays.len() == 1 { "" } else { "s" });
+        if !yes {
+            confirm(&format!("Delete {what}? There may be no other copy of these records."))?;
+        }
+        for (broker, stray) in &strays {
+            survey.send(*broker, &StraysRequest::Delete(stray.id())).await?;
+        }
+        let document = json!({ "deleted": documents(&strays) });
+        common.output().say(&document, || format!("deleted {what}"))?;
+        survey.check_complete()
+    }
+}

@@ -1,0 +1,250 @@
+//! Brokers delete records only on proof, and followers do not truncate committed ones.
+
+use std::fs;
+use std::ops::Range;
+use std::path::Path;
+
+use serde_json::Value;
+use tests::{Cluster, Program, eventually, http, janus, with_cluster};
+
+/// No checkpoint is written while a test runs, and one replica is enough to serve.
+const SETTINGS: [&str; 2] =
+    ["replica.high.watermark.checkpoint.interval.ms=3600000", "min.insync.replicas=1"];
+
+fn lines(offsets: Range<i64>) -> String {
+    offsets.map(|offset| format!("{offset}\n")).collect()
+}
+
+/// Each record is its own offset. The last is sent separately, so the followers know the others to be committed.
+fn produce(cluster: &Cluster, topic: &str, offsets: Range<i64>) {
+    for part in [offsets.start..offsets.end - 1, offsets.end - 1..offsets.end] {
+        cluster.kcat(&format!("-P -t {topic} -p 0 -X acks=all")).input(lines(part)).success();
+    }
+}
+
+fn assert_serves(cluster: &Cluster, topic: &str, offsets: Range<i64>) {
+    let expected: String = offsets.map(|offset| format!("{offset}={offset},")).collect();
+    cluster.wait_for_metadata();
+    let read = cluster.kcat(&format!("-C -t {topic} -p 0 -e -q -X fetch.wait.max.ms=10 -f %o=%s,"));
+    assert_eq!(read.success(), expected);
+}
+
+fn directories(cluster: &Cluster, broker: i64, prefix: &str) -> Vec<String> {
+    let entries = fs::read_dir(cluster.log_dir(broker)).unwrap();
+    let names = entries.map(|it| it.unwrap().file_name().into_string().unwrap());
+    names.filter(|name| name.starts_with(prefix)).collect()
+}
+
+fn copy(from: &Path, to: &Path) {
+    Program::new("cp").words("-a").argument(from).argument(to).success();
+}
+
+fn listed(cluster: &Cluster, topic: &str, part: &str) -> Vec<Value> {
+    cluster.json(&format!("strays list {topic}"))[part].as_array().unwrap().clone()
+}
+
+fn metrics(cluster: &Cluster, broker: usize) -> String {
+    let status = cluster.status();
+    http(status["brokers"][broker - 1]["metrics"].as_str().unwrap(), "GET", "/metrics", &[], "").1
+}
+
+/// `meanwhile` runs before the broker returns.
+fn delete_while_a_broker_is_down(cluster: &Cluster, meanwhile: impl Fn()) {
+    let long = "x".repeat(249);
+    for topic in ["deleted", "moved", &long] {
+        cluster.create_topic(topic, 1, &[]);
+        produce(cluster, topic, 0..10);
+    }
+    cluster.kill("broker 3");
+    cluster.json(&format!("topics delete deleted {long} --yes"));
+    cluster.json(&format!("topics create {long} --partitions 1 --replication-factor 3"));
+    cluster.json("topics move moved --to 1,2");
+    meanwhile();
+    cluster.json("start broker 3");
+    let kept: Vec<String> =
+        directories(cluster, 3, "").into_iter().filter(|it| it.ends_with("-stray")).collect();
+    assert!(kept.is_empty(), "{kept:?}");
+    cluster.wait_until_in_sync();
+    eventually("the files are removed", || {
+        let left = [(1, "deleted"), (3, "deleted"), (3, "moved"), (3, "xxx")];
+        (left.map(|(broker, name)| directories(cluster, broker, name).len()) == [0, 0, 0, 1])
+            .then_some(())
+    });
+    let log = cluster.janus("logs broker 3").success();
+    assert!(log.contains("deleted-0: the topic was deleted"), "{log}");
+    assert!(log.contains("moved-0: the replica was reassigned"), "{log}");
+}
+
+#[test]
+fn deletion_frees_the_disk_of_a_broker_that_was_down() {
+    with_cluster(&[], |cluster| {
+        delete_while_a_broker_is_down(cluster, || drop(cluster.json("restart controller active")));
+    });
+}
+
+#[test]
+fn strays_of_an_earlier_version_return_or_can_be_restored() {
+    with_cluster(&SETTINGS, |cluster| {
+        cluster.expect_error("stopped replicating");
+        cluster.create_topic("orders", 1, &[]);
+        produce(cluster, "orders", 0..100);
+        cluster.json("down");
+        // As that version left them after a start with an empty store: broker 1 has not seen the right store since,
+        // and the others have created empty logs.
+        for broker in 1..=3 {
+            let directory = cluster.log_dir(broker);
+            let stray = |topic| directory.join(format!("{topic}-0.{broker:032x}-stray"));
+            let log = directory.join("orders-0");
+            fs::rename(&log, stray("orders")).unwrap();
+            if broker > 1 {
+                fs::create_dir(&log).unwrap();
+                fs::write(log.join("00000000000000000000.log"), "").unwrap();
+                copy(&stray("orders").join("partition.metadata"), &log);
+            }
+            for name in ["replication-offset-checkpoint", "recovery-point-offset-checkpoint"] {
+                fs::write(directory.join(name), "0\n0\n").unwrap();
+            }
+            fs::write(directory.join("janus-high-watermarks"), "").unwrap();
+            copy(&stray("orders"), &stray("forgotten"));
+            let id = "version: 0\ntopic_id: forgottenforgottenforA";
+            fs::write(stray("forgotten").join("partition.metadata"), id).unwrap();
+        }
+        cluster.json("up --detach");
+        cluster.wait_until_in_sync();
+        produce(cluster, "orders", 100..110);
+        assert_serves(cluster, "orders", 0..110);
+
+        assert!(metrics(cluster, 1).contains("\njanus_stray_logs 1\n"));
+        let remote =
+            |words: &str| janus(&format!("--bootstrap {} strays {words}", cluster.bootstrap));
+        assert_eq!(remote("list").success().matches("forgottenforgottenforA").count(), 3);
+        assert!(remote("delete forgotten").run().failure(2).contains("--yes"));
+        assert!(remote("delete ../data/orders-0 --yes").run().failure(1).contains("no stray"));
+        remote("delete forgotten --broker 3 --yes").success();
+        eventually("it is removed", || {
+            directories(cluster, 3, "forgotten").is_empty().then_some(())
+        });
+        remote("restore forgotten").success();
+        cluster.wait_until_in_sync();
+        produce(cluster, "forgotten", 100..105);
+        assert_serves(cluster, "forgotten", 0..105);
+        assert!(listed(cluster, "", "strays").is_empty());
+    });
+}
+
+#[test]
+fn followers_halt_when_their_leader_lacks_committed_records() {
+    with_cluster(&SETTINGS, |cluster| {
+        cluster.expect_error("stopped replicating");
+        let topics = ["kept", "dropped"];
+        let log = |topic| cluster.log_dir(1).join(format!("{topic}-0"));
+        for topic in topics {
+            cluster.create_topic(topic, 1, &[]);
+            produce(cluster, topic, 0..10);
+            copy(&log(topic), &cluster.folder().join(topic));
+            produce(cluster, topic, 10..110);
+        }
+        // Broker 1 is the last in the ISR, and returns with older logs.
+        cluster.kill("broker 2");
+        cluster.kill("broker 3");
+        eventually("broker 1 is alone", || {
+            let is_alone = |topic| {
+                cluster.json(&format!("topics describe {topic}"))[0]["partitions"][0]["isr"]
+                    == serde_json::json!([1])
+            };
+            topics.into_iter().all(is_alone).then_some(())
+        });
+        cluster.kill("broker 1");
+        for topic in topics {
+            fs::remove_dir_all(log(topic)).unwrap();
+            copy(&cluster.folder().join(topic), &log(topic));
+        }
+        cluster.json("start all");
+        let status = cluster.wait_for_status("both followers have halted", |status| {
+            assert_ne!(status["under_replicated"], 0, "the followers truncated their logs");
+            [1, 2].iter().all(|at| status["brokers"][at]["halted_replicas"][1].is_string())
+        });
+        assert_eq!(status["health"], "failing");
+        assert!(metrics(cluster, 2).contains("\njanus_halted_replicas 2\n"));
+
+        assert!(cluster.janus("strays restore kept").run().failure(1).contains("--replace"));
+        cluster.json("strays restore kept --replace --yes");
+        cluster.json("strays resume dropped --yes");
+        cluster.wait_until_in_sync();
+        assert_serves(cluster, "kept", 0..110);
+        assert_serves(cluster, "dropped", 0..10);
+
+        cluster.json("strays restore dropped --broker 3 --as rescued");
+        assert_serves(cluster, "rescued", 10..110);
+        produce(cluster, "dropped", 10..15);
+        cluster.json("strays restore dropped --replace --yes");
+        cluster.wait_until_in_sync();
+        assert_serves(cluster, "dropped", 0..110);
+        let displaced = listed(cluster, "", "strays");
+        assert_eq!(
+            displaced.iter().map(|it| it["end_offset"].clone()).collect::<Vec<_>>(),
+            [15; 3]
+        );
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_follower_that_missed_an_unclean_election_keeps_its_suffix() {
+    with_cluster(&SETTINGS, |cluster| {
+        cluster.create_topic("orders", 1, &["unclean.leader.election.enable=true"]);
+        produce(cluster, "orders", 0..10);
+        cluster.json("stop broker 1");
+        cluster.json("stop broker 2");
+        produce(cluster, "orders", 10..110);
+        cluster.kill("broker 3");
+        cluster.json("start broker 1");
+        cluster.json("start broker 2");
+        produce(cluster, "orders", 10..15);
+        // Only the tombstone still tells of the election.
+        cluster.json("topics alter orders --delete-config unclean.leader.election.enable");
+        cluster.json("restart broker 1");
+        cluster.json("restart controller active");
+        cluster.json("start broker 3");
+        cluster.wait_until_in_sync();
+        assert_eq!(directories(cluster, 3, "orders-0.").len(), 1, "the suffix was not kept");
+        assert_serves(cluster, "orders", 0..15);
+        cluster.json("strays restore orders --as lost");
+        assert_serves(cluster, "lost", 10..110);
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_a_directory_that_is_left_out_of_log_dirs_and_put_back_loses_nothing() {
+    with_cluster(&SETTINGS, |cluster| {
+        cluster.expect_error("missing from log.dirs");
+        cluster.create_topic("orders", 1, &[]);
+        produce(cluster, "orders", 0..100);
+        let id = cluster.status()["cluster_id"].as_str().unwrap().to_owned();
+        let (first, second) = (cluster.log_dir(1), cluster.folder().join("second"));
+        let properties = first.with_file_name("server.properties");
+        let original = fs::read_to_string(&properties).unwrap();
+        let restart_with = |log_dirs: &str| {
+            cluster.json("stop broker 1");
+            let others = original.lines().filter(|line| !line.starts_with("log.dirs"));
+            let others: String = others.map(|line| format!("{line}\n")).collect();
+            fs::write(&properties, format!("{others}log.dirs={log_dirs}\n")).unwrap();
+            janus(&format!("format --ignore-formatted --cluster-id {id} --config"))
+                .argument(&properties)
+                .success();
+            cluster.json("start broker 1");
+        };
+        let both = format!("{},{}", first.display(), second.display());
+        cluster.json("stop broker 2");
+        cluster.json("stop broker 3");
+        restart_with(&both);
+        restart_with(second.to_str().unwrap());
+        cluster.json("start all");
+        assert!(!second.join("orders-0").exists(), "an empty log replaced the missing one");
+        assert_eq!(cluster.status()["brokers"][0]["offline_replicas"][0], "orders-0");
+        restart_with(&both);
+        cluster.wait_until_in_sync();
+        assert_serves(cluster, "orders", 0..100);
+    });
+}
