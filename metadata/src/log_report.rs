@@ -32,8 +32,7 @@ pub struct ReplicaLog {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogState {
-    /// The replica has applied `leader_epoch`.
-    Open { leader_epoch: i32, end: LogEnd, corrupt: bool },
+    Open(OpenLog),
     /// The broker is a replica, but its log is missing or does not open.
     Offline,
     /// On the disk of a broker that has not accepted any metadata since it started.
@@ -42,8 +41,28 @@ pub enum LogState {
     Stray(LogEnd),
 }
 
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenLog {
+    /// The highest one that the replica has applied or written in.
+    pub leader_epoch: i32,
+    pub end: LogEnd,
+    /// The first offset of the epoch of `end`.
+    pub epoch_start_offset: i64,
+    /// The high watermark.
+    pub committed: LogEnd,
+    pub corrupt: bool,
+}
+
+impl OpenLog {
+    /// Whether this log ends, or continues in a later epoch, before `committed`.
+    fn lacks(&self, committed: LogEnd) -> bool {
+        let is_later = committed.epoch.is_some() && self.end.epoch > committed.epoch;
+        (if is_later { self.epoch_start_offset } else { self.end.offset }) < committed.offset
+    }
+}
+
 /// Ordered from the least to the most complete log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd {
     /// Of the last batch; `None` if the log has no batch.
     pub epoch: Option<i32>,
@@ -127,17 +146,20 @@ pub fn elect(
         };
         match report.logs.get(&(topic_id, partition.id.partition)).map(|log| log.state) {
             // The replica ignores an epoch below its own, and may still be writing.
-            Some(LogState::Open { leader_epoch, .. }) if leader_epoch > partition.leader_epoch => {
-                return Verdict::Change(partition.after_epoch(leader_epoch));
+            Some(LogState::Open(log)) if log.leader_epoch > partition.leader_epoch => {
+                return Verdict::Change(partition.after_epoch(log.leader_epoch));
             }
-            Some(LogState::Open { leader_epoch, end, corrupt })
-                if is_replica && leader_epoch == partition.leader_epoch =>
+            Some(LogState::Open(log))
+                if is_replica && log.leader_epoch == partition.leader_epoch =>
             {
-                candidates.push(Candidate { id, end, corrupt });
+                candidates.push((id, log));
             }
             Some(LogState::Offline) if is_replica => blocked.push(id),
             Some(LogState::Stray(end)) if !is_replica => {
-                candidates.push(Candidate { id, end, corrupt: false });
+                candidates.push((
+                    id,
+                    OpenLog { end, epoch_start_offset: end.offset, ..OpenLog::default() },
+                ));
             }
             None if !is_replica => {}
             _ => pending.push(id),
@@ -150,9 +172,9 @@ pub fn elect(
     if unclean && !accept_data_loss {
         return Verdict::Blocked(blocked);
     }
-    let last_epoch = candidates.iter().filter_map(|it| it.end.epoch).max();
+    let last_epoch = candidates.iter().filter_map(|(_, log)| log.end.epoch).max();
     let mut after = partition.after_epoch(last_epoch.unwrap_or(0));
-    let best = most_complete(&candidates);
+    let best = most_complete(candidates);
     if !best.is_empty() && best.iter().all(|id| !partition.replicas.contains(id)) {
         // The partition was reassigned after the copy was made. The strays return, and are reported again.
         after.replicas.extend(best);
@@ -174,18 +196,16 @@ pub fn elect(
     })
 }
 
-struct Candidate {
-    id: BrokerId,
-    end: LogEnd,
-    corrupt: bool,
-}
-
-fn most_complete(candidates: &[Candidate]) -> BrokerIds {
-    let Some(latest) = candidates.iter().map(|it| it.end).max() else { return BrokerIds::new() };
+fn most_complete(mut logs: Vec<(BrokerId, OpenLog)>) -> BrokerIds {
+    // A restored store may have let a stale replica lead in a later epoch before it was rejected.
+    let committed = logs.iter().map(|(_, log)| log.committed).max().unwrap_or_default();
+    logs.retain(|(_, log)| log.committed == committed || !log.lacks(committed));
+    let ends = || logs.iter().map(|(_, log)| log.end);
+    let latest = ends().max().unwrap_or_default();
     // A log that retention has emptied has no epoch, but its offsets have been used.
-    let emptied = candidates.iter().map(|it| it.end).filter(|end| end.epoch.is_none()).max();
+    let emptied = ends().filter(|end| end.epoch.is_none()).max();
     let end = emptied.filter(|it| it.offset > latest.offset).unwrap_or(latest);
-    let best = || candidates.iter().filter(|it| it.end == end);
-    let all_corrupt = best().all(|it| it.corrupt);
-    best().filter(|it| all_corrupt || !it.corrupt).map(|it| it.id).collect()
+    logs.retain(|(_, log)| log.end == end);
+    let all_corrupt = logs.iter().all(|(_, log)| log.corrupt);
+    logs.iter().filter(|(_, log)| all_corrupt || !log.corrupt).map(|(id, _)| *id).collect()
 }

@@ -156,6 +156,10 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
             "topic {topic} will be restored with {partitions} partitions and {configuration}"
         ));
     }
+    for it in &plan.omitted_configs {
+        let (topic, copy, values) = (&it.topic, &it.copy, &it.values);
+        lines.push(format!("topic {topic} has another configuration in copy {copy}, which is not applied: {values:?}"));
+    }
     for it in &plan.omitted_topics {
         lines.push(format!(
             "topic {} will not be restored: {}",

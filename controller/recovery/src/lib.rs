@@ -21,4 +21,4 @@ pub use cluster::{Cluster, add_voter};
 pub use error::Error;
 pub use plan::{CopySummary, Export, Options, Plan, Waiting};
 pub use run::{Operator, Report, Unattended, recover};
-pub use topics::{OmittedTopic, RestoredTopic};
+pub use topics::{OmittedConfig, OmittedTopic, RestoredTopic};

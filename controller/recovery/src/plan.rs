@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::Error;
 use crate::copy::{ImageCopy, Origin};
 use crate::survey::Survey;
-use crate::topics::{self, OmittedTopic, RestoredTopic};
+use crate::topics::{self, OmittedConfig, OmittedTopic, RestoredTopic};
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {
@@ -41,6 +41,7 @@ pub struct Plan {
     pub silent_brokers: Vec<BrokerId>,
     pub restored_topics: Vec<RestoredTopic>,
     pub omitted_topics: Vec<OmittedTopic>,
+    pub omitted_configs: Vec<OmittedConfig>,
     /// Partitions that get no leader unless the operator accepts data loss.
     pub waiting: Vec<Waiting>,
     #[serde(skip)]
@@ -58,7 +59,7 @@ pub struct CopySummary {
     pub offset: u64,
     pub topics: usize,
     pub partitions: usize,
-    /// `chosen`, or how it relates to that copy: `same`, `older`, `newer`, `diverged` or `another store`.
+    /// `chosen`, or how it relates to that copy: `same`, `superseded`, `older`, `newer`, `diverged` or `another store`.
     pub status: &'static str,
 }
 
@@ -118,6 +119,7 @@ impl Plan {
                 .collect(),
             restored_topics,
             omitted_topics,
+            omitted_configs: topics::omitted_configs(survey, source),
             waiting: waiting.collect(),
             source: source.clone(),
             image,
@@ -249,6 +251,8 @@ fn summary(copy: &ImageCopy, source: &ImageCopy) -> CopySummary {
         "chosen"
     } else if copy.fingerprint == source.fingerprint {
         "same"
+    } else if copy.origin == Origin::Superseded {
+        "superseded"
     } else if source.continues(copy) {
         "older"
     } else if copy.continues(source) {

@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, add_voter};
 use crate::copy::{ImageCopy, Origin};
 use crate::plan::{CopySummary, Options, Plan, Waiting};
 use crate::survey::{Survey, settled_quorum};
-use crate::topics::{OmittedTopic, RestoredTopic};
+use crate::topics::{OmittedConfig, OmittedTopic, RestoredTopic};
 
 /// The surviving servers may have missed one mode switch, and another one may have begun since.
 const GENERATIONS_SKIPPED: u32 = 2;
@@ -64,6 +64,7 @@ pub struct Report {
     pub silent_brokers: Vec<BrokerId>,
     pub restored_topics: Vec<RestoredTopic>,
     pub omitted_topics: Vec<OmittedTopic>,
+    pub omitted_configs: Vec<OmittedConfig>,
     /// Partitions that are still offline.
     pub waiting: Vec<Waiting>,
 }
@@ -281,6 +282,7 @@ impl<O: Operator> Recovery<'_, O> {
             silent_brokers: plan.silent_brokers,
             restored_topics: plan.restored_topics,
             omitted_topics: plan.omitted_topics,
+            omitted_configs: plan.omitted_configs,
             waiting: plan.waiting,
         }
     }

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use grpc::{DescribeModeReply, DescribeQuorumReply, QuorumMember};
 use metadata::contract::partition;
-use metadata::log_report::{self, LogEnd, LogReport, LogReports, LogState, ReplicaLog, Verdict};
+use metadata::log_report::{
+    self, LogEnd, LogReport, LogReports, LogState, OpenLog, ReplicaLog, Verdict,
+};
 use metadata::{
     Broker, ClusterImage, Command, Config, ConfigResource, ControllerEpoch, Defaults, Partition,
     Position, ProducerIds, Record, Tombstone, TombstoneCause, Topic, Uuid, decide,
@@ -186,7 +188,11 @@ fn awaiting() -> Partition {
 }
 
 fn open(epoch: impl Into<Option<i32>>, offset: i64) -> LogState {
-    LogState::Open { leader_epoch: 50, end: LogEnd { epoch: epoch.into(), offset }, corrupt: false }
+    LogState::Open(OpenLog {
+        leader_epoch: 50,
+        end: LogEnd { epoch: epoch.into(), offset },
+        ..Default::default()
+    })
 }
 
 /// `states`: of brokers 1, 2 and so on. The other brokers are fenced.
@@ -205,11 +211,12 @@ fn changed(verdict: Verdict) -> Partition {
 
 #[test]
 fn the_most_complete_log_leads() {
-    let corrupt = LogState::Open {
+    let corrupt = LogState::Open(OpenLog {
         leader_epoch: 50,
         end: LogEnd { epoch: Some(1), offset: 10 },
         corrupt: true,
-    };
+        ..Default::default()
+    });
     let cases: [(_, &[i32]); 6] = [
         ([open(0, 10), open(0, 110)], &[2]),
         ([open(0, 110), open(1, 20)], &[2]),
@@ -223,6 +230,38 @@ fn the_most_complete_log_leads() {
         assert_eq!((after.leader, &*after.isr), (Some(isr[0]), isr), "{states:?}");
         assert_eq!((after.leader_epoch, after.recovering), (51, false));
     }
+}
+
+#[test]
+fn a_later_epoch_does_not_replace_committed_records_with_uncommitted_ones() {
+    let at = |epoch, offset| LogEnd { epoch: Some(epoch), offset };
+    let log = |end, epoch_start_offset, committed| {
+        LogState::Open(OpenLog {
+            leader_epoch: 50,
+            end,
+            epoch_start_offset,
+            committed,
+            corrupt: false,
+        })
+    };
+    let leader = |first| {
+        changed(elect(&awaiting(), &[first, log(at(1, 120), 10, at(1, 110))], false)).leader
+    };
+    assert_eq!(leader(log(at(2, 200), 10, at(0, 10))), Some(2));
+    assert_eq!(leader(log(at(2, 111), 110, at(0, 10))), Some(1), "a clean election");
+    assert_eq!(leader(log(at(2, 20), 10, at(2, 20))), Some(1), "an unclean election");
+}
+
+#[test]
+fn the_configuration_in_a_late_copy_is_reported() {
+    let mut late = image(&[ORDERS]);
+    let values = [("retention.ms".into(), "-1".into())].into();
+    late.apply(&Record::Config(Config {
+        resource: ConfigResource::Topic("orders".into()),
+        values,
+    }));
+    let plan = plan([copy(Origin::Superseded, 2, 5, late), of_broker(1, 9, &[ORDERS], &[])]);
+    assert_eq!(plan.omitted_configs[0].values["retention.ms"], "-1");
 }
 
 #[test]
@@ -242,7 +281,9 @@ fn a_missing_replica_blocks_the_election_until_the_loss_is_accepted() {
 #[test]
 fn only_a_replica_that_has_stopped_writing_is_believed() {
     let end = LogEnd { epoch: Some(0), offset: 10 };
-    let at = |leader_epoch| [open(0, 10), LogState::Open { leader_epoch, end, corrupt: false }];
+    let at = |leader_epoch| {
+        [open(0, 10), LogState::Open(OpenLog { leader_epoch, end, ..Default::default() })]
+    };
     assert_eq!(elect(&awaiting(), &at(49), true), Verdict::Pending([2][..].into()));
     let after = changed(elect(&awaiting(), &at(90), false));
     assert_eq!((after.leader, after.leader_epoch), (None, 91));

@@ -31,6 +31,14 @@ pub struct OmittedTopic {
     pub reason: String,
 }
 
+/// The configuration of a topic in a copy that was not chosen, and may be newer.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct OmittedConfig {
+    pub topic: Arc<str>,
+    pub copy: String,
+    pub values: BTreeMap<String, String>,
+}
+
 /// The logs of one topic id on all brokers.
 #[derive(Default)]
 struct Logs {
@@ -119,6 +127,29 @@ pub(crate) fn missing(
     (restored, omitted)
 }
 
+pub(crate) fn omitted_configs(survey: &Survey, source: &ImageCopy) -> Vec<OmittedConfig> {
+    let (mut omitted, mut listed) = (Vec::new(), BTreeSet::new());
+    for copy in
+        survey.images().filter(|it| it.origin == Origin::Superseded || !source.continues(it))
+    {
+        for (id, name) in &copy.image.topic_names {
+            let values = configs_of(&copy.image, name);
+            if source.image.topic_names.contains_key(id)
+                && values != configs_of(&source.image, name)
+                && listed.insert((id, values.clone()))
+            {
+                omitted.push(OmittedConfig { topic: name.clone(), copy: copy.name(), values });
+            }
+        }
+    }
+    omitted
+}
+
+fn configs_of(image: &ClusterImage, topic: &Arc<str>) -> BTreeMap<String, String> {
+    let configs = image.configs.get(&ConfigResource::Topic(topic.clone()));
+    configs.map(|it| (**it).clone()).unwrap_or_default()
+}
+
 fn logs_by_topic(reports: &LogReports) -> BTreeMap<Uuid, Logs> {
     let mut topics: BTreeMap<Uuid, Logs> = BTreeMap::new();
     for (broker, report) in reports {
@@ -148,10 +179,7 @@ fn restore(
         None => logs.holders.get(&index).or(widest).cloned().unwrap_or_default(),
     };
     let configs = match definition {
-        Some(image) => {
-            let configs = image.configs.get(&ConfigResource::Topic(name.clone()));
-            configs.map(|it| (**it).clone()).unwrap_or_default()
-        }
+        Some(image) => configs_of(image, name),
         None => {
             // The cluster's defaults might delete what the topic's own configuration kept.
             let policy = if &**name == "__consumer_offsets" { "compact" } else { "delete" };

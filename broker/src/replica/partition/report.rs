@@ -1,6 +1,6 @@
 //! Where the log of a replica ends, for an election after a recovery.
 
-use metadata::log_report::{LogEnd, LogState};
+use metadata::log_report::{LogEnd, LogState, OpenLog};
 
 use super::Partition;
 
@@ -9,14 +9,20 @@ impl Partition {
     pub fn log_state(&self) -> Option<LogState> {
         let state = self.look();
         let log = state.log.as_ref()?;
-        let offset = log.log_end_offset();
+        let end = log.log_end_offset();
         // An epoch in which this replica led but appended nothing proves nothing about its records.
-        let last = log.leader_epochs().iter().rfind(|it| it.start_offset < offset);
-        let epoch = (log.log_start_offset() < offset).then(|| last.map_or(-1, |it| it.epoch));
-        Some(LogState::Open {
+        let epoch_before = |offset| log.leader_epochs().iter().rfind(|it| it.start_offset < offset);
+        let up_to = |offset: i64| LogEnd {
+            epoch: (log.log_start_offset() < offset)
+                .then(|| epoch_before(offset).map_or(-1, |it| it.epoch)),
+            offset,
+        };
+        Some(LogState::Open(OpenLog {
             leader_epoch: state.replica.leader_epoch().max(log.last_epoch().unwrap_or(-1)),
-            end: LogEnd { epoch, offset },
+            end: up_to(end),
+            epoch_start_offset: epoch_before(end).map_or(end, |it| it.start_offset),
+            committed: up_to(state.replica.high_watermark().min(end)),
             corrupt: log.damage().is_some(),
-        })
+        }))
     }
 }
