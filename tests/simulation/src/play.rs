@@ -9,12 +9,12 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use crate::client::Client;
-use crate::cluster::{Cluster, Leaver, Mode};
+use crate::cluster::{Backup, Cluster, Leaver, Mode};
 use crate::faults::Faults;
 use crate::history::{History, Kind, Operation, Partition, Place, Producer, Step, Trouble};
 use crate::judge::{
-    self, Event, Evidence, LAST_READER, PATIENCE, Violation, check_compacted, check_deletions,
-    check_evidence, check_replicas, now,
+    self, Event, Evidence, LAST_READER, OPERATOR, PATIENCE, Violation, check_compacted,
+    check_deletions, check_evidence, check_last_copies, check_replicas, now,
 };
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::logs;
@@ -54,10 +54,11 @@ pub fn play(history: &History, mode: Mode) -> Outcome {
         history: Rc::new(history.clone()),
         cluster,
         evidence: Rc::default(),
-        faults: Faults::new(&[], 0),
+        faults: Faults::default(),
         recovery: 0,
     };
     play.run();
+    check_last_copies(history, &play.cluster, &mut play.evidence.borrow_mut());
     let evidence = play.evidence.take();
     let (packets, trace) = kernel(|it| (it.delivered, it.trace)).unwrap_or_default();
     Outcome {
@@ -82,6 +83,7 @@ struct Play {
 
 impl Play {
     fn run(&mut self) {
+        let foreign = self.history.needs_foreign_cluster().then(|| self.run_foreign_cluster());
         self.cluster.start_all();
         if !self.becomes_whole(START_MAX) {
             return self.object("start", "the cluster did not start");
@@ -90,7 +92,7 @@ impl Play {
         if !self.cluster.world.run_until(START_MAX, || began.get().is_some()) {
             return self.object("start", "topics cannot be created");
         }
-        self.faults = Faults::new(&self.history.faults, began.get().unwrap_or_default());
+        self.faults = Faults::new(&self.history, began.get().unwrap_or_default(), foreign);
         self.go_through(&finished);
         if self.is_broken() {
             return;
@@ -104,6 +106,34 @@ impl Play {
         check_deletions(&self.cluster.metadata.deletions(), evidence);
         check_replicas(&self.history, &self.cluster, &image, evidence);
         check_compacted(&self.history, &self.cluster, &image, evidence);
+    }
+
+    /// Runs another cluster with the same cluster id and topic names on the same machines. Returns its disks.
+    fn run_foreign_cluster(&mut self) -> Backup {
+        self.cluster.start_all();
+        let started = self.becomes_whole(START_MAX);
+        let (mut client, history) = (self.client()(OPERATOR, Producer::Once), self.history.clone());
+        let finished = Rc::new(Cell::new(false));
+        let tell_finished = finished.clone();
+        self.cluster.world.start(self.cluster.layout.operator_node(), async move {
+            for topic in &history.topics {
+                client.create(&topic.name).await;
+            }
+            tell_finished.set(true);
+        });
+        if !started || !self.cluster.world.run_until(START_MAX, || finished.get()) {
+            self.object("start", "the foreign cluster did not start");
+        }
+        self.cluster.reset()
+    }
+
+    fn start_operator(&mut self) {
+        let Some(runbook) = self.faults.take_runbook() else { return };
+        let mut operator = self.client()(OPERATOR, Producer::Once);
+        let (node, controllers) =
+            (self.cluster.layout.operator_node(), self.cluster.layout.controller_endpoints());
+        self.cluster.world.kill(node);
+        self.cluster.world.start(node, async move { operator.follow(runbook, controllers).await });
     }
 
     /// Returns when the clients began, once they have, and whether all have finished.
@@ -146,6 +176,7 @@ impl Play {
         let began = now();
         loop {
             self.faults.advance(&mut self.cluster, &mut self.evidence.borrow_mut());
+            self.start_operator();
             let calm_since = self.evidence.borrow().calm_since;
             if recovery.0 != calm_since {
                 recovery = (calm_since, None);
@@ -193,7 +224,7 @@ impl Play {
             }
         }
         if let Some(what) = self.cluster.metadata.violation() {
-            self.object("leaders", &what);
+            self.object("commit", &what);
         }
         if let Some(what) = logs::wrong_metadata() {
             self.object("metadata", &what);

@@ -8,10 +8,12 @@ use kafka::messages::create_topics::{
 use kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka::messages::delete_topics::DeleteTopicState;
 use kafka::messages::incremental_alter_configs::{AlterConfigsResource, AlterableConfig};
+use kafka::messages::update_features::FeatureUpdateKey;
 use kafka::messages::{
     AlterPartitionReassignmentsRequest, CreateTopicsRequest, DeleteRecordsRequest,
-    DeleteTopicsRequest, IncrementalAlterConfigsRequest,
+    DeleteTopicsRequest, IncrementalAlterConfigsRequest, UpdateFeaturesRequest,
 };
+use metadata::features::LATEST;
 use tokio::time::sleep;
 
 use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
@@ -143,6 +145,23 @@ impl Client {
         });
         if done.await.is_some() {
             self.tell(format!("{setting} for topic {topic}"));
+        }
+    }
+
+    pub(super) async fn finalize(&mut self) {
+        let update = FeatureUpdateKey {
+            feature: "janus.version".into(),
+            max_version_level: LATEST,
+            ..Default::default()
+        };
+        let request = UpdateFeaturesRequest {
+            timeout_ms: SERVER_TIMEOUT_MS,
+            feature_updates: vec![update],
+            validate_only: false,
+        };
+        match self.wire.ask_any(&request, 2).await.and_then(|it| accept(it.error_code)) {
+            Ok(()) => self.tell(format!("finalized janus.version {LATEST}")),
+            Err(failure) => self.tell(format!("cannot finalize: {failure}")),
         }
     }
 

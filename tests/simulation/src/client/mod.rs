@@ -7,6 +7,7 @@ mod administration;
 mod groups;
 mod membership;
 mod reading;
+mod runbook;
 mod switching;
 mod wire;
 mod writing;
@@ -22,10 +23,10 @@ use tokio::time::sleep;
 
 use self::wire::{Failure, Wire};
 use self::writing::Session;
-pub use self::{reading::BATCH_BYTES_MAX, writing::decode};
+pub use self::{reading::BATCH_BYTES_MAX, runbook::Runbook, writing::decode};
 use crate::cluster::Metadata;
 use crate::history::{History, Operation, Producer, Step};
-use crate::judge::{Evidence, LAST_READER, now};
+use crate::judge::{Evidence, LAST_READER, OPERATOR, now};
 use crate::kernel::{MILLISECOND, Time};
 
 /// The pause between two attempts.
@@ -102,6 +103,7 @@ impl Client {
             Operation::Trim { of, keep } => self.trim(of, *keep).await,
             Operation::Alter { topic, setting } => self.alter(topic, setting).await,
             Operation::Move { of, to } => self.reassign(of, to).await,
+            Operation::Finalize => self.finalize().await,
             Operation::Switch => self.switch().await,
             Operation::Wait { until_ms } => {
                 let until = self.began + until_ms * MILLISECOND;
@@ -113,6 +115,7 @@ impl Client {
     fn tell(&self, what: impl Into<String>) {
         let who = match self.number {
             LAST_READER => "final consumer".to_owned(),
+            OPERATOR => "operator".to_owned(),
             number => format!("client {number}"),
         };
         self.evidence.borrow_mut().tell(who, what);

@@ -29,6 +29,11 @@ impl Client {
         };
         let (since, mut left, mut told) = (now(), None, String::new());
         loop {
+            // The tree of a lost store stays in the ensemble, so a recovered cluster moves to a new chroot.
+            let ensemble = match self.metadata.recovered_generation() {
+                0 => ensemble.clone(),
+                generation => format!("{ensemble}-{generation}"),
+            };
             let problem = match find_active(&controllers).await {
                 None => "no controller is active".to_owned(),
                 Some((client, hint)) => {
@@ -62,7 +67,7 @@ impl Client {
 }
 
 /// The active controller of the newest generation, and what it remembers of the stores.
-async fn find_active(controllers: &[String]) -> Option<(ControllerClient, Hint)> {
+pub(super) async fn find_active(controllers: &[String]) -> Option<(ControllerClient, Hint)> {
     let answers = join_all(controllers.iter().map(|endpoint| describe(endpoint))).await;
     let active = answers.into_iter().flatten().filter(|(_, reply)| reply.active);
     let active = active

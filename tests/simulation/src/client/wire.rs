@@ -47,6 +47,8 @@ impl std::fmt::Display for Failure {
     }
 }
 
+impl std::error::Error for Failure {}
+
 /// Turns a code of an answer into a result.
 pub fn accept(code: i16) -> Result<(), Failure> {
     match ErrorCode::from(code) {

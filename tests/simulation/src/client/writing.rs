@@ -207,6 +207,7 @@ impl Client {
             let answer = self.wire.ask_any(&request, 4).await?;
             accept(answer.error_code)?;
             let (id, epoch) = (answer.producer_id, answer.producer_epoch);
+            self.evidence.borrow_mut().got_producer_id(id);
             self.session = Some(Session { id, epoch, ..Session::default() });
         }
         Ok(self.session.get_or_insert_default())

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use controller_core::driver::Options;
+use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
 use controller_core::quorum::Quorum;
 use controller_core::switch::Coordination;
@@ -23,22 +24,23 @@ pub struct ControllerProcess {
 }
 
 impl ControllerProcess {
-    pub async fn bind(site: &Site) -> Self {
+    pub async fn bind(site: &Site, directory_id: Uuid) -> Self {
         let id = id_of(site.node);
+        site.metadata.set_directory_id(id, directory_id);
         let address = (address_of(site.node), CONTROLLER_PORT);
         let listener = TcpListener::bind(address).await.expect("a free port");
         let me = Controller {
             id,
             incarnation: Uuid::new_v4(),
             endpoint: format!("{}:{}", address.0, address.1),
-            directory_id: Uuid::from_u128(id as u128),
+            directory_id,
         };
         let server = site.server.as_ref().expect("a controller has a configuration");
         let time = |key| Duration::from_millis(server.settings.i32(key) as u64);
         let options = Options {
             cluster_id: CLUSTER_ID.into(),
             me: me.clone(),
-            build: Default::default(),
+            build: site.build.clone(),
             pinned_features: BTreeMap::new(),
             defaults: Defaults::new(&server.settings),
             fence_on_process_death: true,
@@ -54,7 +56,7 @@ impl ControllerProcess {
             session_timeout: time("broker.session.timeout.ms"),
             secret: None,
             watched: Vec::new(),
-            checkpoint: None,
+            checkpoint: Some(CheckpointFile::inline(&site.folder)),
         };
         Self { me, listener, node, metadata: site.metadata.clone() }
     }

@@ -29,7 +29,8 @@ impl Coordination for Memory {
     fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()> {
         let store = self.store.clone();
         let run = async move {
-            let controller = ControllerProcess::bind(&site).await;
+            let directory_id = metadata::Uuid::from_u128(id_of(site.node) as u128);
+            let controller = ControllerProcess::bind(&site, directory_id).await;
             let members = site.layout.controller_endpoints();
             controller.run(Arc::new(MemoryQuorum { store, members }), stop).await;
         };

@@ -10,6 +10,8 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use async_trait::async_trait;
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::ZnodeLease;
+use metadata::features::Level;
+use metadata::identity::Conflict;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
     Mode, Offset, Partition, Position, Record, TopicPartition, Uuid,
@@ -17,6 +19,7 @@ use metadata::{
 use tokio::sync::watch;
 use tonic::service::Routes;
 
+use super::levels::Levels;
 use super::succession::{Commit, StoreName, Succession};
 use crate::judge::now;
 use crate::kernel::Time;
@@ -45,6 +48,10 @@ struct Known {
     deletions: BTreeMap<Arc<str>, u32>,
     /// When the cluster has changed its mode last.
     switched_at: Time,
+    levels: Levels,
+    deleted_topics: BTreeSet<Uuid>,
+    /// Of each controller's current disk.
+    directory_ids: BTreeMap<ControllerId, Uuid>,
 }
 
 /// An active broker that left an ISR, though it still has a replica.
@@ -108,6 +115,46 @@ impl Metadata {
         self.lock().switched_at
     }
 
+    /// A server starts with support for feature levels up to `cap`.
+    pub fn started(&self, id: i32, cap: Level) {
+        self.lock().levels.started(id, cap);
+    }
+
+    pub fn set_directory_id(&self, controller: ControllerId, id: Uuid) {
+        self.lock().directory_ids.insert(controller, id);
+    }
+
+    pub fn directory_ids(&self) -> BTreeMap<ControllerId, Uuid> {
+        self.lock().directory_ids.clone()
+    }
+
+    /// Whether any store has committed the deletion of this topic.
+    pub fn was_deleted(&self, topic: Uuid) -> bool {
+        self.lock().deleted_topics.contains(&topic)
+    }
+
+    /// What `janus metadata export` would save.
+    pub fn export(&self) -> (Position, ClusterImage) {
+        let known = self.lock();
+        (known.succession.position(), known.image.clone())
+    }
+
+    /// The generation of the last recovery; 0: there was none.
+    pub fn recovered_generation(&self) -> u32 {
+        self.lock().succession.recovered_generation()
+    }
+
+    /// See [`Succession::set_tampered`].
+    pub fn set_tampered(&self, tampered: bool) {
+        let mut known = self.lock();
+        if tampered || known.succession.is_tampered() {
+            known.succession.set_tampered(tampered);
+            known.controllers.clear();
+            known.alone_since.clear();
+            known.leading.clear();
+        }
+    }
+
     fn lock(&self) -> MutexGuard<'_, Known> {
         self.0.lock().expect("nothing panics while it holds the lock")
     }
@@ -124,6 +171,7 @@ impl Known {
             self.image.apply(record);
         }
         self.check_leaders(records);
+        self.check_level(before.level(), records);
         self.count_deletions(&before, records);
         for (before, after) in changed {
             self.note_since(after);
@@ -144,11 +192,18 @@ impl Known {
         }
     }
 
+    fn check_level(&mut self, before: Level, records: &[Record]) {
+        if let Err(what) = self.levels.check(before, records, &self.image) {
+            self.object(what);
+        }
+    }
+
     fn count_deletions(&mut self, before: &ClusterImage, records: &[Record]) {
         let id = |image: &ClusterImage, name| image.topics.get(name).map(|topic| topic.id);
         for record in records {
             let Record::TopicRemoved(name) = record else { continue };
             if id(before, name).is_some_and(|before| Some(before) != id(&self.image, name)) {
+                self.deleted_topics.extend(id(before, name));
                 *self.deletions.entry(name.clone()).or_default() += 1;
             }
         }
@@ -252,18 +307,28 @@ impl MetadataStore for WatchedStore {
         self.store.leadership()
     }
 
+    fn recent(&self) -> Vec<(Offset, ClusterImage)> {
+        self.store.recent()
+    }
+
+    fn conflict(&self) -> Option<Conflict> {
+        self.store.conflict()
+    }
+
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
         let committed = self.known.lock().succession.offset(self.name);
         let (offset, image) = self.store.load().await?;
         let mut known = self.known.lock();
-        if offset < committed {
+        if offset < committed && !known.succession.is_tampered() {
             known.object(format!(
                 "the metadata was committed up to {committed}; a new controller has it up to {offset}"
             ));
         }
         let judged = known.succession.loaded(self.name, offset, &image);
         judged.unwrap_or_else(|what| known.object(what));
-        known.image = known.succession.image();
+        if !known.succession.is_tampered() {
+            known.image = known.succession.image();
+        }
         Ok((offset, image))
     }
 
@@ -274,14 +339,27 @@ impl MetadataStore for WatchedStore {
     ) -> Result<Offset, CommitError> {
         let offset = self.store.commit(epoch, records).await?;
         let mut known = self.known.lock();
-        if *known.controllers.entry((self.name, epoch)).or_insert(self.number) != self.number {
+        if !known.succession.is_tampered()
+            && *known.controllers.entry((self.name, epoch)).or_insert(self.number) != self.number
+        {
             known.object(format!("two controllers have committed in epoch {epoch}"));
         }
         match known.succession.committed(self.name, epoch, offset, records) {
             Ok(Commit::Change) => known.apply(records),
             Ok(Commit::Succession) => {
+                let before = known.image.level();
                 known.image = known.succession.image();
+                known.check_level(before, records);
                 known.switched_at = now();
+            }
+            Ok(Commit::Unverified) => {
+                let before = known.image.clone();
+                known.image = known.succession.image();
+                known.count_deletions(&before, records);
+                // A recovered store must not reuse a leader epoch of the lost one.
+                if known.succession.recovered_generation() > 0 {
+                    known.check_leaders(records);
+                }
             }
             Ok(Commit::Known | Commit::Copy) => {}
             Err(what) => known.object(what),

@@ -1,29 +1,32 @@
 //! The servers of a simulated cluster: which node runs which one, and how they are started and stopped.
 //!
-//! Nodes are numbered in this order: brokers, controllers, further servers that the mode needs, and the clients'
-//! machine.
+//! Nodes are numbered in this order: brokers, controllers, further servers that the mode needs, the clients' machine
+//! and the operator's.
 
 mod controller;
+mod disks;
+mod levels;
 mod memory;
 mod metadata;
 mod raft;
+mod stores;
 mod succession;
-mod switching;
 mod zookeeper;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use config::directory::{self, ClusterId};
+use ::metadata::features::{Build, LATEST};
 use config::{Role, Server};
 use futures::future::LocalBoxFuture;
 use tokio::sync::oneshot;
 
-use crate::history::History;
+use crate::history::{History, OperatorFault};
 use crate::kernel::{NodeId, address_of};
 use crate::world::World;
 
 pub use controller::ControllerProcess;
+pub use disks::Backup;
 pub use metadata::{Leaver, Metadata};
 
 pub const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
@@ -42,27 +45,9 @@ pub enum Mode {
     Zookeeper,
 }
 
-/// What a mode brings to a simulated cluster. There is one implementation for each [`Mode`], and one for clusters that
-/// move from one to the other.
+/// Runs the controllers of a simulated cluster and the servers that they depend on.
 pub trait Coordination {
-    /// How many nodes it needs beside brokers and controllers, such as the servers of an ensemble.
-    fn servers(&self) -> usize {
-        0
-    }
-
-    /// Lines that it adds to the configuration of every broker and controller.
-    fn settings(&self, _layout: &Layout) -> String {
-        String::new()
-    }
-
-    /// The line of every controller's configuration that says where the metadata of a new cluster is.
-    fn first_store(&self, layout: &Layout) -> String {
-        let endpoints = layout.controller_endpoints().into_iter();
-        let voters: Vec<String> = endpoints.map(|(id, it)| format!("{id}@{it}")).collect();
-        format!("controller.quorum.voters={}\n", voters.join(","))
-    }
-
-    /// The process of a controller, or of one of [`Coordination::servers`]. It ends when `stop` resolves. The node
+    /// The process of a controller, or of a ZooKeeper server. It ends when `stop` resolves. The node
     /// may be started again however it ended, so lasting state belongs into files below `Site::folder`.
     fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()>;
 
@@ -76,7 +61,7 @@ pub trait Coordination {
 pub struct Layout {
     pub brokers: usize,
     pub controllers: usize,
-    /// How many [`Coordination::servers`] there are.
+    /// How many ZooKeeper servers there are.
     pub servers: usize,
 }
 
@@ -99,6 +84,11 @@ impl Layout {
         self.server_nodes().end
     }
 
+    /// Where the operator's commands run.
+    pub fn operator_node(&self) -> NodeId {
+        self.client_node() + 1
+    }
+
     /// `node.id` and address of every controller.
     pub fn controller_endpoints(&self) -> Vec<(i32, String)> {
         let endpoint = |node| (id_of(node), format!("{}:{CONTROLLER_PORT}", address_of(node)));
@@ -109,12 +99,13 @@ impl Layout {
 /// What a process is told about its place.
 pub struct Site {
     pub node: NodeId,
+    pub build: Build,
     pub layout: Layout,
     /// Its own, and kept when it ends.
     pub folder: PathBuf,
     /// Where every controller reports what it commits.
     pub metadata: Metadata,
-    /// Its configuration, read as the programs read it. None for [`Coordination::servers`].
+    /// Its configuration, read as the programs read it. None for ZooKeeper servers.
     pub server: Option<Server>,
 }
 
@@ -130,7 +121,17 @@ pub struct Cluster {
     pub world: World,
     pub layout: Layout,
     pub metadata: Metadata,
+    /// The mode in the configuration files.
+    pub first_mode: Mode,
+    /// Whether controllers start with a typo in the chroot of `zookeeper.connect`.
+    pub wrong_chroot: bool,
+    /// A directory that its broker leaves out of `log.dirs` when it starts.
+    pub missing_directory: Option<PathBuf>,
+    /// The feature level at which each old server is capped when it starts.
+    pub caps: BTreeMap<NodeId, i16>,
     coordination: Box<dyn Coordination>,
+    persistent: stores::Persistent,
+    two_log_directories: bool,
     switches: bool,
     folder: PathBuf,
     /// The history's settings, for every server: `key=value`.
@@ -142,26 +143,27 @@ impl Cluster {
     /// Formats the directories in `folder`. Nothing runs yet.
     pub fn new(history: &History, folder: &Path, mode: Mode) -> Self {
         let switches = history.switches() && mode != Mode::Memory;
+        let persistent = stores::Persistent {
+            ensemble: zookeeper::ensemble(history.seed),
+            logs: raft::Logs::default(),
+        };
         let coordination: Box<dyn Coordination> = match mode {
-            _ if switches => Box::new(switching::Switching::new(mode, history.seed)),
             Mode::Memory => Box::new(memory::Memory::default()),
-            Mode::Raft => Box::new(raft::Raft::default()),
-            Mode::Zookeeper => Box::new(zookeeper::ZooKeeper::new(history.seed)),
+            Mode::Raft | Mode::Zookeeper => Box::new(persistent.clone()),
         };
-        let layout = Layout {
-            brokers: 3,
-            controllers: history.controllers,
-            servers: coordination.servers(),
-        };
-        let world = World::new(history.seed, layout.client_node() + 1);
-        let cluster_id = ClusterId::parse(CLUSTER_ID).expect("an id");
-        for node in 0..layout.server_nodes().start {
-            let id = id_of(node);
-            let directory_id = uuid::Uuid::from_u128(id as u128);
-            let data = folder.join(format!("node-{id}"));
-            directory::format(&data, cluster_id, id, directory_id).expect("a new folder");
-        }
-        Self {
+        let servers = if switches || mode == Mode::Zookeeper { zookeeper::SERVERS } else { 0 };
+        let layout = Layout { brokers: 3, controllers: history.controllers, servers };
+        let world = World::new(history.seed, layout.operator_node() + 1);
+        let janus_nodes = 0..layout.server_nodes().start;
+        let cluster = Self {
+            first_mode: mode,
+            wrong_chroot: false,
+            missing_directory: None,
+            caps: janus_nodes.clone().filter_map(|node| Some((node, history.level?))).collect(),
+            persistent,
+            two_log_directories: history
+                .operator_faults()
+                .any(|it| matches!(it, OperatorFault::MissingDirectory { .. })),
             world,
             layout,
             metadata: Metadata::default(),
@@ -174,7 +176,22 @@ impl Cluster {
                 .map(|it| format!("{}={}", it.key, it.value))
                 .collect(),
             terminations: BTreeMap::new(),
+        };
+        janus_nodes.for_each(|node| cluster.wipe(node));
+        cluster
+    }
+
+    /// Kills every server and wipes its disk. Returns what the disks held.
+    pub fn reset(&mut self) -> Backup {
+        let servers = 0..self.layout.client_node();
+        servers.clone().for_each(|node| self.kill(node));
+        let backup = self.backup();
+        servers.for_each(|node| self.wipe(node));
+        self.metadata = Metadata::default();
+        if self.first_mode == Mode::Memory {
+            self.coordination = Box::new(memory::Memory::default());
         }
+        backup
     }
 
     /// Starts every process.
@@ -187,14 +204,18 @@ impl Cluster {
     pub fn start(&mut self, node: NodeId) {
         let (terminate, stop) = oneshot::channel();
         self.terminations.insert(node, terminate);
+        if self.is_outdated(node) {
+            self.caps.remove(&node);
+        }
+        let cap = self.caps.get(&node).copied().unwrap_or(LATEST);
+        self.metadata.started(id_of(node), cap);
+        let build = Build::capped(cap);
         let is_broker = self.layout.broker_nodes().contains(&node);
         let folder = self.data(node);
         if is_broker {
             let server = self.configuration(node, Role::Broker);
             self.world.start(node, async move {
-                if let Err(error) =
-                    janus_broker::run(server, Default::default(), terminated(stop)).await
-                {
+                if let Err(error) = janus_broker::run(server, build, terminated(stop)).await {
                     tracing::error!("broker {} ended: {error}", id_of(node));
                 }
             });
@@ -203,6 +224,7 @@ impl Cluster {
         let is_controller = self.layout.controller_nodes().contains(&node);
         let site = Site {
             node,
+            build,
             layout: self.layout.clone(),
             folder,
             metadata: self.metadata.clone(),
@@ -211,6 +233,11 @@ impl Cluster {
         self.coordination.takes_part(node, true);
         let process = self.coordination.process(site, stop);
         self.world.start(node, process);
+    }
+
+    /// Whether a server is capped below the finalized level. It is upgraded at its next start.
+    pub fn is_outdated(&self, node: NodeId) -> bool {
+        self.caps.get(&node).is_some_and(|cap| *cap < self.metadata.with(|image| image.level()))
     }
 
     /// `kill -9`.
@@ -260,9 +287,20 @@ impl Cluster {
         self.layout.broker_nodes().map(address).collect()
     }
 
-    /// The log directory of a broker; the data of another node.
-    pub fn data(&self, node: NodeId) -> PathBuf {
+    /// The first data directory of a node.
+    fn data(&self, node: NodeId) -> PathBuf {
         self.folder.join(format!("node-{}", id_of(node)))
+    }
+
+    /// The line of a controller's configuration that names the store of a new cluster.
+    fn first_store(&self) -> String {
+        if self.first_mode == Mode::Zookeeper {
+            let typo = if self.wrong_chroot { "s" } else { "" };
+            return format!("zookeeper.connect={}{typo}\n", zookeeper::connect(&self.layout));
+        }
+        let endpoints = self.layout.controller_endpoints().into_iter();
+        let voters: Vec<String> = endpoints.map(|(id, it)| format!("{id}@{it}")).collect();
+        format!("controller.quorum.voters={}\n", voters.join(","))
     }
 
     fn configuration(&self, node: NodeId, role: Role) -> Server {
@@ -278,16 +316,22 @@ impl Cluster {
             ),
             Role::Controller => format!(
                 "listeners=CONTROLLER://{address}:{CONTROLLER_PORT}\n{}",
-                self.coordination.first_store(&self.layout)
+                self.first_store()
             ),
         };
+        let directories = self
+            .directories(node)
+            .into_iter()
+            .filter(|it| Some(it) != self.missing_directory.as_ref());
+        let directories: Vec<String> = directories.map(|it| it.display().to_string()).collect();
         let text = format!(
             "node.id={id}\nlog.dirs={}\njanus.insecure=true\ninter.broker.listener.name=REPLICATION\n\
              controller.quorum.bootstrap.servers={}\nbroker.session.timeout.ms=3000\n\
-             broker.heartbeat.interval.ms=500\nmin.insync.replicas=2\ndefault.replication.factor=3\n{own}{}",
-            self.data(node).display(),
+             broker.heartbeat.interval.ms=500\nmin.insync.replicas=2\ndefault.replication.factor=3\n\
+             zookeeper.session.timeout.ms={}\n{own}",
+            directories.join(","),
             bootstrap.join(","),
-            self.coordination.settings(&self.layout),
+            zookeeper::SESSION_TIMEOUT_MS,
         );
         let file = self.folder.join(format!("node-{id}.properties"));
         std::fs::write(&file, text).expect("a file in memory");

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use metadata::switch::FIRST_GENERATION;
-use metadata::{ClusterImage, ControllerEpoch, Mode, Offset, Record, Store, Uuid};
+use metadata::{ClusterImage, ControllerEpoch, Mode, Offset, Position, Record, Store, Uuid};
 
 /// Tells stores apart: a quorum by its group, and the ensemble, of which there is one, by nothing.
 pub type StoreName = Option<Uuid>;
@@ -18,10 +18,16 @@ pub struct Succession {
     stores: BTreeMap<StoreName, Contents>,
     /// The store that takes changes, and the generation in which it does. None: no store was opened yet.
     serving: Option<(StoreName, u32)>,
+    /// An operator fault has altered a store, and the runbook is not complete. Until then stores may go back or fork.
+    tampered: bool,
+    /// The generation of the last recovery. A store that it replaced may still accept writes, which have no effect.
+    recovered_generation: u32,
 }
 
 #[derive(Clone, Default)]
 struct Contents {
+    /// Of the last commit.
+    epoch: ControllerEpoch,
     offset: Offset,
     image: ClusterImage,
 }
@@ -37,6 +43,8 @@ pub enum Commit {
     Copy,
     /// With it the next store begins to serve.
     Succession,
+    /// A change in a store that brokers use after an operator fault. It may not continue the previous image.
+    Unverified,
 }
 
 pub fn name_of(store: &Store) -> StoreName {
@@ -52,9 +60,32 @@ impl Succession {
         self.serving.get_or_insert((store, FIRST_GENERATION));
     }
 
-    /// How far a store is known.
+    pub fn is_tampered(&self) -> bool {
+        self.tampered
+    }
+
+    /// Suspends the checks after an operator fault, or resumes them from the store that serves now.
+    pub fn set_tampered(&mut self, tampered: bool) {
+        self.tampered = tampered;
+        let serving = self.serving.map(|(store, _)| store).filter(|_| !tampered);
+        for (_, contents) in self.stores.iter_mut().filter(|(name, _)| Some(**name) != serving) {
+            contents.offset = 0;
+        }
+    }
+
+    pub fn recovered_generation(&self) -> u32 {
+        self.recovered_generation
+    }
+
+    /// The position of [`Succession::image`].
+    pub fn position(&self) -> Position {
+        let serving = self.serving.and_then(|(store, _)| self.stores.get(&store));
+        serving.map(|it| Position { epoch: it.epoch, offset: it.offset }).unwrap_or_default()
+    }
+
+    /// The offset that a store must have reached.
     pub fn offset(&self, store: StoreName) -> Offset {
-        self.stores.get(&store).map_or(0, |it| it.offset)
+        self.stores.get(&store).filter(|_| !self.tampered).map_or(0, |it| it.offset)
     }
 
     /// The metadata of the cluster.
@@ -73,7 +104,11 @@ impl Succession {
         if offset < self.offset(store) {
             return Ok(());
         }
-        self.stores.insert(store, Contents { offset, image: image.clone() });
+        let contents = self.stores.entry(store).or_default();
+        (contents.offset, contents.image) = (offset, image.clone());
+        if self.tampered {
+            return Ok(());
+        }
         // Nobody may have heard of the commit with which it began to serve.
         self.succeed(store).map(drop)
     }
@@ -86,13 +121,19 @@ impl Succession {
         offset: Offset,
         records: &[Record],
     ) -> Result<Commit, String> {
+        if epoch.generation < self.recovered_generation {
+            return Ok(Commit::Copy);
+        }
         let contents = self.stores.entry(store).or_default();
         if offset <= contents.offset {
             return Ok(Commit::Known);
         }
         let stored = contents.image.mode.clone();
-        contents.offset = offset;
+        (contents.epoch, contents.offset) = (epoch, offset);
         records.iter().for_each(|record| contents.image.apply(record));
+        if self.tampered {
+            return Ok(self.follow(store, epoch.generation));
+        }
         let decides = stored.as_ref().is_none_or(|mode| name_of(&mode.serves) == store);
         if let Some(mode) = stored.filter(|mode| epoch.generation < mode.generation) {
             return Err(format!(
@@ -118,6 +159,22 @@ impl Succession {
             ));
         }
         Ok(Commit::Copy)
+    }
+
+    /// After an operator fault, the serving store is the last one that committed while it had an active broker.
+    fn follow(&mut self, store: StoreName, generation: u32) -> Commit {
+        let image = &self.stores[&store].image;
+        let mode = image.mode.as_deref();
+        let serves = mode.map_or(generation == FIRST_GENERATION, |it| name_of(&it.serves) == store);
+        if !serves || image.brokers.values().all(|it| it.fenced) {
+            return Commit::Copy;
+        }
+        // Only a recovery starts a generation without leaving another store.
+        if generation > FIRST_GENERATION && mode.is_some_and(|it| it.left_at_ms == 0) {
+            self.recovered_generation = generation;
+        }
+        self.serving = Some((store, generation));
+        Commit::Unverified
     }
 
     /// Whether `store` has just begun to serve. It must hold what the one before it held.

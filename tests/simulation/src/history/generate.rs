@@ -6,7 +6,7 @@
 
 use super::{
     Client, Fault, History, Operation, Partition, Place, Producer, Setting, Step, Topic, Trouble,
-    situations, switches,
+    incidents, situations, switches, upgrades,
 };
 use crate::kernel::Random;
 
@@ -16,6 +16,10 @@ const FAULTS_MS: u64 = 4_000;
 pub(super) const KEYS: u64 = 3;
 /// In one of so many histories the cluster changes its mode.
 const SWITCHES_ONE_IN: u64 = 5;
+/// One in this many histories has operator faults.
+const INCIDENTS_ONE_IN: u64 = 4;
+/// One in this many clusters starts at an older feature level.
+const UPGRADES_ONE_IN: u64 = 4;
 
 /// What clients may do in one history, beside writing and reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +105,14 @@ pub fn generate(seed: u64) -> History {
     let mut draw = Draw(Random::new(seed ^ 0xbb67_ae85_84ca_a73b));
     if draw.one_in(SWITCHES_ONE_IN) {
         switches::add(&mut draw, &mut history);
+    }
+    let mut draw = Draw(Random::new(seed ^ 0x3c6e_f372_fe94_f82b));
+    if draw.one_in(INCIDENTS_ONE_IN) {
+        incidents::add(&mut draw, &mut history);
+    }
+    let mut draw = Draw(Random::new(seed ^ 0xa54f_f53a_5f1d_36f1));
+    if draw.one_in(UPGRADES_ONE_IN) {
+        upgrades::add(&mut draw, &mut history);
     }
     history
 }

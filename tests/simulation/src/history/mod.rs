@@ -4,9 +4,11 @@
 //! to each packet. Histories that failed are kept as files: from their seeds, a later generator would draw others.
 
 mod generate;
+mod incidents;
 mod situations;
 mod switches;
 mod text;
+mod upgrades;
 
 pub use generate::generate;
 pub use text::parse;
@@ -24,6 +26,8 @@ pub struct History {
     /// The seed of everything else that is random: latencies, turns, ids.
     pub seed: u64,
     pub controllers: usize,
+    /// The highest feature level that a server supports until it is upgraded. None: the latest.
+    pub level: Option<i16>,
     /// More lines for the configuration of brokers.
     pub settings: Vec<Setting>,
     /// They exist when the clock begins.
@@ -144,6 +148,8 @@ pub enum Operation {
     },
     /// Has the cluster move to the mode that it does not have.
     Switch,
+    /// Requests the latest feature level once. The cluster may reject the request.
+    Finalize,
     /// Waits for this time since the beginning.
     Wait {
         until_ms: u64,
@@ -170,25 +176,100 @@ pub enum Trouble {
     /// SIGSTOP and SIGCONT.
     Freeze(Place),
     /// Nothing passes from one to the other. The other way stays open.
-    Cut { from: Place, to: Place },
+    Cut {
+        from: Place,
+        to: Place,
+    },
     /// Nothing passes between a machine and all others of one kind, in either direction.
-    Isolate { of: Place, from: Kind },
+    Isolate {
+        of: Place,
+        from: Kind,
+    },
     /// So many of 1,000 packets arrive late, because TCP has to send them again.
-    Losses { per_mille: u64 },
+    Losses {
+        per_mille: u64,
+    },
     /// Every packet takes up to this time.
-    Delays { up_to_ms: u64 },
+    Delays {
+        up_to_ms: u64,
+    },
     /// The wall clock goes ahead by this, and back at the end.
-    Clock { of: Place, ahead_ms: i64 },
+    Clock {
+        of: Place,
+        ahead_ms: i64,
+    },
     /// Files can grow by so many bytes only.
-    FullDisk { of: Place, room_bytes: u64 },
+    FullDisk {
+        of: Place,
+        room_bytes: u64,
+    },
     /// Writes fail.
     BrokenDisk(Place),
     /// Each write and each sync takes this time.
-    SlowDisk { of: Place, takes_ms: u64 },
+    SlowDisk {
+        of: Place,
+        takes_ms: u64,
+    },
     /// What the broker has of a partition cannot be read.
-    Unreadable { of: Partition, on: Place },
+    Unreadable {
+        of: Partition,
+        on: Place,
+    },
     /// The broker is killed, and a block in the middle of what it has of a partition is damaged.
-    Damage { of: Partition, on: Place },
+    Damage {
+        of: Partition,
+        on: Place,
+    },
+    /// New connections from servers to either machine reach the other one, as with stale DNS records.
+    SwapAddresses(Place, Place),
+    /// A graceful shutdown. The server restarts with support for the latest feature level.
+    Upgrade(Place),
+    /// A graceful shutdown. The server restarts capped at [`History::level`], unless a higher level is finalized.
+    Downgrade(Place),
+    Operator(OperatorFault),
+}
+
+/// An operator action or storage fault that the cluster cannot be expected to repair by itself.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OperatorFault {
+    /// Copies every disk and exports the metadata.
+    Backup,
+    /// Kills the servers and replaces their data permanently. They restart when the fault ends.
+    Replace { disks: Disks, with: Contents },
+    /// Restarts the servers on other data, and on their own data when the fault ends.
+    Exchange { disks: Disks, with: Contents },
+    /// Restarts the controllers with a mistyped chroot, and with the correct one when the fault ends. Without a
+    /// configured ensemble, exchanges the store for an empty one.
+    WrongChroot,
+    /// Kills a controller, whose raft log silently loses every entry written since the backup.
+    CorruptLog(Place),
+    /// Deletes the znodes of the last topic in the history.
+    DeleteZnodes,
+    /// Restarts a broker without one of its two log directories, and with both when the fault ends.
+    MissingDirectory { number: usize, on: Place },
+    /// Runs `janus mode recover` without waiting for the servers that are down.
+    Recover,
+}
+
+/// The disks that an [`OperatorFault`] affects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disks {
+    /// Those of the ensemble or of all controllers, whichever holds the metadata at that time.
+    Store,
+    Ensemble,
+    Controllers,
+    Of(Place),
+}
+
+/// What an [`OperatorFault`] puts on a disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Contents {
+    /// Newly formatted, with the same cluster id.
+    Empty,
+    /// The last [`OperatorFault::Backup`].
+    Backup,
+    /// The data of another cluster with the same cluster id and topic names.
+    Foreign,
 }
 
 /// A machine. Numbers begin with 1.
@@ -214,6 +295,8 @@ impl Fault {
         match self.what {
             // A broker that cannot write ends by itself, and is started again later.
             Trouble::FullDisk { .. } | Trouble::BrokenDisk(_) => self.lasts_ms + RESTART_PAUSE_MS,
+            // Until the operator has completed the runbook.
+            Trouble::Operator(_) => u64::MAX,
             _ => self.lasts_ms,
         }
     }
@@ -230,6 +313,24 @@ impl History {
     pub fn switches(&self) -> bool {
         let mut steps = self.clients.iter().flat_map(|client| &client.steps);
         steps.any(|step| step.operation == Operation::Switch)
+    }
+
+    pub fn operator_faults(&self) -> impl Iterator<Item = OperatorFault> {
+        self.faults.iter().filter_map(|fault| match fault.what {
+            Trouble::Operator(fault) => Some(fault),
+            _ => None,
+        })
+    }
+
+    /// Whether a fault needs the data of another cluster.
+    pub fn needs_foreign_cluster(&self) -> bool {
+        self.operator_faults().any(|fault| {
+            matches!(
+                fault,
+                OperatorFault::Replace { with: Contents::Foreign, .. }
+                    | OperatorFault::Exchange { with: Contents::Foreign, .. }
+            )
+        })
     }
 
     pub fn topic(&self, name: &str) -> Option<&Topic> {

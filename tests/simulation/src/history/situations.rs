@@ -335,11 +335,11 @@ fn add_topic(draw: &mut Draw, history: &mut History, partitions: i32, settings: 
     history.topics.push(Topic { name: TOPIC.to_owned(), partitions, replicas, settings });
 }
 
-fn add_client(history: &mut History, producer: Producer, steps: Vec<Step>) {
+pub(super) fn add_client(history: &mut History, producer: Producer, steps: Vec<Step>) {
     history.clients.push(Client { producer, steps });
 }
 
-fn add_fault(history: &mut History, at_ms: u64, lasts_ms: u64, what: Trouble) {
+pub(super) fn add_fault(history: &mut History, at_ms: u64, lasts_ms: u64, what: Trouble) {
     history.faults.push(Fault { at_ms, lasts_ms, what });
 }
 
@@ -365,14 +365,14 @@ fn committed(group: &str) -> Operation {
     Operation::Committed { group: group.to_owned(), of: partition(0) }
 }
 
-fn wait(until_ms: u64) -> Step {
+pub(super) fn wait(until_ms: u64) -> Step {
     once(Operation::Wait { until_ms })
 }
 
-fn once(operation: Operation) -> Step {
+pub(super) fn once(operation: Operation) -> Step {
     step(operation, 1, 0)
 }
 
-fn step(operation: Operation, times: u32, pause_ms: u64) -> Step {
+pub(super) fn step(operation: Operation, times: u32, pause_ms: u64) -> Step {
     Step { operation, times, pause_ms }
 }

@@ -16,8 +16,8 @@ use std::fmt::{self, Display, Formatter};
 use std::str::{FromStr, SplitWhitespace};
 
 use super::{
-    Client, Fault, History, Kind, Operation, Partition, Place, Producer, Setting, Step, Topic,
-    Trouble,
+    Client, Contents, Disks, Fault, History, Kind, Operation, OperatorFault, Partition, Place,
+    Producer, Setting, Step, Topic, Trouble,
 };
 
 impl Display for History {
@@ -27,6 +27,9 @@ impl Display for History {
             writeln!(f, "fails until {reason}")?;
         }
         writeln!(f, "seed {}\ncontrollers {}", self.seed, self.controllers)?;
+        if let Some(level) = self.level {
+            writeln!(f, "level {level}")?;
+        }
         self.settings.iter().try_for_each(|setting| writeln!(f, "{setting}"))?;
         for topic in &self.topics {
             write!(f, "topic {} partitions {} replicas ", topic.name, topic.partitions)?;
@@ -102,6 +105,7 @@ impl Display for Operation {
                 write!(f, "move {of} to ")?;
                 write_list(f, to)
             }
+            Self::Finalize => f.write_str("finalize"),
             Self::Switch => f.write_str("switch"),
             Self::Wait { until_ms } => write!(f, "wait until {until_ms}"),
         }
@@ -125,6 +129,48 @@ impl Display for Trouble {
             Self::SlowDisk { of, takes_ms } => write!(f, "slow-disk {of} takes {takes_ms}"),
             Self::Unreadable { of, on } => write!(f, "unreadable {of} on {on}"),
             Self::Damage { of, on } => write!(f, "damage {of} on {on}"),
+            Self::SwapAddresses(one, other) => write!(f, "swap-addresses {one} and {other}"),
+            Self::Upgrade(place) => write!(f, "upgrade {place}"),
+            Self::Downgrade(place) => write!(f, "downgrade {place}"),
+            Self::Operator(fault) => fault.fmt(f),
+        }
+    }
+}
+
+impl Display for OperatorFault {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Backup => f.write_str("backup"),
+            Self::Replace { disks, with } => write!(f, "replace {disks} with {with}"),
+            Self::Exchange { disks, with } => write!(f, "exchange {disks} with {with}"),
+            Self::WrongChroot => f.write_str("wrong-chroot"),
+            Self::CorruptLog(place) => write!(f, "corrupt-log {place}"),
+            Self::DeleteZnodes => f.write_str("delete-znodes"),
+            Self::MissingDirectory { number, on } => {
+                write!(f, "missing-directory {number} on {on}")
+            }
+            Self::Recover => f.write_str("recover"),
+        }
+    }
+}
+
+impl Display for Disks {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Store => f.write_str("store"),
+            Self::Ensemble => f.write_str("ensemble"),
+            Self::Controllers => f.write_str("controllers"),
+            Self::Of(place) => place.fmt(f),
+        }
+    }
+}
+
+impl Display for Contents {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Empty => f.write_str("empty"),
+            Self::Backup => f.write_str("backup"),
+            Self::Foreign => f.write_str("foreign"),
         }
     }
 }
@@ -175,6 +221,7 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
         }
         "seed" => history.seed = words.read()?,
         "controllers" => history.controllers = words.read()?,
+        "level" => history.level = Some(words.read()?),
         "set" => history.settings.push(words.setting()?),
         "topic" => {
             let name = words.read()?;
@@ -284,6 +331,7 @@ impl<'a> Words<'a> {
                 self.expect("to")?;
                 Operation::Move { of, to: self.list()? }
             }
+            "finalize" => Operation::Finalize,
             "switch" => Operation::Switch,
             "wait" => Operation::Wait { until_ms: self.after("until")? },
             other => return Err(format!("unknown operation {other}")),
@@ -306,6 +354,33 @@ impl<'a> Words<'a> {
             "slow-disk" => Trouble::SlowDisk { of: self.read()?, takes_ms: self.after("takes")? },
             "unreadable" => Trouble::Unreadable { of: self.read()?, on: self.after("on")? },
             "damage" => Trouble::Damage { of: self.read()?, on: self.after("on")? },
+            "swap-addresses" => Trouble::SwapAddresses(self.read()?, self.after("and")?),
+            "upgrade" => Trouble::Upgrade(self.read()?),
+            "downgrade" => Trouble::Downgrade(self.read()?),
+            other => Trouble::Operator(self.operator_fault(other)?),
+        })
+    }
+
+    fn operator_fault(&mut self, name: &str) -> Result<OperatorFault, String> {
+        Ok(match name {
+            "backup" => OperatorFault::Backup,
+            "replace" => OperatorFault::Replace { disks: self.read()?, with: self.after("with")? },
+            "exchange" => {
+                OperatorFault::Exchange { disks: self.read()?, with: self.after("with")? }
+            }
+            "wrong-chroot" => OperatorFault::WrongChroot,
+            "corrupt-log" => match self.read()? {
+                place @ Place::Controller(_) => OperatorFault::CorruptLog(place),
+                place => return Err(format!("expected a controller, found {place}")),
+            },
+            "delete-znodes" => OperatorFault::DeleteZnodes,
+            "missing-directory" => match (self.read()?, self.after("on")?) {
+                (number @ 1..=2, on @ Place::Broker(_)) => {
+                    OperatorFault::MissingDirectory { number, on }
+                }
+                _ => return Err("expected directory 1 or 2 on a broker".into()),
+            },
+            "recover" => OperatorFault::Recover,
             other => return Err(format!("unknown fault {other}")),
         })
     }
@@ -333,6 +408,33 @@ impl FromStr for Place {
             "broker" => Ok(Self::Broker(number)),
             "controller" => Ok(Self::Controller(number)),
             "server" => Ok(Self::Server(number)),
+            _ => Err(()),
+        }
+    }
+}
+
+impl FromStr for Disks {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        match (text, text.parse()) {
+            ("store", _) => Ok(Self::Store),
+            ("ensemble", _) => Ok(Self::Ensemble),
+            ("controllers", _) => Ok(Self::Controllers),
+            (_, Ok(place @ (Place::Broker(_) | Place::Controller(_)))) => Ok(Self::Of(place)),
+            _ => Err(()),
+        }
+    }
+}
+
+impl FromStr for Contents {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Self, ()> {
+        match text {
+            "empty" => Ok(Self::Empty),
+            "backup" => Ok(Self::Backup),
+            "foreign" => Ok(Self::Foreign),
             _ => Err(()),
         }
     }

@@ -15,6 +15,8 @@ use crate::system_calls::kernel;
 pub const PATIENCE: Time = 10 * SECOND;
 /// The client that reads everything when all is over.
 pub const LAST_READER: u32 = 0;
+/// The client that follows the runbook.
+pub const OPERATOR: u32 = 499;
 /// How long a broker may still answer for a deleted topic after another one got its name.
 const OLD_TOPIC_MAX: Time = 5 * SECOND;
 
@@ -45,6 +47,9 @@ pub struct Evidence {
     /// Topics that lost more than the failure model allows. They may be unreadable, but a client that can read them
     /// must find everything.
     pub beyond_the_model: BTreeSet<String>,
+    /// An operator fault destroyed metadata, so a recovery may have undone the deletion of a topic.
+    pub metadata_lost: bool,
+    producer_ids: BTreeSet<i64>,
     /// By the number that stands in the offset's metadata: the topic that it was committed for, once that is certain.
     commits: Vec<Option<Uuid>>,
     records: u64,
@@ -68,6 +73,8 @@ pub struct Log {
     key: Key,
     /// What all in-sync replicas have, by offset.
     pub acknowledged: BTreeMap<i64, u64>,
+    /// Records that were acknowledged with acks=all or returned to a consumer, by offset.
+    pub committed: BTreeMap<i64, u64>,
     /// Records with keys, as far as their offsets are known: offset, record, whether it is a tombstone.
     pub keys: BTreeMap<u32, BTreeMap<i64, (u64, bool)>>,
     /// Keys with a tombstone that was not acknowledged: it may be at any offset, or nowhere.
@@ -130,6 +137,7 @@ impl Evidence {
                 history,
                 key,
                 acknowledged: BTreeMap::new(),
+                committed: BTreeMap::new(),
                 keys: BTreeMap::new(),
                 perhaps_erased: BTreeSet::new(),
                 found: BTreeMap::new(),
@@ -196,6 +204,18 @@ impl Evidence {
         self.deleted.extend(topic);
     }
 
+    /// Whether a client may have deleted this topic.
+    pub fn may_be_deleted(&self, topic: Uuid, name: &str) -> bool {
+        self.deleted.contains(&topic) || self.deletions_under_way.contains(name)
+    }
+
+    /// A producer id must be unique: brokers would drop the batches of its second owner as duplicates.
+    pub fn got_producer_id(&mut self, id: i64) {
+        if !self.producer_ids.insert(id) {
+            self.object("producer-id", "", format!("producer id {id} was assigned twice"));
+        }
+    }
+
     /// Before the end is asked for: it must not be less than this.
     pub fn least_end(&mut self, topic: Uuid, partition: &Partition) -> i64 {
         let log = self.log(topic, partition);
@@ -255,6 +275,7 @@ impl Evidence {
 
 impl Log {
     fn saw(&mut self, offset: i64, record: &Record) {
+        self.committed.entry(offset).or_insert(record.number);
         if let Some(key) = record.key {
             let records = self.keys.entry(key).or_default();
             records.insert(offset, (record.number, record.tombstone));

@@ -4,6 +4,7 @@
 //! judges the rest when the history is over.
 
 mod evidence;
+mod last_copy;
 mod replicas;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,8 @@ use std::sync::Arc;
 use lab::history::FinalRead;
 use metadata::{ClusterImage, Uuid};
 
-pub use evidence::{Event, Evidence, LAST_READER, PATIENCE, Record, now};
+pub use evidence::{Event, Evidence, LAST_READER, OPERATOR, PATIENCE, Record, now};
+pub use last_copy::check_last_copies;
 pub use replicas::{check_compacted, check_replicas};
 
 use crate::history::{History, Operation};
@@ -92,7 +94,7 @@ fn check_order(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut Eviden
     }
 }
 
-/// Every acknowledged record that was not deleted is there, at the offset that was acknowledged.
+/// Every committed record that was not deleted is readable at its offset.
 fn check_acknowledged(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut Evidence) {
     if policy.compacts || !log.found_all {
         return;
@@ -100,7 +102,7 @@ fn check_acknowledged(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut
     let first_found = log.found.keys().next().copied().unwrap_or(i64::MAX);
     let expired = |offset: i64| policy.expires && offset < first_found;
     let wanted =
-        log.acknowledged.iter().filter(|(offset, _)| **offset >= trimmed_to && !expired(**offset));
+        log.committed.iter().filter(|(offset, _)| **offset >= trimmed_to && !expired(**offset));
     let missing: Vec<_> = wanted
         .filter(|(offset, number)| log.found.get(offset).map(|it| it.number) != Some(**number))
         .collect();
@@ -110,10 +112,10 @@ fn check_acknowledged(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut
         None => "there is nothing".to_owned(),
     };
     let what = format!(
-        "record {number} was acknowledged at {offset} of {}, and now {there} ({} of {} acknowledged records are lost)",
+        "record {number} was committed at {offset} of {}, and now {there} ({} of {} committed records are lost)",
         log.partition,
         missing.len(),
-        log.acknowledged.len()
+        log.committed.len()
     );
     evidence.object("lost", &log.partition, what);
 }
@@ -168,7 +170,7 @@ pub fn check_deletions(deletions: &BTreeMap<Arc<str>, u32>, evidence: &mut Evide
 /// Topics do not disappear unless a client deleted them.
 fn check_deleted(topic: Uuid, log: &Log, evidence: &mut Evidence) {
     let name = &log.partition.topic;
-    if !evidence.deleted.contains(&topic) && !evidence.deletions_under_way.contains(name) {
+    if !evidence.may_be_deleted(topic, name) {
         let what = format!(
             "topic {name} is missing or has a different topic id, but no client deleted it"
         );

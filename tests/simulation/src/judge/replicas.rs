@@ -48,9 +48,7 @@ pub fn check_replicas(
             .broker_nodes()
             .filter(|node| is_sound(id_of(*node)) && partition.isr.contains(&id_of(*node)));
         let replicas: Vec<(i32, Batches)> = replicas
-            .map(|node| {
-                (id_of(node), read_batches(&cluster.data(node).join(format!("{name}-{index}"))))
-            })
+            .map(|node| (id_of(node), read_batches(&cluster.replica(node, &log.partition))))
             .collect();
         let Some(start) = log.found.keys().next() else { continue };
         let first = match Policy::of(history, name).expires {
@@ -109,7 +107,7 @@ pub fn check_compacted(
         let trimmed_to = evidence.trimmed_to(log);
         let nodes = cluster.layout.broker_nodes();
         for node in nodes.filter(|node| partition.isr.contains(&id_of(*node))) {
-            let directory = cluster.data(node).join(log.partition.directory());
+            let directory = cluster.replica(node, &log.partition);
             // A damaged block is read by nobody, until it is noticed.
             let Some(found) = read_records(&directory) else { continue };
             let reader = format!("the log of broker {} ends", id_of(node));

@@ -17,6 +17,8 @@ pub struct Network {
     pub losses: u64,
     /// (from, to): nothing passes in this direction.
     pub cuts: BTreeSet<(NodeId, NodeId)>,
+    /// The node that a new connection reaches instead of the intended one, by (from, to).
+    pub redirects: BTreeMap<(NodeId, NodeId), NodeId>,
     /// JANUS_PACKETS=1 prints each packet when it arrives.
     shows_packets: bool,
     /// Stopped by a cut, until it ends.
@@ -50,6 +52,7 @@ impl Default for Network {
             latency: (100_000, 2 * MILLISECOND),
             losses: 0,
             cuts: BTreeSet::new(),
+            redirects: BTreeMap::new(),
             shows_packets: std::env::var_os("JANUS_PACKETS").is_some(),
             held: VecDeque::new(),
             under_way: BTreeMap::new(),

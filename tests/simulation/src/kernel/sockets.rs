@@ -91,6 +91,7 @@ impl Kernel {
     pub fn connect(&mut self, descriptor: c_int, to: SocketAddrV4) -> Result<(), Errno> {
         let port = 20_000 + (self.count() % 20_000) as u16;
         let node = node_at(*to.ip()).unwrap_or(self.current);
+        let node = self.network.redirects.get(&(self.current, node)).copied().unwrap_or(node);
         if node >= self.nodes.len() {
             return Err(Errno::NETUNREACH);
         }

@@ -5,13 +5,16 @@
 //! A fault that the model does not allow yet waits. A process that ends by itself is started again, as a service
 //! manager would do.
 
+mod operator;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
 use metadata::ClusterImage;
 
-use crate::cluster::{Cluster, Layout, id_of};
-use crate::history::{Fault, Kind, Partition, Place, RESTART_PAUSE_MS, Trouble};
+use self::operator::Incident;
+use crate::cluster::{Backup, Cluster, Layout, id_of};
+use crate::history::{Fault, History, Kind, Partition, Place, RESTART_PAUSE_MS, Trouble};
 use crate::judge::{Evidence, now};
 use crate::kernel::{DiskFaults, MILLISECOND, NodeId, SECOND, Time};
 use crate::world::World;
@@ -25,6 +28,7 @@ const SILENCE_MAX: Time = 3_500 * MILLISECOND;
 /// How often a fault that must wait is looked at.
 const RETRY: Time = 100 * MILLISECOND;
 
+#[derive(Default)]
 pub struct Faults {
     /// In the order of their times.
     coming: VecDeque<(Time, Fault)>,
@@ -33,9 +37,9 @@ pub struct Faults {
     stopped: BTreeSet<i32>,
     /// One of `stopped` lost data.
     lossy: bool,
-    /// The epochs of brokers that were stopped. Until such a broker has registered anew, an ISR that still names it
+    /// The incarnations of brokers that were stopped. Until such a broker has registered anew, an ISR that still names it
     /// is not full.
-    old_epochs: BTreeMap<i32, i64>,
+    old_incarnations: BTreeMap<i32, metadata::Uuid>,
     /// Since when something is wrong, or not whole again.
     disturbed_since: Option<Time>,
     /// Since when a fault may have kept a follower from its leader although both run.
@@ -44,23 +48,25 @@ pub struct Faults {
     bad_disks: BTreeSet<i32>,
     /// The fault that began last, and when. None once any fault has ended after that.
     newest: Option<(Trouble, Time)>,
+    /// The feature level of servers that are not upgraded.
+    old_level: Option<i16>,
+    incident: Incident,
 }
 
 impl Faults {
-    pub fn new(faults: &[Fault], began: Time) -> Self {
-        let mut coming: Vec<_> =
-            faults.iter().map(|fault| (began + fault.at_ms * MILLISECOND, fault.clone())).collect();
+    /// `foreign` holds the disks of another cluster, if the history needs them.
+    pub fn new(history: &History, began: Time, foreign: Option<Backup>) -> Self {
+        let mut coming: Vec<_> = history
+            .faults
+            .iter()
+            .map(|fault| (began + fault.at_ms * MILLISECOND, fault.clone()))
+            .collect();
         coming.sort_by_key(|(at, _)| *at);
         Self {
             coming: coming.into(),
-            active: Vec::new(),
-            stopped: BTreeSet::new(),
-            lossy: false,
-            old_epochs: BTreeMap::new(),
-            disturbed_since: None,
-            unheard_since: None,
-            bad_disks: BTreeSet::new(),
-            newest: None,
+            old_level: history.level,
+            incident: Incident::new(history, foreign),
+            ..Self::default()
         }
     }
 
@@ -71,15 +77,18 @@ impl Faults {
     }
 
     pub fn are_over(&self) -> bool {
-        self.coming.is_empty() && self.active.is_empty()
+        self.coming.is_empty() && self.active.is_empty() && !self.incident.is_open()
     }
 
     /// Whether every partition has all its replicas in sync, by brokers that have registered since they stopped.
     pub fn is_whole(&self, image: &ClusterImage, brokers: usize, evidence: &Evidence) -> bool {
+        if self.incident.is_open() {
+            return false;
+        }
         let active = |broker: &metadata::Broker| {
             !broker.fenced
                 && !broker.in_controlled_shutdown
-                && self.old_epochs.get(&broker.id) != Some(&broker.epoch)
+                && self.old_incarnations.get(&broker.id) != Some(&broker.incarnation)
         };
         let counts = |topic: &str| !evidence.beyond_the_model.contains(topic);
         let full =
@@ -94,15 +103,16 @@ impl Faults {
     pub fn advance(&mut self, cluster: &mut Cluster, evidence: &mut Evidence) {
         let now = cluster.world.now();
         if cluster.metadata.with(|image| self.is_whole(image, cluster.layout.brokers, evidence)) {
-            (self.stopped, self.lossy, self.old_epochs) = Default::default();
+            (self.stopped, self.lossy, self.old_incarnations) = Default::default();
             // Who could not even learn of a new topic catches up a moment later.
             let is_calm = evidence.calm_since.is_some_and(|since| now >= since + SECOND);
             self.disturbed_since = self.disturbed_since.filter(|_| !is_calm);
             self.unheard_since = self.unheard_since.filter(|_| !is_calm);
         }
         self.restart(now, cluster, evidence);
-        let due: Vec<_> = self.active.extract_if(.., |(until, _)| *until <= now).collect();
-        for (until, trouble) in due {
+        // One at a time: ending an operator fault looks at the faults that are still active.
+        while let Some(index) = self.active.iter().position(|(until, _)| *until <= now) {
+            let (until, trouble) = self.active.remove(index);
             match self.end(&trouble, cluster) {
                 true => {
                     self.newest = None;
@@ -128,11 +138,12 @@ impl Faults {
                 self.unheard_since.get_or_insert(now);
             }
             self.newest = Some((what.clone(), now));
-            let detail = self.begin(&what, cluster, evidence);
+            let detail = self.begin(&what, now + lasts_ms * MILLISECOND, cluster, evidence);
             evidence.tell("fault", format!("{what}, for {lasts_ms} ms{detail}"));
             self.active.push((now + lasts_ms * MILLISECOND, what));
         }
-        match self.active.is_empty() {
+        self.advance_incident(cluster, evidence);
+        match self.active.is_empty() && !self.incident.is_open() {
             true => drop(evidence.calm_since.get_or_insert(now)),
             false => evidence.calm_since = None,
         }
@@ -148,7 +159,7 @@ impl Faults {
 
     /// The newest fault and when it began, if that is longer ago than `time` and no fault has ended since.
     pub fn newest_for(&self, time: Time) -> Option<(&Trouble, Time)> {
-        let (trouble, since) = self.newest.as_ref()?;
+        let (trouble, since) = self.newest.as_ref().filter(|_| !self.incident.is_open())?;
         (now() > since + time).then_some((trouble, *since))
     }
 
@@ -163,13 +174,20 @@ impl Faults {
         let within_the_model = match trouble {
             Trouble::PowerCut(Place::Broker(_)) | Trouble::Damage { .. } => self.stopped.is_empty(),
             Trouble::Kill(Place::Broker(_)) => !self.lossy,
+            Trouble::Operator(fault) => return self.allows_operator_fault(*fault),
             _ => true,
         };
         within_the_model && !self.active.iter().any(meets)
     }
 
     /// Returns details for the story.
-    fn begin(&mut self, what: &Trouble, cluster: &mut Cluster, evidence: &mut Evidence) -> String {
+    fn begin(
+        &mut self,
+        what: &Trouble,
+        until: Time,
+        cluster: &mut Cluster,
+        evidence: &mut Evidence,
+    ) -> String {
         let layout = cluster.layout.clone();
         let place = |place: &Place| node_of(*place, &layout);
         match what {
@@ -207,13 +225,21 @@ impl Faults {
                 if is_only_one {
                     evidence.beyond_the_model.insert(of.topic.clone());
                 }
-                let directory = cluster.data(node).join(of.directory());
+                let directory = cluster.replica(node, of);
                 return match damage(&mut cluster.world, &directory) {
                     Some(damaged) => format!("; {damaged}"),
                     None => "; no data to corrupt".into(),
                 };
             }
-            Trouble::Terminate(at) => {
+            Trouble::Operator(fault) => {
+                if let Err(reason) = self.begin_operator_fault(*fault, until, cluster, evidence) {
+                    return format!("; skipped: {reason}");
+                }
+            }
+            Trouble::SwapAddresses(one, other) => {
+                cluster.world.swap_addresses(0..layout.client_node(), place(one), place(other));
+            }
+            Trouble::Terminate(at) | Trouble::Upgrade(at) | Trouble::Downgrade(at) => {
                 let node = place(at);
                 self.stops(node, cluster);
                 cluster.terminate(node);
@@ -253,7 +279,7 @@ impl Faults {
                 cluster.world.set_disk_faults(place(of), faults);
             }
             Trouble::Unreadable { of, on } => {
-                let unreadable = Some(cluster.data(place(on)).join(of.directory()));
+                let unreadable = Some(cluster.replica(place(on), of));
                 let faults = DiskFaults { unreadable, ..DiskFaults::default() };
                 self.bad_disks.insert(id_of(place(on)));
                 cluster.world.set_disk_faults(place(on), faults);
@@ -270,13 +296,24 @@ impl Faults {
             Trouble::Kill(at)
             | Trouble::PowerCut(at)
             | Trouble::Terminate(at)
+            | Trouble::Upgrade(at)
+            | Trouble::Downgrade(at)
             | Trouble::Damage { on: at, .. } => {
                 let node = place(at);
                 if cluster.world.runs(node) {
                     return false;
                 }
+                match what {
+                    Trouble::Upgrade(_) => drop(cluster.caps.remove(&node)),
+                    Trouble::Downgrade(_) => {
+                        cluster.caps.extend(self.old_level.map(|it| (node, it)))
+                    }
+                    _ => {}
+                }
                 cluster.start(node);
             }
+            Trouble::Operator(fault) => self.end_operator_fault(*fault, cluster),
+            Trouble::SwapAddresses(..) => cluster.world.restore_addresses(),
             Trouble::Freeze(at) => cluster.freeze(place(at), false),
             Trouble::Cut { .. } | Trouble::Isolate { .. } => cluster.world.heal(),
             Trouble::Losses { .. } => cluster.world.lose_packets(0),
@@ -292,25 +329,31 @@ impl Faults {
         true
     }
 
-    /// Notes the epoch of a broker that stops: until it has registered again, an ISR that names it is not full.
+    /// Notes the incarnation of a broker that stops: until it has registered again, an ISR that names it is not full.
     fn stops(&mut self, node: NodeId, cluster: &Cluster) {
         if cluster.layout.broker_nodes().contains(&node) {
             let id = id_of(node);
-            let epoch = cluster.metadata.with(|image| image.brokers.get(&id).map(|it| it.epoch));
+            let incarnation =
+                cluster.metadata.with(|image| image.brokers.get(&id).map(|it| it.incarnation));
             self.stopped.insert(id);
-            self.old_epochs.extend(epoch.map(|epoch| (id, epoch)));
+            self.old_incarnations.extend(incarnation.map(|it| (id, it)));
         }
     }
 
     /// Has processes started again that ended and should not have.
-    fn restart(&mut self, now: Time, cluster: &Cluster, evidence: &mut Evidence) {
+    fn restart(&mut self, now: Time, cluster: &mut Cluster, evidence: &mut Evidence) {
         let brokers = (1..=cluster.layout.brokers).map(Place::Broker);
         for place in brokers.chain((1..=cluster.layout.controllers).map(Place::Controller)) {
             let node = node_of(place, &cluster.layout);
             let at = |trouble| process_of(trouble).map(|it| node_of(it, &cluster.layout));
             let meant = self.active.iter().any(|(_, it)| at(it) == Some(node));
+            if cluster.is_outdated(node) && !meant {
+                // The level was finalized between its rollback and its registration.
+                cluster.kill(node);
+            }
             if !cluster.world.runs(node) && !meant {
                 evidence.tell("fault", format!("{place} exited"));
+                self.incident.exited(node, cluster, evidence);
                 self.stops(node, cluster);
                 self.active.push((now + RESTART_PAUSE_MS * MILLISECOND, Trouble::Kill(place)));
             }
@@ -324,6 +367,8 @@ fn process_of(trouble: &Trouble) -> Option<Place> {
         Trouble::Kill(place)
         | Trouble::PowerCut(place)
         | Trouble::Terminate(place)
+        | Trouble::Upgrade(place)
+        | Trouble::Downgrade(place)
         | Trouble::Damage { on: place, .. }
         | Trouble::Freeze(place) => Some(*place),
         _ => None,
@@ -339,6 +384,7 @@ fn silences(trouble: &Trouble) -> bool {
             | Trouble::Losses { .. }
             | Trouble::Delays { .. }
             | Trouble::Freeze(_)
+            | Trouble::SwapAddresses(..)
             | Trouble::SlowDisk { .. }
     )
 }
@@ -347,6 +393,7 @@ fn silences(trouble: &Trouble) -> bool {
 fn subject_of(trouble: &Trouble, layout: &Layout) -> (&'static str, Option<NodeId>) {
     let (what, place) = match trouble {
         Trouble::Cut { .. } | Trouble::Isolate { .. } => ("links", None),
+        Trouble::SwapAddresses(one, _) => ("addresses", Some(*one)),
         Trouble::Losses { .. } => ("losses", None),
         Trouble::Delays { .. } => ("delays", None),
         Trouble::Clock { of, .. } => ("clock", Some(*of)),
@@ -363,7 +410,9 @@ fn subject_of(trouble: &Trouble, layout: &Layout) -> (&'static str, Option<NodeI
 fn concerns(trouble: &Trouble, layout: &Layout) -> bool {
     let is_there = |place: Place| !matches!(place, Place::Server(_)) || layout.servers > 0;
     match trouble {
-        Trouble::Cut { from, to } => is_there(*from) && is_there(*to),
+        Trouble::Cut { from, to } | Trouble::SwapAddresses(from, to) => {
+            is_there(*from) && is_there(*to)
+        }
         Trouble::Clock { of, .. } => is_there(*of),
         other => process_of(other).is_none_or(is_there),
     }

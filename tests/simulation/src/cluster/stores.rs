@@ -1,7 +1,5 @@
-//! Controllers whose cluster moves between raft and ZooKeeper while it runs.
-//!
-//! They open both kinds of stores as `raft` and `zookeeper` open one. Everything else is production code, also what a
-//! controller remembers of the stores.
+//! Controllers in raft or ZooKeeper mode. They open their stores as the real program does, so they can switch modes and
+//! take part in a recovery.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,44 +19,22 @@ use metadata::{ClusterImage, Store};
 use metadata_raft::{Groups, RaftConfig, RaftStore};
 use tonic::service::Routes;
 
-use super::raft::{Logs, Raft, SNAPSHOT_AFTER_ENTRIES};
+use super::raft::{Logs, SNAPSHOT_AFTER_ENTRIES};
 use super::succession::name_of;
-use super::zookeeper::{SESSION_TIMEOUT_MS, ZooKeeper, connect};
-use super::{ControllerProcess, Coordination, Layout, Metadata, Mode, Site, Stop};
+use super::{ControllerProcess, Coordination, Metadata, Site, Stop, zookeeper};
 use crate::kernel::NodeId;
 
-pub struct Switching {
-    /// In which the cluster is founded.
-    first: Mode,
-    ensemble: ZooKeeper,
-    logs: Logs,
+/// The stored metadata that is not in files. Clones share it.
+#[derive(Clone)]
+pub struct Persistent {
+    pub ensemble: ensemble::Server,
+    pub logs: Logs,
 }
 
-impl Switching {
-    pub fn new(first: Mode, seed: u64) -> Self {
-        Self { first, ensemble: ZooKeeper::new(seed), logs: Logs::default() }
-    }
-}
-
-impl Coordination for Switching {
-    fn servers(&self) -> usize {
-        self.ensemble.servers()
-    }
-
-    fn settings(&self, _layout: &Layout) -> String {
-        format!("zookeeper.session.timeout.ms={SESSION_TIMEOUT_MS}\n")
-    }
-
-    fn first_store(&self, layout: &Layout) -> String {
-        match self.first {
-            Mode::Zookeeper => format!("zookeeper.connect={}\n", connect(layout)),
-            Mode::Raft | Mode::Memory => Raft::default().first_store(layout),
-        }
-    }
-
+impl Coordination for Persistent {
     fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()> {
         if site.layout.server_nodes().contains(&site.node) {
-            return self.ensemble.process(site, stop);
+            return zookeeper::serve(self.ensemble.clone(), site.node, stop).boxed_local();
         }
         self.logs.restart(site.node);
         run(site, self.logs.clone(), stop).boxed_local()
@@ -66,13 +42,13 @@ impl Coordination for Switching {
 }
 
 async fn run(site: Site, logs: Logs, stop: Stop) {
-    let controller = ControllerProcess::bind(&site).await;
-    let id = controller.me.id;
+    let id = super::id_of(site.node);
     // It stays locked until the process ends.
     let directory = match directory::open(&site.folder, id, None) {
         Ok(directory) => Arc::new(directory),
         Err(error) => return tracing::error!("controller {id} ended: {error}"),
     };
+    let controller = ControllerProcess::bind(&site, directory.directory_id).await;
     let server = site.server.as_ref().expect("a controller has a configuration");
     let stores = ControllerStores {
         settings: server.settings.clone(),

@@ -1,0 +1,284 @@
+//! The simulated operator, who follows the runbooks in `docs/operations/recovery.md`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use config::directory::parse_uuid;
+use grpc::auth::Credentials;
+use grpc::change_quorum_request::Change;
+use grpc::client::ControllerClient;
+use grpc::{ChangeQuorumRequest, DescribeQuorumRequest, QuorumMember};
+use kafka::messages::create_topics::CreatableTopic;
+use kafka::messages::delete_topics::DeleteTopicState;
+use kafka::messages::metadata::MetadataRequestTopic;
+use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest};
+use metadata::switch::Hint;
+use metadata::{ClusterImage, Coordination, Position, Uuid};
+use recovery::{Export, Options};
+use strays::{ExistingTopic, Report, RestoreOptions, Selection, StraysRequest};
+use tokio::time::{sleep, timeout};
+
+use super::Client;
+use super::switching::find_active;
+use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
+use crate::cluster::CLUSTER_ID;
+use crate::judge::{deficits, now};
+
+/// The pause before each round of checks and repairs.
+const INTERVAL: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(10);
+const BROKERS: [i32; 3] = [1, 2, 3];
+
+/// What the operator knows about an incident. If nothing was lost, the cluster must recover without a command.
+#[derive(Clone, Default)]
+pub struct Runbook {
+    pub metadata_lost: bool,
+    pub broker_disk_lost: bool,
+    /// Runs `janus mode recover` once and does not verify the result.
+    pub recover_only: bool,
+    /// For `janus mode recover --from`.
+    pub export: Option<(Position, ClusterImage)>,
+}
+
+/// Only ever printed.
+type Problem = Box<dyn std::error::Error>;
+
+/// Accepts the loss of a disk, but not the loss of a broker that is merely down.
+struct Confirmation {
+    accepts_loss: bool,
+}
+
+impl recovery::Operator for Confirmation {
+    fn confirm(&mut self, plan: &recovery::Plan) -> bool {
+        !self.accepts_loss || plan.silent_brokers.is_empty() && !plan.replaces_store
+    }
+}
+
+impl Client {
+    /// Returns when the cluster is healthy.
+    pub async fn follow(&mut self, runbook: Runbook, controllers: Vec<(i32, String)>) {
+        let cluster = recovery::Cluster {
+            cluster_id: CLUSTER_ID.into(),
+            credentials: Credentials::none(),
+            controllers: controllers.into_iter().collect(),
+        };
+        if runbook.recover_only {
+            let export = runbook.export.map(|(position, image)| Export {
+                name: "export".into(),
+                position,
+                image,
+            });
+            if let Err(error) =
+                self.recover(&cluster, &Options { export, ..Options::default() }).await
+            {
+                self.tell(error.to_string());
+            }
+            return;
+        }
+        loop {
+            sleep(INTERVAL).await;
+            match self.repair(&runbook, &cluster).await {
+                Ok(()) => return self.tell("the cluster is healthy"),
+                Err(problem) => self.tell(problem.to_string()),
+            }
+        }
+    }
+
+    /// One pass through the runbooks. Returns the first problem that remains.
+    async fn repair(
+        &mut self,
+        runbook: &Runbook,
+        cluster: &recovery::Cluster,
+    ) -> Result<(), Problem> {
+        if runbook.metadata_lost {
+            self.recover(cluster, &Options::default()).await?;
+            repair_voters(cluster, &self.metadata.directory_ids()).await?;
+            self.repeat_deletions().await?;
+        }
+        active_controller(cluster).await?;
+        self.probe()
+            .await
+            .map_err(|error| format!("a new topic does not reach every broker: {error}"))?;
+        let mut reports = BTreeMap::new();
+        for broker in BROKERS {
+            reports.insert(broker, self.wire.ask(broker, &StraysRequest::List, 0).await?.report);
+        }
+        if runbook.metadata_lost {
+            self.restore_topics(&reports).await?;
+        }
+        if runbook.broker_disk_lost {
+            self.elect_surviving_replicas(cluster, &reports).await?;
+        }
+        Ok(self.verify_replicas()?)
+    }
+
+    /// `janus mode recover`.
+    async fn recover(&self, cluster: &recovery::Cluster, options: &Options) -> Result<(), Problem> {
+        match recovery::recover(cluster, options, &mut Confirmation { accepts_loss: options.accept_data_loss }).await {
+            Ok(report) => self.tell(format!(
+                "janus mode recover: {} from {}, generation {}, {} topics restored, {} partitions waiting",
+                report.result, report.from, report.generation, report.restored_topics.len(), report.waiting.len()
+            )),
+            Err(recovery::Error::NothingLost { .. }) => {}
+            Err(error) => return Err(format!("janus mode recover: {error}").into()),
+        }
+        Ok(())
+    }
+
+    /// Deletes the topics that a recovery from an older copy brought back.
+    async fn repeat_deletions(&mut self) -> Result<(), Problem> {
+        let image = self.metadata.image();
+        let Some(topic) = image.topics.values().find(|it| self.metadata.was_deleted(it.id)) else {
+            return Ok(());
+        };
+        self.evidence.borrow_mut().asks_to_delete(&topic.name, Some(topic.id));
+        let topics = vec![DeleteTopicState { name: None, topic_id: topic.id }];
+        let request =
+            DeleteTopicsRequest { topics, timeout_ms: SERVER_TIMEOUT_MS, ..Default::default() };
+        self.wire.ask_any(&request, 6).await?;
+        Err(format!("the deletion of topic {} had to be repeated", topic.name).into())
+    }
+
+    /// `janus strays restore` for a topic that has records and is missing from the metadata.
+    async fn restore_topics(&mut self, reports: &BTreeMap<i32, Report>) -> Result<(), Problem> {
+        let image = self.metadata.image();
+        let is_missing =
+            |id| !image.topic_names.contains_key(&id) && !self.metadata.was_deleted(id);
+        let mut strays = reports.values().flat_map(|it| &it.strays).filter(|it| it.end_offset > 0);
+        let Some(stray) = strays.find(|it| it.topic_id.is_some_and(is_missing)) else {
+            return Ok(());
+        };
+        let rename =
+            image.topics.contains_key(&*stray.topic).then(|| format!("restored-{}", now()));
+        self.restore(
+            reports,
+            stray.topic_id,
+            RestoreOptions { rename, allow_missing: true, ..Default::default() },
+        )
+        .await?;
+        Err(format!("topic {} had to be restored from strays", stray.topic).into())
+    }
+
+    /// Continues from the other replicas where the leader lost its log, or the end of it.
+    async fn elect_surviving_replicas(
+        &mut self,
+        cluster: &recovery::Cluster,
+        reports: &BTreeMap<i32, Report>,
+    ) -> Result<(), Problem> {
+        let halted: BTreeSet<Uuid> =
+            reports.values().flat_map(|it| &it.halted).map(|it| it.topic_id).collect();
+        for topic_id in halted {
+            self.restore(
+                reports,
+                Some(topic_id),
+                RestoreOptions { replace: true, ..Default::default() },
+            )
+            .await?;
+        }
+        if reports.values().any(|it| !it.offline.is_empty()) {
+            self.recover(cluster, &Options { accept_data_loss: true, ..Options::default() })
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// `janus strays restore`.
+    async fn restore(
+        &mut self,
+        reports: &BTreeMap<i32, Report>,
+        topic_id: Option<Uuid>,
+        options: RestoreOptions,
+    ) -> Result<(), Problem> {
+        let image = self.metadata.image();
+        let topics = image.topics.values().map(|it| ExistingTopic {
+            name: it.name.to_string(),
+            id: it.id,
+            partitions: it.partitions,
+        });
+        let selection = Selection { topic_id, ..Selection::default() };
+        let plan =
+            strays::plan_restore(reports, &selection, &topics.collect::<Vec<_>>(), &options)?;
+        self.tell(format!(
+            "janus strays restore {}{}",
+            plan.topic,
+            if options.replace { " --replace" } else { "" }
+        ));
+        for (broker, request) in plan.requests() {
+            if let Some(error) = self.wire.ask(*broker, request, 0).await?.error {
+                return Err(error.into());
+            }
+        }
+        Ok(())
+    }
+
+    fn verify_replicas(&self) -> Result<(), String> {
+        let mut image = self.metadata.image();
+        for topic in &self.evidence.borrow().beyond_the_model {
+            image.apply(&metadata::Record::TopicRemoved(topic.as_str().into()));
+        }
+        deficits(&image, BROKERS.len()).into_iter().next().map_or(Ok(()), Err)
+    }
+
+    /// A restored store can look healthy although no broker follows it. A new topic shows that all of them do.
+    async fn probe(&mut self) -> Result<(), Failure> {
+        let name = format!("probe-{}", now());
+        let topic = CreatableTopic {
+            name: name.as_str().into(),
+            num_partitions: 1,
+            replication_factor: 3,
+            ..Default::default()
+        };
+        let request = CreateTopicsRequest {
+            topics: vec![topic],
+            timeout_ms: SERVER_TIMEOUT_MS,
+            validate_only: false,
+        };
+        let response = self.wire.ask_any(&request, 5).await?;
+        accept(response.topics.first().map_or(-1, |it| it.error_code))?;
+        sleep(super::PAUSE).await;
+        let topic = MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
+        let request = MetadataRequest {
+            topics: Some(vec![topic]),
+            allow_auto_topic_creation: false,
+            ..Default::default()
+        };
+        for broker in BROKERS {
+            let response = self.wire.ask(broker, &request, 12).await?;
+            accept(response.topics.first().map_or(-1, |it| it.error_code))?;
+        }
+        Ok(())
+    }
+}
+
+/// `janus quorum add` or `janus quorum replace` for every controller whose current disk has no vote.
+async fn repair_voters(
+    cluster: &recovery::Cluster,
+    directory_ids: &BTreeMap<i32, Uuid>,
+) -> Result<(), Problem> {
+    let (mut active, hint) = active_controller(cluster).await?;
+    if hint.home.mode() != Coordination::Raft {
+        return Ok(());
+    }
+    let request = DescribeQuorumRequest { cluster_id: CLUSTER_ID.into(), ..Default::default() };
+    let members = timeout(TIMEOUT, active.describe_quorum(request)).await??.into_inner().members;
+    let is_current =
+        |it: &QuorumMember| parse_uuid(&it.directory_id).as_ref() == directory_ids.get(&it.id);
+    for id in cluster.controllers.keys() {
+        if !members.iter().any(|it| it.id == *id && it.voter && is_current(it)) {
+            recovery::add_voter(cluster, *id).await?;
+        }
+    }
+    for old in members.into_iter().filter(|it| !is_current(it)) {
+        let change = Some(Change::RemoveDirectoryId(old.directory_id));
+        let request = ChangeQuorumRequest { cluster_id: CLUSTER_ID.into(), id: old.id, change };
+        timeout(TIMEOUT, active.change_quorum(request)).await??;
+    }
+    Ok(())
+}
+
+async fn active_controller(
+    cluster: &recovery::Cluster,
+) -> Result<(ControllerClient, Hint), Problem> {
+    let endpoints: Vec<String> = cluster.controllers.values().cloned().collect();
+    Ok(find_active(&endpoints).await.ok_or("no controller is active")?)
+}

@@ -1,0 +1,117 @@
+//! The servers' disks as an operator handles them: formatted, backed up, restored and corrupted.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use config::directory::{self, ClusterId};
+use ensemble::Ensemble;
+use metadata::Uuid;
+use metadata_raft::memory::MemoryDisk;
+
+use super::{CLUSTER_ID, Cluster, Mode, id_of, zookeeper};
+use crate::history::Partition;
+use crate::kernel::NodeId;
+
+const IN_MEMORY: &str = "simulated disks are in memory";
+
+/// A snapshot of every disk at one instant.
+pub struct Backup {
+    /// Of brokers and controllers, by node.
+    disks: Vec<Disk>,
+    ensemble: Ensemble,
+}
+
+struct Disk {
+    /// Directories have no contents, and sort before their entries.
+    files: BTreeMap<PathBuf, Option<Vec<u8>>>,
+    raft_logs: BTreeMap<Uuid, MemoryDisk>,
+}
+
+impl Cluster {
+    /// All data directories of a broker or controller, configured or not.
+    pub fn directories(&self, node: NodeId) -> Vec<PathBuf> {
+        let has_second = self.two_log_directories && self.layout.broker_nodes().contains(&node);
+        let second = has_second.then(|| self.data(node).with_extension("second"));
+        [self.data(node)].into_iter().chain(second).collect()
+    }
+
+    /// The directory of a broker's replica, which may not exist.
+    pub fn replica(&self, node: NodeId, of: &Partition) -> PathBuf {
+        let mut candidates = self.directories(node).into_iter().map(|it| it.join(of.directory()));
+        candidates.find(|it| it.is_dir()).unwrap_or_else(|| self.data(node).join(of.directory()))
+    }
+
+    /// The chroot that holds the metadata. None: the cluster is not in ZooKeeper mode.
+    pub fn chroot(&self) -> Option<String> {
+        let Some(mode) = self.metadata.with(|image| image.mode.clone()) else {
+            return (self.first_mode == Mode::Zookeeper).then(|| zookeeper::CHROOT.to_owned());
+        };
+        let connect = mode.serves.zookeeper_connect();
+        connect.find('/').map(|start| connect[start..].to_owned())
+    }
+
+    pub fn backup(&self) -> Backup {
+        let disk = |node| {
+            let mut files = BTreeMap::new();
+            self.directories(node).iter().for_each(|it| read_tree(it, &mut files));
+            Disk { files, raft_logs: self.persistent.logs.backup(node) }
+        };
+        let disks = (0..self.layout.server_nodes().start).map(disk).collect();
+        Backup { disks, ensemble: self.persistent.ensemble.backup() }
+    }
+
+    /// Gives a stopped server a newly formatted disk. ZooKeeper servers share their data.
+    pub fn wipe(&self, node: NodeId) {
+        if self.layout.server_nodes().contains(&node) {
+            return self.persistent.ensemble.restore(Ensemble::new(zookeeper::TICK_MS));
+        }
+        self.remove_files(node);
+        self.persistent.logs.restore(node, &BTreeMap::new());
+        let cluster_id = ClusterId::parse(CLUSTER_ID).expect("a valid id");
+        for path in self.directories(node) {
+            directory::format(&path, cluster_id, id_of(node), Uuid::new_v4()).expect(IN_MEMORY);
+        }
+    }
+
+    /// Replaces the disk of a stopped server with its copy in `backup`.
+    pub fn restore(&self, node: NodeId, backup: &Backup) {
+        if self.layout.server_nodes().contains(&node) {
+            return self.persistent.ensemble.restore(backup.ensemble.clone());
+        }
+        self.remove_files(node);
+        self.restore_raft_logs(node, backup);
+        for (path, contents) in &backup.disks[node].files {
+            match contents {
+                Some(bytes) => fs::write(path, bytes).expect(IN_MEMORY),
+                None => fs::create_dir(path).expect(IN_MEMORY),
+            }
+        }
+    }
+
+    /// Rolls back only the raft logs of a stopped controller, as a write-ahead log does whose replay ends early.
+    pub fn restore_raft_logs(&self, node: NodeId, backup: &Backup) {
+        self.persistent.logs.restore(node, &backup.disks[node].raft_logs);
+    }
+
+    pub fn delete_znodes(&self, path: &str) {
+        self.persistent.ensemble.delete_all(path);
+    }
+
+    fn remove_files(&self, node: NodeId) {
+        for path in self.directories(node).iter().filter(|it| it.exists()) {
+            fs::remove_dir_all(path).expect(IN_MEMORY);
+        }
+    }
+}
+
+fn read_tree(path: &Path, files: &mut BTreeMap<PathBuf, Option<Vec<u8>>>) {
+    if path.is_file() {
+        files.insert(path.to_owned(), Some(fs::read(path).expect(IN_MEMORY)));
+        return;
+    }
+    files.insert(path.to_owned(), None);
+    for entry in fs::read_dir(path).expect(IN_MEMORY) {
+        read_tree(&entry.expect(IN_MEMORY).path(), files);
+    }
+}

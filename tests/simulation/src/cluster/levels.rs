@@ -1,0 +1,55 @@
+//! Checks that a server capped at an older feature level is never sent anything newer.
+//!
+//! A capped server is the current code and would decode every record, so the checks look at what is committed.
+
+use std::collections::BTreeMap;
+
+use metadata::features::{LATEST, Level};
+use metadata::{ClusterImage, Record, Uuid};
+
+#[derive(Default)]
+pub struct Levels {
+    /// The cap of each server's latest process, by node id.
+    running: BTreeMap<i32, Level>,
+    /// The cap of each process that has registered, by incarnation.
+    registered: BTreeMap<Uuid, Level>,
+}
+
+impl Levels {
+    pub fn started(&mut self, id: i32, cap: Level) {
+        self.running.insert(id, cap);
+    }
+
+    /// Checks a commit of `records` that led from level `before` to `image`.
+    pub fn check(
+        &mut self,
+        before: Level,
+        records: &[Record],
+        image: &ClusterImage,
+    ) -> Result<(), String> {
+        let level = image.level();
+        if level < before {
+            return Err(format!("the feature level decreased from {before} to {level}"));
+        }
+        for record in records {
+            if record.level() > level {
+                return Err(format!(
+                    "a record of level {} was committed at level {level}",
+                    record.level()
+                ));
+            }
+            if let Record::Broker(broker) = record {
+                let cap = self.running.get(&broker.id).copied().unwrap_or(LATEST);
+                self.registered.entry(broker.incarnation).or_insert(cap);
+            }
+        }
+        let is_old = |incarnation| self.registered.get(incarnation).is_some_and(|cap| *cap < level);
+        match image.brokers.values().find(|it| is_old(&it.incarnation)) {
+            Some(old) => Err(format!(
+                "level {level} is finalized, but registered broker {} does not support it",
+                old.id
+            )),
+            None => Ok(()),
+        }
+    }
+}

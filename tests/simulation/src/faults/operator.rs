@@ -1,0 +1,303 @@
+//! Injects operator faults, and decides when the simulated operator follows the runbook.
+//!
+//! An operator fault opens an incident. The runbook starts once no fault is active, and its completion closes the
+//! incident. Clients continue throughout, but the cluster does not have to be available until then.
+
+use std::collections::BTreeSet;
+
+use metadata::{ClusterImage, Position};
+
+use super::{Faults, node_of, process_of};
+use crate::client::Runbook;
+use crate::cluster::{Backup, Cluster, Mode, id_of};
+use crate::history::{Contents, Disks, History, OperatorFault, Place, Trouble};
+use crate::judge::{Evidence, now};
+use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
+
+/// How long a server is down when the operator restarts it.
+const RESTART: Time = 100 * MILLISECOND;
+/// How long the runbook may take while no fault is active.
+const RUNBOOK_TIMEOUT: Time = 120 * SECOND;
+
+/// Why a fault does not apply to this cluster.
+type Skipped = &'static str;
+
+#[derive(Default)]
+pub(super) struct Incident {
+    stage: Stage,
+    /// What the operator knows about the incident.
+    runbook: Runbook,
+    /// A run that the player has yet to start.
+    due: Option<Runbook>,
+    last_fault: Time,
+    backup: Option<Backup>,
+    export: Option<(Position, ClusterImage)>,
+    foreign: Option<Backup>,
+    /// The servers of the active temporary fault, and the data that they get back when it ends.
+    displaced: Option<(Vec<Place>, Option<Backup>)>,
+    /// Controllers with a corrupt raft log.
+    corrupt: BTreeSet<NodeId>,
+    last_topic: Option<String>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Stage {
+    #[default]
+    Closed,
+    Open,
+    Repairing,
+}
+
+impl Incident {
+    pub(super) fn new(history: &History, foreign: Option<Backup>) -> Self {
+        let last_topic = history.topics.last().map(|it| it.name.clone());
+        Self { foreign, last_topic, ..Self::default() }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.stage != Stage::Closed
+    }
+
+    /// A controller that rejects its corrupt log gets a new disk, as its error message advises.
+    pub(super) fn exited(&mut self, node: NodeId, cluster: &Cluster, evidence: &mut Evidence) {
+        if self.corrupt.remove(&node) {
+            evidence.tell("operator", format!("formatted a new disk for node {}", id_of(node)));
+            cluster.wipe(node);
+        }
+    }
+}
+
+impl Faults {
+    /// The commands that the operator starts now, if any.
+    pub fn take_runbook(&mut self) -> Option<Runbook> {
+        self.incident.due.take()
+    }
+
+    pub(super) fn advance_incident(&mut self, cluster: &Cluster, evidence: &mut Evidence) {
+        let incident = &mut self.incident;
+        let is_busy = incident.due.is_some() || cluster.world.runs(cluster.layout.operator_node());
+        if !self.active.is_empty() {
+            incident.last_fault = now();
+        }
+        match incident.stage {
+            Stage::Closed => {}
+            Stage::Open if self.active.is_empty() && !is_busy => {
+                incident.stage = Stage::Repairing;
+                incident.due = Some(std::mem::take(&mut incident.runbook));
+            }
+            Stage::Repairing if !is_busy => {
+                incident.stage = Stage::Closed;
+                cluster.metadata.set_tampered(false);
+            }
+            _ if now() > incident.last_fault + RUNBOOK_TIMEOUT => {
+                let what = format!(
+                    "the runbook did not restore the cluster within {} s",
+                    RUNBOOK_TIMEOUT / SECOND
+                );
+                evidence.object("runbook", "operator", what);
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn allows_operator_fault(&self, fault: OperatorFault) -> bool {
+        let is_displaced = self
+            .active
+            .iter()
+            .any(|(_, it)| matches!(it, Trouble::Operator(it) if is_temporary(*it)));
+        // One broker at a time loses data, so every committed record has a copy on another one.
+        let is_second_loss = self.lossy && broker_of(fault).is_some();
+        !is_displaced && !is_second_loss && self.incident.stage != Stage::Repairing
+    }
+
+    pub(super) fn begin_operator_fault(
+        &mut self,
+        fault: OperatorFault,
+        until: Time,
+        cluster: &mut Cluster,
+        evidence: &mut Evidence,
+    ) -> Result<(), Skipped> {
+        if fault == OperatorFault::Backup {
+            self.incident.backup = Some(cluster.backup());
+            self.incident.export = Some(cluster.metadata.export());
+            return Ok(());
+        }
+        let broker = broker_of(fault).map(|it| id_of(node_of(it, &cluster.layout)));
+        let is_permanent = !is_temporary(fault);
+        if cluster.first_mode == Mode::Memory && (is_permanent || broker.is_none()) {
+            return Err("memory mode has no persistent store and no recovery");
+        }
+        let has_only_replica = |id| {
+            cluster.metadata.with(|image| image.partitions.values().any(|it| *it.replicas == [id]))
+        };
+        if is_permanent && broker.is_some_and(has_only_replica) {
+            return Err("a partition has no other replica");
+        }
+        self.inject(fault, until, cluster)?;
+        self.incident.stage = Stage::Open;
+        let runbook = &mut self.incident.runbook;
+        match broker {
+            Some(broker) => {
+                self.lossy = true;
+                self.bad_disks.insert(broker);
+                runbook.broker_disk_lost |= is_permanent;
+            }
+            None => {
+                cluster.metadata.set_tampered(true);
+                runbook.metadata_lost |= is_permanent;
+                evidence.metadata_lost |= is_permanent;
+            }
+        }
+        Ok(())
+    }
+
+    fn inject(
+        &mut self,
+        fault: OperatorFault,
+        until: Time,
+        cluster: &mut Cluster,
+    ) -> Result<(), Skipped> {
+        let soon = now() + RESTART;
+        let never_switched = cluster.metadata.with(|image| image.mode.is_none());
+        match fault {
+            OperatorFault::Backup => {}
+            OperatorFault::Replace { disks, with } => {
+                self.replace(&servers_of(disks, cluster)?, with, until, cluster)?;
+            }
+            OperatorFault::Exchange { disks, with } => {
+                let (servers, own) = (servers_of(disks, cluster)?, cluster.backup());
+                self.replace(&servers, with, soon, cluster)?;
+                self.incident.displaced = Some((servers, Some(own)));
+            }
+            OperatorFault::WrongChroot
+                if cluster.first_mode == Mode::Zookeeper && never_switched =>
+            {
+                let controllers = servers_of(Disks::Controllers, cluster)?;
+                self.kill_until(&controllers, soon, cluster);
+                cluster.wrong_chroot = true;
+                self.incident.displaced = Some((controllers, None));
+            }
+            OperatorFault::WrongChroot => {
+                let fault = OperatorFault::Exchange { disks: Disks::Store, with: Contents::Empty };
+                self.inject(fault, until, cluster)?;
+            }
+            OperatorFault::CorruptLog(controller) => {
+                let node = node_of(controller, &cluster.layout);
+                self.kill_until(&[controller], until, cluster);
+                cluster.restore_raft_logs(
+                    node,
+                    self.incident.backup.as_ref().ok_or("there is no backup")?,
+                );
+                self.incident.corrupt.insert(node);
+            }
+            OperatorFault::DeleteZnodes => {
+                let chroot = cluster.chroot().ok_or("the cluster is in raft mode")?;
+                let topic = self.incident.last_topic.as_ref().ok_or("there is no topic")?;
+                cluster.delete_znodes(&format!("{chroot}/brokers/topics/{topic}"));
+                // Only a controller that loads the tree sees the edit.
+                self.kill_until(&servers_of(Disks::Controllers, cluster)?, soon, cluster);
+            }
+            OperatorFault::MissingDirectory { number, on } => {
+                self.kill_until(&[on], soon, cluster);
+                let mut directories = cluster.directories(node_of(on, &cluster.layout));
+                cluster.missing_directory = Some(directories.swap_remove(number - 1));
+                self.incident.displaced = Some((vec![on], None));
+            }
+            OperatorFault::Recover => {
+                if !self.incident.runbook.metadata_lost {
+                    return Err("no metadata is lost");
+                }
+                let export = self.incident.export.clone();
+                self.incident.due =
+                    Some(Runbook { recover_only: true, export, ..Runbook::default() });
+            }
+        }
+        Ok(())
+    }
+
+    /// Undoes a temporary fault and restarts its servers.
+    pub(super) fn end_operator_fault(&mut self, fault: OperatorFault, cluster: &mut Cluster) {
+        let Some((servers, own)) = self.incident.displaced.take_if(|_| is_temporary(fault)) else {
+            return;
+        };
+        self.kill_until(&servers, now() + RESTART, cluster);
+        (cluster.wrong_chroot, cluster.missing_directory) = (false, None);
+        if let Some(own) = own {
+            servers.iter().for_each(|it| cluster.restore(node_of(*it, &cluster.layout), &own));
+        }
+    }
+
+    fn replace(
+        &mut self,
+        servers: &[Place],
+        with: Contents,
+        until: Time,
+        cluster: &mut Cluster,
+    ) -> Result<(), Skipped> {
+        self.kill_until(servers, until, cluster);
+        let source = match with {
+            Contents::Empty => None,
+            Contents::Backup => Some(self.incident.backup.as_ref().ok_or("there is no backup")?),
+            Contents::Foreign => self.incident.foreign.as_ref(),
+        };
+        for node in servers.iter().map(|it| node_of(*it, &cluster.layout)) {
+            match source {
+                Some(backup) => cluster.restore(node, backup),
+                None => cluster.wipe(node),
+            }
+        }
+        Ok(())
+    }
+
+    /// Kills servers and keeps them down until `until`, or until an active fault of theirs ends if that is later.
+    fn kill_until(&mut self, servers: &[Place], until: Time, cluster: &mut Cluster) {
+        for server in servers {
+            let node = node_of(*server, &cluster.layout);
+            self.stops(node, cluster);
+            cluster.kill(node);
+            let affects = |fault: &Trouble| {
+                process_of(fault).is_some_and(|it| node_of(it, &cluster.layout) == node)
+            };
+            self.active.retain(|(_, it)| !(affects(it) && matches!(it, Trouble::Freeze(_))));
+            match self.active.iter_mut().find(|(_, it)| affects(it)) {
+                Some((end, _)) => *end = until.max(*end),
+                None => self.active.push((until, Trouble::Kill(*server))),
+            }
+        }
+    }
+}
+
+/// Whether all data is back in place when the fault ends.
+fn is_temporary(fault: OperatorFault) -> bool {
+    matches!(
+        fault,
+        OperatorFault::Exchange { .. }
+            | OperatorFault::WrongChroot
+            | OperatorFault::MissingDirectory { .. }
+    )
+}
+
+/// The broker whose data a fault affects. None: it affects the metadata.
+fn broker_of(fault: OperatorFault) -> Option<Place> {
+    match fault {
+        OperatorFault::Replace { disks: Disks::Of(on), .. }
+        | OperatorFault::Exchange { disks: Disks::Of(on), .. }
+        | OperatorFault::MissingDirectory { on, .. } => {
+            matches!(on, Place::Broker(_)).then_some(on)
+        }
+        _ => None,
+    }
+}
+
+fn servers_of(disks: Disks, cluster: &Cluster) -> Result<Vec<Place>, Skipped> {
+    let layout = &cluster.layout;
+    match disks {
+        Disks::Of(server) => Ok(vec![server]),
+        Disks::Store if cluster.chroot().is_some() => servers_of(Disks::Ensemble, cluster),
+        Disks::Store | Disks::Controllers => {
+            Ok((1..=layout.controllers).map(Place::Controller).collect())
+        }
+        Disks::Ensemble if layout.servers == 0 => Err("there is no ensemble"),
+        Disks::Ensemble => Ok((1..=layout.servers).map(Place::Server).collect()),
+    }
+}

@@ -1,0 +1,221 @@
+//! Generates operator faults.
+//!
+//! Stale data only does harm if something changed after it was copied. So every incident has the same outline: a backup,
+//! then changes (new records, a smaller ISR, a new topic), then the fault, often with restarts around it.
+
+use super::generate::Draw;
+use super::situations::{add_client, add_fault, once, step, wait};
+use super::{
+    Contents, Disks, History, Operation, OperatorFault, Partition, Place, Producer, Topic, Trouble,
+};
+
+const TOPIC: &str = "o";
+/// Does not exist at the time of the backup.
+const NEW_TOPIC: &str = "n";
+const CONTENTS: [Contents; 5] =
+    [Contents::Empty, Contents::Empty, Contents::Backup, Contents::Backup, Contents::Foreign];
+
+struct Incident<'a> {
+    draw: &'a mut Draw,
+    history: &'a mut History,
+    backup_ms: u64,
+    at_ms: u64,
+    lasts_ms: u64,
+    /// In random order.
+    brokers: Vec<Place>,
+}
+
+/// Adds one incident to a history.
+pub(super) fn add(draw: &mut Draw, history: &mut History) {
+    let backup_ms = draw.between(200, 2_000);
+    let at_ms = backup_ms + draw.between(500, 1_500);
+    let lasts_ms = draw.between(200, 2_500);
+    let brokers = draw.some_of(&[1, 2, 3].map(Place::Broker), 3);
+    let mut incident = Incident { draw, history, backup_ms, at_ms, lasts_ms, brokers };
+    incident.add_clients();
+    incident.fault(backup_ms, 0, OperatorFault::Backup);
+    match incident.draw.below(12) {
+        0..3 => incident.replace_store(),
+        3..5 => incident.exchange_store(),
+        5 => incident.corrupt_store(),
+        6..8 => incident.lose_controllers(),
+        8..11 => incident.lose_broker_disk(),
+        _ => incident.swap_addresses(),
+    }
+}
+
+impl Incident<'_> {
+    fn add_clients(&mut self) {
+        let produce = |topic: &str, index| {
+            let to = Partition { topic: topic.to_owned(), index };
+            step(Operation::Produce { to, records: 2, bytes: 50, key: None }, 2, 10)
+        };
+        self.add_topic(TOPIC, 2);
+        let writes = [produce(TOPIC, 0), produce(TOPIC, 1)];
+        let changes_ms = self.backup_ms + 150;
+        // Separate producers, so that each requests its producer id at a different stage.
+        for at_ms in [0, changes_ms, self.at_ms + self.draw.below(self.lasts_ms + 500)] {
+            let producer = *self.draw.one_of(&[Producer::Idempotent, Producer::Once]);
+            add_client(self.history, producer, [&[wait(at_ms)], &writes[..]].concat());
+        }
+        if self.draw.one_in(2) {
+            self.add_topic(NEW_TOPIC, 1);
+            let steps = vec![
+                once(Operation::Delete { topic: NEW_TOPIC.into() }),
+                wait(changes_ms),
+                once(Operation::Create { topic: NEW_TOPIC.into() }),
+                produce(NEW_TOPIC, 0),
+            ];
+            add_client(self.history, Producer::Once, steps);
+        }
+    }
+
+    fn add_topic(&mut self, name: &str, partitions: i32) {
+        let replicas = self.draw.some_of(&[1, 2, 3], 3);
+        self.history.topics.push(Topic {
+            name: name.into(),
+            partitions,
+            replicas,
+            settings: Vec::new(),
+        });
+    }
+
+    fn replace_store(&mut self) {
+        let disks = *self.draw.one_of(&[
+            Disks::Store,
+            Disks::Store,
+            Disks::Store,
+            Disks::Controllers,
+            Disks::Ensemble,
+        ]);
+        // Without a switch, a raft cluster has no ensemble.
+        let disks =
+            if disks == Disks::Ensemble && !self.history.switches() { Disks::Store } else { disks };
+        let with = *self.draw.one_of(&CONTENTS);
+        self.fault(self.at_ms, self.lasts_ms, OperatorFault::Replace { disks, with });
+        if self.draw.one_in(2) {
+            self.restart_controllers();
+        }
+        self.restart_brokers_or_recover_early();
+    }
+
+    fn exchange_store(&mut self) {
+        let with = *self.draw.one_of(&[Contents::Empty, Contents::Foreign]);
+        let fault = *self.draw.one_of(&[
+            OperatorFault::WrongChroot,
+            OperatorFault::Exchange { disks: Disks::Store, with },
+        ]);
+        self.fault(self.at_ms, self.lasts_ms + 1_000, fault);
+        self.restart_brokers();
+    }
+
+    /// One controller misses the changes and another one loses them. The third one restarts last.
+    fn corrupt_store(&mut self) {
+        let controllers = self.three_controllers();
+        let end_ms = self.at_ms + self.lasts_ms;
+        self.stop(controllers[0], self.backup_ms, end_ms);
+        self.fault(self.at_ms, self.lasts_ms, OperatorFault::CorruptLog(controllers[1]));
+        let late_ms = end_ms + self.draw.below(3_000);
+        self.stop(controllers[2], self.at_ms, late_ms);
+        self.fault(self.at_ms, 0, OperatorFault::DeleteZnodes);
+        self.restart_brokers();
+    }
+
+    /// One or two of three controllers lose their disks. The third one may have missed the changes.
+    fn lose_controllers(&mut self) {
+        let controllers = self.three_controllers();
+        if self.draw.one_in(2) {
+            self.stop(controllers[0], self.backup_ms, self.at_ms + self.lasts_ms);
+        }
+        let survivors = if self.draw.one_in(4) { 2 } else { 1 };
+        for controller in &controllers[survivors..] {
+            let fault =
+                OperatorFault::Replace { disks: Disks::Of(*controller), with: Contents::Empty };
+            self.fault(self.at_ms, self.lasts_ms, fault);
+        }
+        self.restart_brokers_or_recover_early();
+    }
+
+    /// In half of the cases the broker is the last member of the ISR.
+    fn lose_broker_disk(&mut self) {
+        let on = self.brokers[0];
+        if self.draw.one_in(2) {
+            for (index, earlier_ms) in [(1, 200), (2, 100)] {
+                let until_ms = self.at_ms + self.draw.below(self.lasts_ms + 500);
+                self.stop(self.brokers[index], self.at_ms - earlier_ms, until_ms);
+            }
+        }
+        let disks = Disks::Of(on);
+        let fault = match self.draw.below(6) {
+            0 => OperatorFault::Replace { disks, with: Contents::Empty },
+            1..3 => OperatorFault::Replace { disks, with: Contents::Backup },
+            3 => OperatorFault::Exchange { disks, with: Contents::Foreign },
+            _ => OperatorFault::MissingDirectory { number: self.draw.between(1, 2) as usize, on },
+        };
+        self.fault(self.at_ms, self.lasts_ms, fault);
+    }
+
+    fn swap_addresses(&mut self) {
+        let servers =
+            if self.draw.one_in(2) { self.three_controllers() } else { self.brokers.clone() };
+        let servers = &servers[..self.draw.between(2, 3) as usize];
+        for pair in servers.windows(2) {
+            add_fault(
+                self.history,
+                self.at_ms,
+                self.lasts_ms + 500,
+                Trouble::SwapAddresses(pair[0], pair[1]),
+            );
+        }
+        for server in servers {
+            self.stop(*server, self.at_ms, self.at_ms + 200);
+        }
+    }
+
+    /// An early recovery finds only stale copies: the brokers that know the changes are still down.
+    fn restart_brokers_or_recover_early(&mut self) {
+        if !self.draw.one_in(3) {
+            return self.restart_brokers();
+        }
+        let end_ms = self.at_ms + self.lasts_ms;
+        let late_ms = end_ms + self.draw.between(5_000, 20_000);
+        let first_ms = *self.draw.one_of(&[end_ms, end_ms, late_ms]);
+        self.stop(self.brokers[0], self.backup_ms, first_ms);
+        self.stop(self.brokers[1], self.at_ms, late_ms);
+        let last_ms = late_ms + self.draw.below(500);
+        self.stop(self.brokers[2], self.at_ms, last_ms);
+        self.fault(end_ms + 200, 0, OperatorFault::Recover);
+    }
+
+    /// Restarts up to three brokers. The first one may miss the changes.
+    fn restart_brokers(&mut self) {
+        for index in 0..self.draw.below(4) as usize {
+            let is_stale = index == 0 && self.draw.one_in(2);
+            let from_ms =
+                if is_stale { self.backup_ms } else { self.at_ms - 100 + self.draw.below(200) };
+            let until_ms = self.at_ms + 100 + self.draw.below(self.lasts_ms + 1_000);
+            self.stop(self.brokers[index], from_ms, until_ms);
+        }
+    }
+
+    fn restart_controllers(&mut self) {
+        for number in 1..=self.history.controllers {
+            self.stop(Place::Controller(number), self.at_ms - 1, self.at_ms + self.lasts_ms);
+        }
+    }
+
+    /// In random order.
+    fn three_controllers(&mut self) -> Vec<Place> {
+        self.history.controllers = 3;
+        self.draw.some_of(&[1, 2, 3].map(Place::Controller), 3)
+    }
+
+    fn stop(&mut self, server: Place, from_ms: u64, until_ms: u64) {
+        let stop = if self.draw.one_in(4) { Trouble::Terminate } else { Trouble::Kill };
+        add_fault(self.history, from_ms, until_ms - from_ms, stop(server));
+    }
+
+    fn fault(&mut self, at_ms: u64, lasts_ms: u64, fault: OperatorFault) {
+        add_fault(self.history, at_ms, lasts_ms, Trouble::Operator(fault));
+    }
+}

@@ -1,0 +1,29 @@
+//! Generates clusters at an older feature level, with rolling upgrades, rollbacks and attempts to finalize.
+
+use super::generate::Draw;
+use super::situations::{add_client, add_fault, step, wait};
+use super::{History, Operation, Place, Producer, Trouble};
+
+/// Caps every server at an older level. Half of these clusters are never upgraded.
+pub(super) fn add(draw: &mut Draw, history: &mut History) {
+    history.level = Some(1);
+    if draw.one_in(2) {
+        return;
+    }
+    let controllers = (1..=history.controllers).map(Place::Controller);
+    let servers: Vec<Place> = (1..=3).map(Place::Broker).chain(controllers).collect();
+    let mut at_ms = draw.below(1_000);
+    for server in draw.some_of(&servers, servers.len()) {
+        at_ms += draw.between(100, 500);
+        add_fault(history, at_ms, draw.between(20, 300), Trouble::Upgrade(server));
+    }
+    if draw.one_in(2) {
+        let server = *draw.one_of(&servers);
+        at_ms += draw.between(300, 600);
+        add_fault(history, at_ms, draw.between(20, 300), Trouble::Downgrade(server));
+        add_fault(history, at_ms + draw.between(500, 1_200), 50, Trouble::Upgrade(server));
+    }
+    // The first attempts overlap the last restart.
+    let steps = vec![wait(at_ms + draw.below(400)), step(Operation::Finalize, 6, 250)];
+    add_client(history, Producer::Once, steps);
+}

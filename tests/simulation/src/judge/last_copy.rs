@@ -1,0 +1,85 @@
+//! Checks that Janus never destroys the last copy of a committed record.
+//!
+//! Faults leave at least one copy of every committed record, so a record that is on no disk was destroyed by a broker.
+//! A destroyed record cannot reappear, so one check at the end of a history covers all of it. The checker reads the
+//! files itself and does not depend on what brokers report.
+
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use records::{RecordIter, batches};
+
+use super::evidence::Log;
+use super::{Evidence, Policy};
+use crate::client::{BATCH_BYTES_MAX, decode};
+use crate::cluster::Cluster;
+use crate::history::History;
+
+/// The offset and the number of a record.
+type Committed = (i64, u64);
+
+/// A destroyed record replaces any earlier violation, which is usually its symptom.
+pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
+    let destroyed = evidence.logs.iter().find_map(|((topic, _), log)| {
+        let name = &log.partition.topic;
+        if evidence.may_be_deleted(*topic, name) || evidence.beyond_the_model.contains(name) {
+            return None;
+        }
+        let mut missing = retained(log, Policy::of(history, name));
+        missing.retain(|(offset, _)| *offset >= evidence.trimmed_to(log));
+        let mut files = files_of(cluster, log.partition.directory());
+        while !missing.is_empty() && let Some(file) = files.next() {
+            remove_found(&file, &mut missing);
+        }
+        let (offset, number) = missing.first()?;
+        let what = format!(
+            "no disk has a copy of {} committed records of {}; the first is record {number} at offset {offset}",
+            missing.len(),
+            log.partition
+        );
+        Some((log.partition.clone(), what))
+    });
+    if let Some((partition, what)) = destroyed {
+        evidence.violation = None;
+        evidence.object("destroyed", partition, what);
+    }
+}
+
+/// The committed records that neither retention nor compaction may remove.
+fn retained(log: &Log, policy: Policy) -> BTreeSet<Committed> {
+    if policy.expires || policy.compacts {
+        return BTreeSet::new();
+    }
+    log.committed.iter().map(|(offset, number)| (*offset, *number)).collect()
+}
+
+/// The files with batches of a partition on all brokers, including strays and directories outside `log.dirs`.
+fn files_of(cluster: &Cluster, replica: String) -> impl Iterator<Item = PathBuf> {
+    let list = |directory: PathBuf| {
+        std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path())
+    };
+    let is_copy = move |path: &PathBuf| {
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        name.strip_prefix(&replica).is_some_and(|rest| rest.is_empty() || rest.ends_with("-stray"))
+    };
+    let directories = cluster.layout.broker_nodes().flat_map(|node| cluster.directories(node));
+    let files = directories.flat_map(list).filter(is_copy).flat_map(list);
+    files.filter(|path| path.extension().is_some_and(|it| it == "log" || it == "truncated"))
+}
+
+fn remove_found(file: &Path, missing: &mut BTreeSet<Committed>) {
+    let bytes = Bytes::from(std::fs::read(file).unwrap_or_default());
+    for (range, header) in batches(&bytes).map_while(Result::ok) {
+        let batch = bytes.slice(range);
+        if header.check_crc(&batch).is_err() {
+            continue;
+        }
+        let records = RecordIter::new(&batch, BATCH_BYTES_MAX).into_iter().flatten();
+        for record in records.map_while(Result::ok) {
+            if let Some(decoded) = decode(&record) {
+                missing.remove(&(record.offset, decoded.number));
+            }
+        }
+    }
+}
