@@ -11,6 +11,8 @@ use std::path::{Path, PathBuf};
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use rustix::fs::{FlockOperation, fcntl_lock};
+use rustix::io::Errno;
 use uuid::Uuid;
 
 use crate::properties;
@@ -123,6 +125,11 @@ pub enum DirectoryError {
         path.display()
     )]
     Locked { path: PathBuf },
+    #[error(
+        "{} is in use by a running Apache Kafka server, which holds its .lock file; nothing was \
+         changed; stop Kafka first, or use another directory", path.display()
+    )]
+    LockedByKafka { path: PathBuf },
     #[error(
         "{} contains the metadata of an Apache Kafka cluster in KRaft mode ({file}), which Janus \
          cannot read; the directory was not modified; use an empty directory and migrate the \
@@ -259,9 +266,26 @@ fn lock(directory: &Path) -> Result<Lock, DirectoryError> {
         .open(&path)
         .map_err(|error| unreadable(&path, error))?;
     match file.try_lock() {
-        Ok(()) => Ok(Lock(file)),
+        Ok(()) => exclude_kafka(Lock(file), directory),
         Err(TryLockError::WouldBlock) => Err(DirectoryError::Locked { path: directory.into() }),
         Err(TryLockError::Error(error)) => Err(unreadable(&path, error)),
+    }
+}
+
+/// Kafka locks the same file with `fcntl`, which on a local file system is independent of `flock`.
+fn exclude_kafka(lock: Lock, directory: &Path) -> Result<Lock, DirectoryError> {
+    let try_lock = || fcntl_lock(&lock.0, FlockOperation::NonBlockingLockExclusive);
+    let locked = try_lock().or_else(|_| {
+        // On NFS both are the same kind of lock, so the conflict may be with this process's `flock`.
+        lock.0.unlock().ok();
+        try_lock().inspect(|()| drop(lock.0.try_lock()))
+    });
+    match locked {
+        Ok(()) => Ok(lock),
+        Err(Errno::AGAIN | Errno::ACCESS) => {
+            Err(DirectoryError::LockedByKafka { path: directory.into() })
+        }
+        Err(error) => Err(unreadable(&directory.join(LOCK), error.into())),
     }
 }
 
