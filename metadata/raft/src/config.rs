@@ -30,7 +30,8 @@ pub struct RaftConfig {
     /// Which quorum of the cluster: nil for the one with which it was founded, drawn for each that a
     /// live switch made.
     pub group: Uuid,
-    /// Holds the log, the vote and the snapshots of this store and nothing else.
+    /// Holds the log, the vote and the snapshots of this store and nothing else. The file
+    /// `<directory>.checkpoint` next to it records how far the log was synced.
     pub directory: PathBuf,
     /// Identity of this disk, from `meta.properties`.
     pub directory_id: Uuid,
@@ -74,7 +75,11 @@ pub enum OpenError {
     Newer { what: String, found: u32, known: u32 },
     /// The disk lost something that was durable. Remove this voter from the quorum, format its
     /// directory and add it again.
-    #[error("{0}; remove this controller from the quorum, format its directory, and add it again")]
+    #[error(
+        "{0}. This controller must not vote with an incomplete log: move its whole directory aside, \
+         format a new one and start it. Then replace the voter with `janus quorum remove` and \
+         `janus quorum add`, or run `janus quorum recover` if no majority is left"
+    )]
     Corrupt(String),
     /// The disk or the system failed.
     #[error("cannot open the raft store: {0}")]

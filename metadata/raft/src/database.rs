@@ -18,7 +18,8 @@ use crate::config::OpenError;
 use crate::storage::{Storage, closed};
 use crate::types::{FormatError, NodeKey, decode, encode};
 
-const IDENTITY: &str = "identity";
+/// The first value that a store syncs.
+pub(crate) const IDENTITY: &str = "identity";
 
 /// Durability requests that may queue. Writers wait beyond that.
 const FLUSH_QUEUE_MAX: usize = 4096;

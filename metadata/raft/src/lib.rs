@@ -12,10 +12,11 @@
 //! Begin with `store`. How the log and its snapshots are stored: `types`, `machine`, `log`, `database`, `storage`,
 //! `snapshot`. How controllers talk to each other: `wire`, `peer`, `sender`, `service`, `groups`. How a quorum begins,
 //! elects leaders and changes its members: `founding`, `leadership`, `ticking`, `failover`, `quorum`, `half_done`. All
-//! of it runs on the thread of `thread`.
+//! of it runs on the thread of `thread`. `checkpoint` and `wal` detect a log that has lost synced writes.
 //!
 //! What this does not do: decide anything. Records come decided and are applied as they are.
 
+mod checkpoint;
 mod config;
 mod database;
 mod failover;
@@ -38,6 +39,7 @@ mod store;
 mod thread;
 mod ticking;
 mod types;
+mod wal;
 mod wire;
 
 pub use config::{OpenError, RaftConfig, Voter};

@@ -58,6 +58,22 @@ impl LogStore {
         log.get_log_state().await.map(drop)
     }
 
+    /// Reads the whole log, which verifies its checksums, and returns the first lost index.
+    /// The newest valid snapshot has `covered`; `snapshot_index` is that of the newest snapshot file.
+    pub(crate) fn find_loss(
+        &self,
+        covered: Option<LogId>,
+        snapshot_index: Option<u64>,
+    ) -> io::Result<Option<u64>> {
+        let (mut next, mut gap) = (covered.map_or(0, |it| it.index + 1), false);
+        self.database.storage.scan(0..u64::MAX, &mut |index, _| {
+            gap = index > next;
+            next += u64::from(index == next);
+            !gap
+        })?;
+        Ok((gap || snapshot_index >= Some(next)).then_some(next))
+    }
+
     /// Index up to which entries were removed.
     pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
         self.database.get(PURGED)

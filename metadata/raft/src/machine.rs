@@ -270,14 +270,18 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let (directory, state) = (self.directory.clone(), self.state.clone());
         let meta = state.meta();
         let write = move || snapshot::write(&directory, &state);
-        let snapshot = match (self.blocking_work.run(write).await, self.latest.get()) {
-            (Ok(snapshot), _) => snapshot,
-            // openraft would stop at this error. With the earlier snapshot it goes on, and the log grows until there is room.
-            (Err(error), Some(before)) => {
-                tracing::error!("cannot write a snapshot of the metadata: {error}");
-                return Ok(before);
+        let snapshot = match self.blocking_work.run(write).await {
+            Ok(snapshot) => snapshot,
+            // openraft stops on an error. Given a snapshot that is no newer than its current one, it
+            // keeps the log and tries again after the next interval.
+            Err(error) => {
+                tracing::error!("Failed to write a metadata snapshot; keeping the log: {error}");
+                let empty = || Snapshot {
+                    meta: State::default().meta(),
+                    snapshot: SnapshotFile::default(),
+                };
+                return Ok(self.latest.get().unwrap_or_else(empty));
             }
-            (Err(error), None) => return Err(error),
         };
         self.latest.set(meta.clone(), snapshot.clone());
         Ok(Snapshot { meta, snapshot })

@@ -1,6 +1,9 @@
 //! Raft's outgoing half: one lazily connected channel per peer, a deadline on every call.
+//!
+//! Every request and response names both controllers. A channel is dropped when a call on it is
+//! rejected, because a stale name may have led to another server: the next call resolves it again.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -50,7 +53,7 @@ pub(crate) struct Links {
     /// Overrides of endpoints, by controller.
     addresses: BTreeMap<ControllerId, String>,
     /// Connections by address. Holds as many as there ever were controllers.
-    channels: Mutex<HashMap<String, Channel>>,
+    channels: Mutex<BTreeMap<String, Channel>>,
     refusals: Refusals,
     /// The runtime on which raft runs. Connections are served there, whichever thread opens them.
     runtime: Handle,
@@ -80,11 +83,37 @@ impl Links {
         id: ControllerId,
         endpoint: &str,
     ) -> Result<(NodeKey, HelloReply), Status> {
-        let mut client = self.client(self.shared_channel(self.address(id, endpoint))?);
+        let address = self.address(id, endpoint);
+        let mut client = self.client(self.shared_channel(address)?);
         let frame = self.identity.frame(Receiver::AnyDisk(id), &());
-        let reply = within(self.timing.election_timeout, client.hello(frame)).await?.into_inner();
-        let from = self.identity.check_but_disk(&reply)?;
-        Ok((from, message(&reply)?))
+        let reply = within(self.timing.election_timeout, client.hello(frame)).await;
+        let checked = reply.and_then(|reply| {
+            Ok((self.identity.check_but_disk(reply.get_ref())?, message(reply.get_ref())?))
+        });
+        checked.inspect_err(|status| self.call_failed(id, address, status))
+    }
+
+    /// Drops the channel to `address`, unless the peer was merely slow.
+    fn call_failed(&self, id: ControllerId, address: &str, status: &Status) {
+        match status.code() {
+            Code::DeadlineExceeded | Code::Cancelled | Code::ResourceExhausted => return,
+            Code::FailedPrecondition
+            | Code::Unauthenticated
+            | Code::PermissionDenied
+            | Code::InvalidArgument
+            | Code::Unimplemented
+            | Code::DataLoss => {
+                resolver::forget(address);
+                self.refusals.report(format!(
+                    "{address} rejected a raft message for controller {id}: {}. Closed the \
+                     connection; the address will be resolved again",
+                    status.message()
+                ));
+            }
+            // This includes a server that does not have the group open, which may be the wrong one.
+            _ => {}
+        }
+        self.channels.lock().expect("nothing panics while holding it").remove(address);
     }
 
     fn client(&self, channel: Channel) -> Client {
@@ -117,7 +146,7 @@ impl Links {
             .http2_keep_alive_interval(timeout)
             .keep_alive_timeout(timeout)
             .keep_alive_while_idle(true)
-            .connect_lazy())
+            .connect_with_connector_lazy(grpc::client::Connector))
     }
 }
 
@@ -128,29 +157,15 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     type Network = Peer;
 
     async fn new_client(&mut self, target: NodeKey, node: &Member) -> Peer {
-        let channel = self.0.shared_channel(self.0.address(target.id, &node.endpoint));
-        self.peer(target, channel)
-    }
-
-    /// On a connection of its own: megabytes of snapshot must not delay a heartbeat.
-    async fn new_snapshot_client(&mut self, target: NodeKey, node: &Member) -> Peer {
-        let channel = self.0.new_channel(self.0.address(target.id, &node.endpoint));
-        self.peer(target, channel)
-    }
-}
-
-impl Peers {
-    fn peer(&self, target: NodeKey, channel: Result<Channel, Status>) -> Peer {
-        let links = self.0.clone();
-        Peer { target, client: channel.map(|channel| links.client(channel)), links }
+        let address = self.0.address(target.id, &node.endpoint).to_owned();
+        Peer { target, address, links: self.0.clone() }
     }
 }
 
 /// One peer, for one of openraft's tasks.
 pub(crate) struct Peer {
     target: NodeKey,
-    /// Fails with the reason why there cannot be a channel.
-    client: Result<Client, Status>,
+    address: String,
     links: Arc<Links>,
 }
 
@@ -160,7 +175,9 @@ impl Peer {
     }
 
     fn client(&self) -> Rpc<Client> {
-        self.client.clone().map_err(|status| self.error(status))
+        let channel =
+            self.links.shared_channel(&self.address).map_err(|status| self.error(status))?;
+        Ok(self.links.client(channel))
     }
 
     /// The message in an answer of the peer that was asked.
@@ -188,18 +205,8 @@ impl Peer {
     }
 
     fn error(&self, status: Status) -> RPCError<TypeConfig> {
+        self.links.call_failed(self.target.id, &self.address, &status);
         match status.code() {
-            Code::FailedPrecondition
-            | Code::Unauthenticated
-            | Code::PermissionDenied
-            | Code::InvalidArgument => {
-                self.links.refusals.report(format!(
-                    "controller {} refuses raft messages: {}",
-                    self.target,
-                    status.message()
-                ));
-                Unreachable::from_string(status.message()).into()
-            }
             Code::DeadlineExceeded | Code::Cancelled | Code::Internal | Code::ResourceExhausted => {
                 NetworkError::from_string(status.message()).into()
             }
@@ -233,7 +240,9 @@ impl Peer {
                 Some((identity.frame_bytes(to, chunk), (file, next)))
             }
         });
-        let mut client = self.client()?;
+        // On its own connection: megabytes of snapshot must not delay a heartbeat.
+        let channel = self.links.new_channel(&self.address).map_err(|status| self.error(status))?;
+        let mut client = self.links.client(channel);
         let frames = stream::iter([first]).chain(chunks);
         let reply = within(timeout, client.snapshot(frames)).await;
         reply

@@ -7,17 +7,22 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::ops::Range;
 use std::path::Path;
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use async_trait::async_trait;
+use crc_fast::{CrcAlgorithm, Digest};
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, DB, DBCompressionType, LogLevel, Options, ReadOptions,
-    WriteBatch,
+    BlockBasedOptions, Cache, ColumnFamily, DB, DBCompressionType, IteratorMode, LogLevel, Options,
+    ReadOptions, WriteBatch,
 };
+use uuid::Uuid;
 
+use crate::checkpoint::{Checkpoint, SyncPoint};
 use crate::config::OpenError;
 use crate::database::corrupt;
 use crate::storage::{BlockingWork, Storage, closed};
+use crate::types::FormatError;
+use crate::wal;
 
 const LOG: &str = "log";
 /// Vote, identity and the like. It exists anyway, and every family costs syncs at the first start.
@@ -35,12 +40,13 @@ pub(crate) struct Rocks(Arc<RwLock<Option<Locked>>>);
 /// Fields are dropped in this order.
 struct Locked {
     db: DB,
+    checkpoint: Mutex<Checkpoint>,
     _lock: File,
 }
 
 impl Rocks {
-    /// Opens or creates the database below `directory`.
-    pub(crate) fn open(directory: &Path) -> Result<Self, OpenError> {
+    /// Opens or creates the database below `directory`, unless it has lost synced writes.
+    pub(crate) fn open(directory: &Path, directory_id: Uuid) -> Result<Self, OpenError> {
         let path = directory.join("log");
         fs::create_dir_all(directory)?;
         let lock = File::create(directory.join(LOCK))?;
@@ -48,15 +54,41 @@ impl Rocks {
             TryLockError::WouldBlock => OpenError::Locked(path.clone()),
             TryLockError::Error(error) => OpenError::Io(error),
         })?;
-        let families = [LOG, META].map(|name| (name, options()));
-        let db = DB::open_cf_with_opts(&options(), &path, families)
-            .map_err(|error| open_error(&path, error))?;
-        Ok(Self(Arc::new(RwLock::new(Some(Locked { db, _lock: lock })))))
+        // Next to the directory, so that it survives the directory's removal.
+        let checkpoint = directory.with_extension("checkpoint");
+        // Opening for writing discards whatever follows an invalid record, so check first.
+        wal::check(&path)?;
+        if let Some(synced) = Checkpoint::read(&checkpoint, directory_id)? {
+            check_complete(&path, synced, &checkpoint)?;
+        }
+        let failed = |error| open_error(&path, error);
+        let db = DB::open_cf_with_opts(&options(), &path, families()).map_err(failed)?;
+        // RocksDB has written what it recovered to synced table files.
+        let recovered = sync_point(&db).map_err(failed)?;
+        let checkpoint = Mutex::new(Checkpoint::create(&checkpoint, directory_id, recovered)?);
+        Ok(Self(Arc::new(RwLock::new(Some(Locked { db, checkpoint, _lock: lock })))))
+    }
+
+    fn sync_blocking(&self) -> io::Result<()> {
+        let open = self.0.read().expect("close does not panic");
+        let Locked { db, checkpoint, .. } = open.as_ref().ok_or_else(closed)?;
+        // Taken first: later writes may miss this sync.
+        let point = sync_point(db).map_err(|error| io_error(db, error))?;
+        db.flush_wal(true).map_err(|error| io_error(db, error))?;
+        checkpoint.lock().unwrap_or_else(PoisonError::into_inner).advance(point)
+    }
+
+    fn close_blocking(&self) {
+        let Some(open) = self.0.write().expect("readers do not panic").take() else { return };
+        if let Err(error) = open.checkpoint.lock().unwrap_or_else(PoisonError::into_inner).sync() {
+            tracing::warn!("Failed to sync the checkpoint of the raft log: {error}");
+        }
     }
 
     fn with<T>(&self, run: impl FnOnce(&DB) -> Result<T, rocksdb::Error>) -> io::Result<T> {
         let open = self.0.read().expect("close does not panic");
-        run(&open.as_ref().ok_or_else(closed)?.db).map_err(io::Error::other)
+        let db = &open.as_ref().ok_or_else(closed)?.db;
+        run(db).map_err(|error| io_error(db, error))
     }
 
     async fn on_thread<T: Send + 'static>(&self, work: fn(&Self) -> T) -> io::Result<T> {
@@ -128,17 +160,74 @@ impl Storage for Rocks {
     }
 
     async fn sync(&self) -> io::Result<()> {
-        self.on_thread(|this| this.with(|db| db.flush_wal(true))).await?
+        self.on_thread(Self::sync_blocking).await?
     }
 
     async fn close(&self) {
-        let closed = self.on_thread(|this| this.0.write().expect("readers do not panic").take());
+        let closed = self.on_thread(Self::close_blocking);
         closed.await.expect("closing the database does not panic");
     }
 
     fn blocking_work(&self) -> BlockingWork {
         BlockingWork::OnThreads
     }
+}
+
+/// Checks, without changing it, that the database has everything up to `synced`.
+fn check_complete(path: &Path, synced: SyncPoint, checkpoint: &Path) -> Result<(), OpenError> {
+    let lost = |what: &str| {
+        OpenError::Corrupt(format!(
+            "the raft log {} is missing or corrupt: {} records a sync at sequence number {}, but {what}",
+            path.display(),
+            checkpoint.display(),
+            synced.sequence
+        ))
+    };
+    if !path.join("CURRENT").try_exists()? {
+        return Err(lost("there is no database"));
+    }
+    let db = DB::open_cf_with_opts_for_read_only(&options(), path, families(), false);
+    let found = db.and_then(|db| sync_point(&db)).map_err(|error| match error.kind() {
+        // A column family is missing from the manifest.
+        rocksdb::ErrorKind::InvalidArgument => corrupt(path.display(), error),
+        _ => open_error(path, error),
+    })?;
+    if !found.covers(synced) {
+        return Err(lost(&format!(
+            "the log, at sequence number {}, lacks some of those writes",
+            found.sequence
+        )));
+    }
+    Ok(())
+}
+
+fn sync_point(db: &DB) -> Result<SyncPoint, rocksdb::Error> {
+    let sequence = db.latest_sequence_number();
+    let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+    for pair in db.iterator_cf(family(db, META), IteratorMode::Start) {
+        digest.update(&pair?.1);
+    }
+    let mut last = db.raw_iterator_cf(family(db, LOG));
+    last.seek_to_last();
+    last.status()?;
+    digest.update(last.key().unwrap_or_default());
+    let digest = (db.latest_sequence_number() == sequence).then(|| digest.finalize());
+    Ok(SyncPoint { sequence, digest })
+}
+
+fn io_error(db: &DB, error: rocksdb::Error) -> io::Error {
+    match error.kind() {
+        rocksdb::ErrorKind::Corruption => FormatError::Damaged {
+            what: db.path().display().to_string(),
+            reason: error.to_string(),
+        }
+        .into(),
+        _ => io::Error::other(error),
+    }
+}
+
+fn families() -> [(&'static str, Options); 2] {
+    [LOG, META].map(|name| (name, options()))
 }
 
 fn family<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {
@@ -184,6 +273,9 @@ fn open_error(path: &Path, error: rocksdb::Error) -> OpenError {
             OpenError::Locked(path.into())
         }
         rocksdb::ErrorKind::Corruption => corrupt(path.display(), message),
+        rocksdb::ErrorKind::IOError if message.contains("No such file") => {
+            corrupt(path.display(), message)
+        }
         _ => OpenError::Io(io::Error::other(message)),
     }
 }

@@ -45,10 +45,11 @@ struct Header {
 }
 
 /// A complete file, held open: it can be read to its end after a newer one replaced it.
-#[derive(Clone, Debug)]
+/// The default is the snapshot of an empty log, which has no file.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct SnapshotFile {
     path: PathBuf,
-    file: Arc<File>,
+    file: Option<Arc<File>>,
     pub length: u64,
     /// Of one that arrived and is not installed yet.
     _temporary: Option<Arc<Temporary>>,
@@ -95,14 +96,16 @@ impl SnapshotFile {
     pub(crate) fn open(path: PathBuf) -> io::Result<Self> {
         let file = File::open(&path)?;
         let length = file.metadata()?.len();
-        Ok(Self { path, file: Arc::new(file), length, _temporary: None })
+        Ok(Self { path, file: Some(Arc::new(file)), length, _temporary: None })
     }
 
     /// At most `length` bytes from `offset` on.
     pub(crate) fn read_at(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; length.min(left)];
-        self.file.read_exact_at(&mut bytes, offset)?;
+        if let Some(file) = &self.file {
+            file.read_exact_at(&mut bytes, offset)?;
+        }
         Ok(bytes)
     }
 
@@ -173,13 +176,26 @@ pub(crate) fn newest(directory: &Path) -> Result<Option<(SnapshotFile, State)>, 
         }
         match load(&path) {
             Ok(state) => return Ok(Some((SnapshotFile::open(path)?, state))),
-            Err(error) => match unreadable(error) {
-                newer @ OpenError::Newer { .. } => return Err(newer),
-                error => tracing::warn!("{} is ignored: {error}", path.display()),
-            },
+            Err(error)
+                if matches!(
+                    error.get_ref().and_then(|it| it.downcast_ref()),
+                    Some(FormatError::Newer { .. })
+                ) =>
+            {
+                return Err(unreadable(error));
+            }
+            Err(error) => {
+                tracing::warn!("Skipping the unreadable snapshot {}: {error}", path.display())
+            }
         }
     }
     Ok(None)
+}
+
+/// The log index in the name of the newest snapshot file, valid or not.
+pub(crate) fn highest_index(directory: &Path) -> io::Result<Option<u64>> {
+    let index = |path: &Path| path.file_name()?.to_str()?.strip_prefix(PREFIX)?.parse::<u64>().ok();
+    Ok(list(directory)?.iter().filter_map(|(path, _)| index(path)).max())
 }
 
 /// All snapshot files, and whether they are temporary.

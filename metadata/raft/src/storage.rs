@@ -113,7 +113,11 @@ mod tests {
     #[tokio::test]
     async fn every_storage_keeps_the_contract() {
         let directory = tempfile::tempdir().unwrap();
-        contract(async || Arc::new(Rocks::open(directory.path()).unwrap()) as _).await;
+        contract(async || {
+            Arc::new(Rocks::open(&directory.path().join("metadata"), uuid::Uuid::nil()).unwrap())
+                as _
+        })
+        .await;
         let disk = MemoryDisk::new(|| Duration::ZERO);
         contract(async || disk.open()).await;
     }

@@ -21,19 +21,19 @@ use tokio::task::JoinSet;
 use tonic::service::interceptor::InterceptedService;
 
 use crate::config::{OpenError, RaftConfig};
-use crate::database::{Database, unreadable};
+use crate::database::{Database, IDENTITY, corrupt, unreadable};
 use crate::failover::Failover;
 use crate::founding;
 use crate::groups::Groups;
 use crate::half_done;
 use crate::leadership;
 use crate::log::{LogStore, READ_BYTES_MAX};
-use crate::machine::{SharedState, StateMachine};
+use crate::machine::{SharedState, State, StateMachine};
 use crate::peer::{Links, Peers};
 use crate::rocks::Rocks;
 use crate::sender::Sender;
 use crate::service::RaftService;
-use crate::snapshot;
+use crate::snapshot::{self, SnapshotFile};
 use crate::storage::{BlockingWork, Storage};
 use crate::thread::RaftThread;
 use crate::ticking::{self, Heard};
@@ -74,7 +74,7 @@ impl RaftStore {
         config.check()?;
         // A snapshot that did not fit may have taken the last room.
         snapshot::remove_unfinished(&config.directory)?;
-        let storage = Arc::new(Rocks::open(&config.directory)?);
+        let storage = Arc::new(Rocks::open(&config.directory, config.directory_id)?);
         Self::open_on(storage, config).await
     }
 
@@ -105,18 +105,8 @@ impl RaftStore {
         let (key, timing, directory) = (config.key(), config.timing(), config.directory.clone());
         std::fs::create_dir_all(&directory)?;
         let blocking_work = storage.blocking_work();
-        let database = Database::open(storage, &directory, &config.cluster_id, key).await?;
+        let (database, newest) = open_verified(storage, &config).await?;
         let log = LogStore::new(database.clone());
-        let newest = snapshot::newest(&directory)?;
-        let covered = newest.as_ref().and_then(|(_, state)| state.applied);
-        log.check().await.map_err(unreadable)?;
-        let purged = log.purged().map_err(unreadable)?;
-        if purged > covered {
-            return Err(OpenError::Corrupt(format!(
-                "the raft log of {} begins after a snapshot that is missing or corrupt",
-                directory.display()
-            )));
-        }
         let machine = StateMachine::new(directory.clone(), newest, blocking_work);
         let state = machine.state();
         let role = Role::Controller;
@@ -266,6 +256,35 @@ impl RaftStore {
     }
 }
 
+/// The database and the newest valid snapshot, if together they hold the log without a gap.
+async fn open_verified(
+    storage: Arc<dyn Storage>,
+    config: &RaftConfig,
+) -> Result<(Database, Option<(SnapshotFile, State)>), OpenError> {
+    let (key, directory) = (config.key(), &config.directory);
+    let snapshot_index = snapshot::highest_index(directory)?;
+    let was_used = snapshot_index.is_some() || storage.last().map_err(unreadable)?.is_some();
+    if was_used && storage.get(IDENTITY).map_err(unreadable)?.is_none() {
+        return Err(corrupt(directory.display(), "it has metadata, but no voter identity"));
+    }
+    let database = Database::open(storage, directory, &config.cluster_id, key).await?;
+    let log = LogStore::new(database.clone());
+    let newest = snapshot::newest(directory)?;
+    let covered = newest.as_ref().and_then(|(_, state)| state.applied);
+    log.check().await.map_err(unreadable)?;
+    let purged = log.purged().map_err(unreadable)?;
+    if purged > covered {
+        return Err(OpenError::Corrupt(format!(
+            "the raft log of {} begins after a snapshot that is missing or corrupt",
+            directory.display()
+        )));
+    }
+    if let Some(missing) = log.find_loss(covered, snapshot_index).map_err(unreadable)? {
+        return Err(corrupt(directory.display(), format!("raft entry {missing} is missing")));
+    }
+    Ok((database, newest))
+}
+
 #[async_trait]
 impl MetadataStore for RaftStore {
     fn leadership(&self) -> watch::Receiver<Leadership> {
@@ -341,7 +360,7 @@ mod tests {
             node_id: 1,
             cluster_id: "test".into(),
             group: Uuid::nil(),
-            directory: directory.path().into(),
+            directory: directory.path().join("metadata"),
             directory_id: Uuid::nil(),
             initial_controllers: vec![voter],
             election_timeout_ms: 1000,
@@ -352,7 +371,8 @@ mod tests {
             secret: None,
             fast_failover: true,
         };
-        let log: Arc<dyn Storage> = Arc::new(Rocks::open(directory.path()).unwrap());
+        let log: Arc<dyn Storage> =
+            Arc::new(Rocks::open(&config.directory, config.directory_id).unwrap());
         let store = RaftStore::open_on(log.clone(), config).await.unwrap();
         store.leadership().wait_for(|now| now.leader.is_some()).await.unwrap();
         store.close().await;

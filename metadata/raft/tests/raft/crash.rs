@@ -13,13 +13,13 @@ use metadata_raft::{RaftConfig, RaftStore, Voter};
 const DIRECTORY: &str = "JANUS_TEST_CRASH_DIRECTORY";
 const COMMITS: usize = 40;
 
-fn config(directory: &Path) -> RaftConfig {
+pub(crate) fn config(directory: &Path) -> RaftConfig {
     let endpoint = "127.0.0.1:1".to_owned();
     RaftConfig {
         node_id: 1,
         cluster_id: "crash".into(),
         group: uuid::Uuid::nil(),
-        directory: directory.to_owned(),
+        directory: directory.join("metadata"),
         directory_id: uuid::Uuid::from_u128(1),
         initial_controllers: vec![Voter { id: 1, endpoint, directory_id: None }],
         election_timeout_ms: 1000,
@@ -33,7 +33,7 @@ fn config(directory: &Path) -> RaftConfig {
     }
 }
 
-async fn leader_of(store: &RaftStore) -> metadata::ControllerEpoch {
+pub(crate) async fn leader_of(store: &RaftStore) -> metadata::ControllerEpoch {
     let mut leadership = store.leadership();
     eventually(leadership.wait_for(|it| it.leader.is_some())).await.unwrap().epoch
 }

@@ -354,6 +354,43 @@ async fn a_snapshot_that_cannot_be_written_stops_nobody() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_first_snapshot_that_fails_is_retried_later() {
+    let cluster = Cluster::started([1], |config| config.snapshot_after_entries = 20).await;
+    let (_, epoch) = cluster.leader().await;
+    for index in 0..50 {
+        let path = format!("snapshot-{index:020}.built.tmp");
+        std::fs::create_dir(cluster.configs[&1].directory.join(path)).unwrap();
+    }
+    let store = cluster.store(1);
+    for round in 0..80 {
+        store.commit(epoch, &[record("orders", round)]).await.unwrap();
+    }
+    until(|| store.describe().snapshot_offset >= Some(50)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_that_led_to_the_wrong_controller_is_resolved_again() {
+    let mut cluster = Cluster::new([1, 2], quick);
+    cluster.wire().await;
+    // First while the quorum is bootstrapped, then in an election after a restart.
+    for round in 0..2 {
+        let before = cluster.wire_between(1, 2).connections();
+        let reverse = cluster.wire_between(2, 1).connections();
+        let second = cluster.wire_between(1, 2).redirect(cluster.ports[&1]);
+        let first = cluster.wire_between(2, 1).redirect(second);
+        cluster.start_all().await;
+        until(|| cluster.wire_between(1, 2).connections() > before).await;
+        until(|| round == 0 || cluster.wire_between(2, 1).connections() > reverse).await;
+        cluster.wire_between(1, 2).redirect(second);
+        cluster.wire_between(2, 1).redirect(first);
+        let (leader, epoch) = cluster.leader().await;
+        cluster.store(leader).commit(epoch, &[record("orders", round)]).await.unwrap();
+        cluster.stop(1).await;
+        cluster.stop(2).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_directory_belongs_to_one_controller() {
     let mut cluster = Cluster::started([1], |_| {}).await;
     cluster.leader().await;

@@ -1,6 +1,7 @@
 //! Integration tests of this crate, in one program so that their support code is compiled once.
 
 mod contract;
+mod corruption;
 mod crash;
 mod faults;
 mod quorum;

@@ -34,7 +34,7 @@ pub(crate) struct Cluster {
     pub(crate) configs: BTreeMap<i32, RaftConfig>,
     pub(crate) nodes: BTreeMap<i32, Node>,
     listeners: BTreeMap<i32, TcpListener>,
-    ports: BTreeMap<i32, u16>,
+    pub(crate) ports: BTreeMap<i32, u16>,
     directories: TempDir,
     /// Cables by (from, to), in a wired cluster.
     wires: BTreeMap<(i32, i32), Wire>,

@@ -1,7 +1,7 @@
 //! A cable between two controllers that can be cut, or become slow.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
+use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -10,6 +10,8 @@ use tokio::sync::watch;
 
 pub(crate) struct Wire {
     pub(crate) port: u16,
+    target: Arc<AtomicU16>,
+    connections: Arc<AtomicUsize>,
     cut: watch::Sender<bool>,
     attempts: Arc<AtomicUsize>,
     delay_ms: Arc<AtomicU64>,
@@ -22,6 +24,9 @@ impl Wire {
         let port = listener.local_addr().unwrap().port();
         let (cut, state) = watch::channel(false);
         let attempts = Arc::new(AtomicUsize::new(0));
+        let target = Arc::new(AtomicU16::new(target));
+        let connections = Arc::new(AtomicUsize::new(0));
+        let (resolved, connected) = (target.clone(), connections.clone());
         let counter = attempts.clone();
         let delay_ms = Arc::new(AtomicU64::new(0));
         let delay = delay_ms.clone();
@@ -32,7 +37,8 @@ impl Wire {
                     counter.fetch_add(1, SeqCst);
                     continue;
                 }
-                let delay = delay.clone();
+                let (delay, target) = (delay.clone(), resolved.load(SeqCst));
+                connected.fetch_add(1, SeqCst);
                 tokio::spawn(async move {
                     let Ok(mut server) = TcpStream::connect(("127.0.0.1", target)).await else {
                         return;
@@ -47,7 +53,17 @@ impl Wire {
                 });
             }
         });
-        Self { port, cut, attempts, delay_ms }
+        Self { port, target, connections, cut, attempts, delay_ms }
+    }
+
+    /// Leads new connections to another port and keeps the open ones, as a changed DNS record would.
+    /// Returns the previous port.
+    pub(crate) fn redirect(&self, target: u16) -> u16 {
+        self.target.swap(target, SeqCst)
+    }
+
+    pub(crate) fn connections(&self) -> usize {
+        self.connections.load(SeqCst)
     }
 
     /// Breaks every connection. New ones are accepted and closed, as a firewall would.

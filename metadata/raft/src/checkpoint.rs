@@ -1,0 +1,103 @@
+//! Records outside RocksDB how far the raft log has been synced.
+//!
+//! RocksDB cannot tell a write that was never synced from one that was synced and then lost, or a
+//! removed database from a new one. Raft needs the difference: a voter that forgets entries can elect
+//! a leader that lacks committed ones.
+//!
+//! The file is overwritten after every sync of the log, and is itself synced only on open and close.
+//! It is therefore a lower bound: exact after a process crash, and possibly behind after a power
+//! failure or after a release that does not know it has used the log.
+
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use crc_fast::CrcAlgorithm::Crc32Iscsi;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::config::OpenError;
+use crate::database::{corrupt, unreadable};
+use crate::types::{decode, encode};
+
+/// Fixed and smaller than a sector, so that an overwrite is atomic and allocates nothing.
+const FILE_BYTES: usize = 64;
+const CHECKSUM_BYTES: usize = 4;
+
+/// A state of the database.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) struct SyncPoint {
+    /// RocksDB's count of writes.
+    pub sequence: u64,
+    /// Of the last index, the vote and the other values. `None`: a write interfered with reading them.
+    pub digest: Option<u64>,
+}
+
+impl SyncPoint {
+    /// Whether a database in this state can contain everything that it had at `synced`.
+    pub(crate) fn covers(self, synced: Self) -> bool {
+        let same_contents = synced.digest.is_none() || self.digest == synced.digest;
+        self.sequence > synced.sequence || (self.sequence == synced.sequence && same_contents)
+    }
+}
+
+/// The open checkpoint file.
+pub(crate) struct Checkpoint {
+    file: File,
+    directory_id: Uuid,
+    sequence: u64,
+}
+
+impl Checkpoint {
+    /// `None` if there is no file, or if the controller was reformatted and is a new voter.
+    pub(crate) fn read(path: &Path, directory_id: Uuid) -> Result<Option<SyncPoint>, OpenError> {
+        let file = match File::open(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            other => other?,
+        };
+        if file.metadata()?.len() != FILE_BYTES as u64 {
+            return Err(corrupt(path.display(), "it has the wrong length"));
+        }
+        let mut bytes = [0; FILE_BYTES];
+        file.read_exact_at(&mut bytes, 0)?;
+        let (body, stored) = bytes.split_at(FILE_BYTES - CHECKSUM_BYTES);
+        if stored != checksum(body) {
+            return Err(corrupt(path.display(), "its checksum does not match"));
+        }
+        let (owner, point): (Uuid, SyncPoint) = decode(|| path.display().to_string(), body)
+            .map_err(|error| unreadable(error.into()))?;
+        Ok((owner == directory_id).then_some(point))
+    }
+
+    /// Replaces the file atomically and durably.
+    pub(crate) fn create(path: &Path, directory_id: Uuid, point: SyncPoint) -> io::Result<Self> {
+        let temporary = path.with_extension("checkpoint.tmp");
+        let mut checkpoint = Self { file: File::create(&temporary)?, directory_id, sequence: 0 };
+        checkpoint.advance(point)?;
+        checkpoint.sync()?;
+        fs::rename(&temporary, path)?;
+        File::open(path.with_file_name("."))?.sync_all()?;
+        Ok(checkpoint)
+    }
+
+    /// Records that the database is durable up to `point`.
+    pub(crate) fn advance(&mut self, point: SyncPoint) -> io::Result<()> {
+        if point.sequence < self.sequence {
+            return Ok(());
+        }
+        self.sequence = point.sequence;
+        let mut bytes = encode(&(self.directory_id, point));
+        bytes.resize(FILE_BYTES - CHECKSUM_BYTES, 0);
+        bytes.extend(checksum(&bytes));
+        self.file.write_all_at(&bytes, 0)
+    }
+
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.file.sync_all()
+    }
+}
+
+fn checksum(bytes: &[u8]) -> [u8; CHECKSUM_BYTES] {
+    (crc_fast::checksum(Crc32Iscsi, bytes) as u32).to_be_bytes()
+}

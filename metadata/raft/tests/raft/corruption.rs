@@ -1,0 +1,167 @@
+//! Whatever happens to its files, a store opens with everything that it acknowledged, or not at all.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use metadata::{ClusterImage, MetadataStore};
+use metadata_raft::{OpenError, RaftConfig, RaftStore};
+
+use crate::crash::{config, leader_of};
+use crate::support::record;
+
+type Files = BTreeMap<PathBuf, Vec<u8>>;
+
+const CHECKPOINT: &str = "metadata.checkpoint";
+
+/// The files of a store after some runs. Each restart moves the write-ahead log into table files.
+async fn written(runs: usize, snapshot_after_entries: u64) -> (Files, ClusterImage) {
+    let root = tempfile::tempdir().unwrap();
+    let mut image = ClusterImage::default();
+    for run in 0..runs {
+        let store = RaftStore::open(RaftConfig { snapshot_after_entries, ..config(root.path()) })
+            .await
+            .unwrap();
+        let epoch = leader_of(&store).await;
+        for number in 0..10 {
+            store.commit(epoch, &[record(&format!("{run}-{number}"), number)]).await.unwrap();
+        }
+        image = store.image().1;
+        store.close().await;
+    }
+    (read_files(root.path(), Path::new("")), image)
+}
+
+/// All files that hold state.
+fn read_files(root: &Path, below: &Path) -> Files {
+    let mut files = Files::new();
+    for entry in fs::read_dir(root.join(below)).unwrap() {
+        let name = entry.unwrap().file_name().into_string().unwrap();
+        let path = below.join(&name);
+        if root.join(&path).is_dir() {
+            files.extend(read_files(root, &path));
+        } else if !["LOG", "LOCK", "log.lock", "OPTIONS", "IDENTITY"]
+            .iter()
+            .any(|it| name.starts_with(it))
+            && !name.ends_with(".tmp")
+        {
+            files.insert(path.clone(), fs::read(root.join(path)).unwrap());
+        }
+    }
+    files
+}
+
+/// What a store with these files contains, and the files afterwards.
+async fn open(files: &Files) -> (Result<ClusterImage, OpenError>, Files) {
+    let root = tempfile::tempdir().unwrap();
+    for (path, bytes) in files {
+        fs::create_dir_all(root.path().join(path).parent().unwrap()).unwrap();
+        fs::write(root.path().join(path), bytes).unwrap();
+    }
+    let image = async {
+        let store =
+            RaftStore::open(RaftConfig { snapshot_after_entries: 1000, ..config(root.path()) })
+                .await?;
+        let read = store.read();
+        store.close().await;
+        Ok(read?.1)
+    };
+    (image.await, read_files(root.path(), Path::new("")))
+}
+
+fn wal(files: &mut Files) -> &mut Vec<u8> {
+    files.iter_mut().rfind(|(path, _)| path.extension().is_some_and(|it| it == "log")).unwrap().1
+}
+
+/// Removes each file, and flips, truncates and zeroes it at `places` offsets.
+async fn sweep(places: usize) {
+    for snapshot_after_entries in [1000, 7] {
+        let (files, image) = written(2, snapshot_after_entries).await;
+        assert_eq!(open(&files).await.0.unwrap(), image);
+        for (path, bytes) in &files {
+            let mut cases = vec![("removed", 0, None)];
+            for at in (0..bytes.len()).step_by(bytes.len().div_ceil(places).max(1)) {
+                let (mut flipped, mut zeroed) = (bytes.clone(), bytes.clone());
+                flipped[at] ^= 1 << (at % 8);
+                zeroed[at..].fill(0);
+                cases.push(("flipped", at, Some(flipped)));
+                cases.push(("zeroed", at, Some(zeroed)));
+                cases.push(("truncated", at, Some(bytes[..at].to_vec())));
+            }
+            for (fault, at, changed) in cases {
+                let mut corrupt = files.clone();
+                corrupt.remove(path);
+                corrupt.extend(changed.map(|bytes| (path.clone(), bytes)));
+                match open(&corrupt).await.0 {
+                    Ok(found) => {
+                        assert!(found == image, "{path:?} {fault} at {at}: commits are lost")
+                    }
+                    Err(OpenError::Corrupt(_) | OpenError::Newer { .. }) => {}
+                    Err(error) => panic!("{path:?} {fault} at {at}: {error}"),
+                }
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn no_corrupt_file_silently_undoes_a_commit() {
+    sweep(4).await;
+}
+
+#[tokio::test]
+#[ignore = "make soak"]
+async fn soak_no_corrupt_file_silently_undoes_a_commit() {
+    sweep(100).await;
+}
+
+#[tokio::test]
+async fn a_corrupt_log_is_rejected_and_left_unchanged_even_without_a_checkpoint() {
+    let (mut files, _) = written(2, 1000).await;
+    files.remove(Path::new(CHECKPOINT));
+    for at in (0..100).chain([wal(&mut files).len() / 2]) {
+        let mut corrupt = files.clone();
+        wal(&mut corrupt)[at] ^= 0x40;
+        let (opened, after) = open(&corrupt).await;
+        assert!(matches!(opened, Err(OpenError::Corrupt(_))), "flipped at {at}");
+        assert!(after == corrupt);
+    }
+}
+
+#[tokio::test]
+async fn a_removed_directory_is_not_a_new_voter() {
+    let (mut files, _) = written(2, 1000).await;
+    files.retain(|path, _| !path.starts_with("metadata"));
+    let (first, files) = open(&files).await;
+    assert!(matches!(first, Err(OpenError::Corrupt(_))));
+    assert!(matches!(open(&files).await.0, Err(OpenError::Corrupt(_))));
+}
+
+#[tokio::test]
+async fn a_torn_write_after_the_last_sync_is_dropped() {
+    let (mut files, image) = written(2, 1000).await;
+    let record = wal(&mut files)[..12].to_vec();
+    let half_written = [&record[..], &[0; 4096]].concat();
+    for tail in [&record[..3], &record, &half_written, &[0; 4096], &[0xa5; 500]] {
+        let mut torn = files.clone();
+        wal(&mut torn).extend(tail);
+        let (opened, after) = open(&torn).await;
+        assert_eq!(opened.unwrap(), image);
+        assert_eq!(open(&after).await.0.unwrap(), image);
+        torn.remove(Path::new(CHECKPOINT));
+        assert_eq!(open(&torn).await.0.unwrap(), image);
+    }
+}
+
+/// A release that does not know the checkpoint leaves it behind, and so does a power failure.
+#[tokio::test]
+async fn a_stale_checkpoint_is_accepted_and_a_stale_log_is_not() {
+    let (older, _) = written(1, 1000).await;
+    let (newer, image) = written(2, 1000).await;
+    let with_checkpoint = |mut files: Files, of: &Files| {
+        files.extend(of.get(Path::new(CHECKPOINT)).map(|it| (CHECKPOINT.into(), it.clone())));
+        files
+    };
+    assert_eq!(open(&with_checkpoint(newer.clone(), &older)).await.0.unwrap(), image);
+    assert!(matches!(open(&with_checkpoint(older, &newer)).await.0, Err(OpenError::Corrupt(_))));
+}
