@@ -8,7 +8,9 @@ use std::path::PathBuf;
 
 use cluster::{KafkaCluster, KafkaOptions, KafkaRelease, ServerId};
 use serde_json::Value;
-use tests::{Browser, Cluster, Mode, eventually, janus, kcat, report, with_cluster_in};
+use tests::{
+    Browser, Cluster, Mode, Program, binaries, eventually, janus, kcat, report, with_cluster_in,
+};
 use tokio::runtime::Runtime;
 
 use crate::console::{TEXT, contains, search};
@@ -160,6 +162,13 @@ fn migrate_to_kafka(afterwards: impl FnOnce(&Cluster)) {
                 // Brokers know of no topic until the controller has told them.
                 (healthy && status["partitions"] == 6 + 3 + 50).then_some(status)
             });
+        // A Janus controller that is started by mistake must not wait for Kafka's to fail.
+        cluster.expect_error("Apache Kafka is running");
+        let properties = cluster.data().join("controller-101/server.properties");
+        let error =
+            Program::new(binaries().join("janus-controller")).argument(properties).run().failure(2);
+        assert!(error.contains("Apache Kafka is running"), "{error}");
+
         let read = kcat(&format!("-b {bootstrap} -C -t orders -o beginning -e -q")).success();
         let (read, written): (BTreeSet<&str>, _) = (read.lines().collect(), lines.iter());
         assert_eq!(read, written.map(String::as_str).collect(), "every record is there");

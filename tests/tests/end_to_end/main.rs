@@ -35,6 +35,7 @@ mod shop;
 mod storage;
 mod store_identity;
 mod strays;
+mod switch_targets;
 mod switches;
 mod upgrades;
 mod voters;

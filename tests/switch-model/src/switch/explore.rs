@@ -96,6 +96,9 @@ impl Model for Switch {
                 }
             }
         }
+        if self.bounds.target_forgets {
+            self.forget_copy(world, take);
+        }
         if self.bounds.recovery {
             self.recover(world, take);
         }

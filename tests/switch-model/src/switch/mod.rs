@@ -190,6 +190,8 @@ struct Bounds {
     /// Begin in raft, with an ensemble that was never told that it was left (restored from a
     /// backup).
     old_ensemble: bool,
+    /// As one of the faults, a target that does not serve yet may come back empty or older.
+    target_forgets: bool,
 }
 
 /// The rules of the switch. `Rules::new()` are those that hold; the text of the design, where
@@ -240,7 +242,7 @@ struct Rules {
 impl Rules {
     const fn new() -> Self {
         Self {
-            finish_compares: false,
+            finish_compares: true,
             copy_keeps_position: true,
             hint_names_target: true,
             source_stays_open: true,

@@ -204,10 +204,24 @@ impl Switch {
         {
             let mut next = *world;
             let copy = next.store(target);
-            copy.mode = record;
-            if rules.finish_compares {
-                copy.image = source.image;
+            if rules.finish_compares && store.image != source.image {
+                let copying = Mode { generation: it.generation, serves: it.home, next: target };
+                if store.mode == copying && store.image == TORN {
+                    copy.image = source.image;
+                    copy.copied = Position {
+                        generation: it.generation,
+                        term: source.term,
+                        image: source.image,
+                    };
+                } else {
+                    (copy.mode, copy.image) = (copying, TORN);
+                }
+                return take(
+                    "6. {c} finds that {s} differs from the source, and copies again",
+                    next,
+                );
             }
+            copy.mode = record;
             (copy.copied, copy.confirmed) = (Position { generation: 0, term: 0, image: 0 }, 0);
             if record.generation < store.mode.generation {
                 next.broken = 6;
@@ -337,6 +351,26 @@ impl Switch {
                 }
             }
             take(Kind::Program, "a person has {s} take over", next);
+        }
+    }
+
+    /// A target loses all of its copy, or the newest change. Its confirmations are still in transit.
+    pub(super) fn forget_copy(&self, world: &World, take: &mut dyn FnMut(Kind, Step, World)) {
+        for (store, s) in world.stores.into_iter().zip(0..) {
+            if world.faults_left == 0 || store.mode.next != s {
+                continue;
+            }
+            let mut next = *world;
+            next.faults_left -= 1;
+            let step = |text| Step { text, controller: 0, store: s };
+            let copy = next.store(s);
+            (copy.leader, copy.image) = (NONE, store.image.saturating_sub(1));
+            copy.copied.image = copy.image;
+            take(Kind::Outside, step("{s} is restored from a backup"), next);
+            let copy = next.store(s);
+            (copy.mode, copy.image) = (Mode { generation: 0, serves: NONE, next: NONE }, TORN);
+            copy.copied = Position { generation: 0, term: 0, image: 0 };
+            take(Kind::Outside, step("{s} comes back empty"), next);
         }
     }
 

@@ -14,16 +14,18 @@ const ONCE: Bounds = Bounds {
     ensemble_goes: false,
     recovery: false,
     old_ensemble: false,
+    target_forgets: false,
 };
 const ONCE_BACK: Bounds = Bounds { begins_in: 1, ..ONCE };
 const TWO_FAULTS: Bounds = Bounds { faults: 2, ensemble_goes: true, ..ONCE };
 const TWICE: Bounds = Bounds { switches: 2, aborts: 1, ..ONCE };
 const RECOVERY: Bounds = Bounds { faults: 2, recovery: true, ..ONCE };
+const FORGETS: Bounds = Bounds { target_forgets: true, for_ever: false, ..ONCE_BACK };
 const OLD_ENSEMBLE: Bounds = Bounds { old_ensemble: true, switches: 2, changes: 2, ..ONCE_BACK };
 
 /// The rules as they stand, in worlds of which none contains another.
 #[rustfmt::skip]
-const WORLDS: [(&str, Bounds); 10] = [
+const WORLDS: [(&str, Bounds); 12] = [
     ("to raft, 2 faults, abort", Bounds { aborts: 1, ..TWO_FAULTS }),
     ("to ZooKeeper, 2 faults, abort", Bounds { aborts: 1, faults: 2, ..ONCE_BACK }),
     ("to raft, 2 changes, 2 faults, must end", Bounds { changes: 2, for_ever: false, ..TWO_FAULTS }),
@@ -34,6 +36,8 @@ const WORLDS: [(&str, Bounds); 10] = [
     ("to raft, ensemble lost at the commit point", RECOVERY),
     ("the same, and back to that ensemble", Bounds { switches: 2, faults: 1, ..RECOVERY }),
     ("to an ensemble from a backup", OLD_ENSEMBLE),
+    ("to ZooKeeper, which forgets, 2 faults, must end", Bounds { faults: 2, ..FORGETS }),
+    ("to raft, which forgets, must end", Bounds { begins_in: ENSEMBLE, ..FORGETS }),
 ];
 
 /// The same with more faults: minutes, and up to 3 GB.
@@ -55,18 +59,23 @@ type Mutant = (&'static str, Bounds, fn(&mut Rules), &'static str);
 
 /// One rule less, and what must be found then ("": nothing, the rule is a second belt).
 #[rustfmt::skip]
-const MUTANTS: [Mutant; 19] = [
+const MUTANTS: [Mutant; 20] = [
+    ("a target that forgets serves unverified", FORGETS, |it| it.finish_compares = false, "I2"),
     ("no tombstone in the source", ONCE, |it| it.tombstone = false, "I1"),
     ("watches after reading", ONCE, |it| it.watch_first = false, "P"),
     ("brokers ignore epochs", ONCE, |it| it.brokers_compare = false, "I3"),
     ("epochs without generation", ONCE, |it| it.generations = false, "I3"),
     ("whoever leads a store serves it", ONCE, |it| it.mode_names_store = false, "I1"),
-    ("nobody confirms the copy", ONCE, |it| it.confirm = false, "I2"),
-    ("a new leader forgets how far the copy was", TWO_FAULTS, |it| it.copy_keeps_position = false, "I2"),
+    ("the copy is neither confirmed nor verified", ONCE, |it| (it.confirm, it.finish_compares) = (false, false), "I2"),
+    ("a new leader forgets how far the copy was", TWO_FAULTS, |it| {
+        (it.copy_keeps_position, it.finish_compares) = (false, false);
+    }, "I2"),
     ("same, but the finish compares with the source", TWO_FAULTS, |it| {
         (it.copy_keeps_position, it.finish_compares) = (false, true);
     }, ""),
-    ("a leader of an aborted target confirms", Bounds { aborts: 1, ..ONCE }, |it| it.confirmation_names_target = false, "I"),
+    ("a leader of an aborted target confirms", Bounds { aborts: 1, ..ONCE }, |it| {
+        (it.confirmation_names_target, it.finish_compares) = (false, false);
+    }, "I"),
     ("the hint names one store only", TWO_FAULTS, |it| it.hint_names_target = false, "P"),
     ("the source is closed at the commit point", ONCE, |it| it.source_stays_open = false, "P"),
     ("a copy takes the word of an older generation", ONCE, |it| it.copies_check_generation = false, "I"),
