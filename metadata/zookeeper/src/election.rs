@@ -27,6 +27,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
+use metadata::identity::ConflictKind;
 use metadata::{BrokerId, ControllerEpoch, ControllerId, Mode, Store};
 use mutants::Mutant;
 use tokio::sync::{mpsc, oneshot};
@@ -101,6 +102,8 @@ impl Election {
                          connection; the address will be resolved again",
                         config.connect
                     );
+                    // At startup, the other session may be that of the machine that this one replaces.
+                    standing.set_conflict(tree.map(|_| ConflictKind::Foreign.because(&reason)));
                     tell(Ok(()));
                     sleep(REPAIR_PAUSE).await;
                     continue;

@@ -15,7 +15,7 @@ use metadata::switch::{Hint, Place, follows, takes_over};
 use metadata::target::check_overwrite;
 use metadata::{
     ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, Mode, Offset, Position,
-    Record, codec,
+    Record, Store, codec,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -382,6 +382,13 @@ impl Copy {
         let mut finished = copy.clone();
         finished.apply(&Record::Mode(last.clone()));
         if finished.fingerprint == source.fingerprint {
+            return Ok(());
+        }
+        // Znodes can be edited and a raft log cannot. If the copy has every commit but the last record,
+        // the difference is an edit of the source.
+        let is_complete = copy.copied.is_some_and(|copied| copied.offset + 1 == position.offset);
+        if is_complete && matches!(self.target.store, Store::Raft { .. }) {
+            warn!("Ignoring changes that another client made to the source store");
             return Ok(());
         }
         // Until it is complete, the copy must not name itself as the serving store.

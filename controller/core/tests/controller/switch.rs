@@ -21,8 +21,8 @@ use metadata::memory::Interruption;
 use metadata::switch::{FIRST_GENERATION, Hint};
 use metadata::target::Contents;
 use metadata::{
-    BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, Mode, Record, Store, Topic,
-    Uuid,
+    BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, Mode, Position, Record,
+    Store, Topic, Uuid,
 };
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -547,6 +547,31 @@ async fn a_target_that_another_cluster_took_after_the_plan_is_not_written() {
     assert_eq!(*world.opened.borrow(), 1);
     change(&mut only, "").await;
     assert!(objections(&mut only, "zookeeper").await[0].contains("another cluster"));
+}
+
+#[tokio::test]
+async fn a_complete_raft_copy_outweighs_an_edited_source() {
+    let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
+    let raft = Store::Raft { group: Uuid::new_v4(), voters: Vec::new() };
+    let (source, target) = (world.store(&ensemble(), 1), world.store(&raft, 2));
+    let planned =
+        Mode { generation: 1, serves: ensemble(), next: Some(raft.clone()), left_at_ms: 0 };
+    let topic = Topic { name: "orders".into(), id: Uuid::new_v4(), partitions: 0 };
+    let mut records = vec![Record::Mode(planned), Record::Topic(topic)];
+    let epoch = source.elect(9);
+    let offset = source.commit(epoch, &records).await.unwrap();
+    records.push(Record::Copied(Position { epoch, offset }));
+    target.commit(target.elect(101), &records).await.unwrap();
+    // An edit has no offset of its own.
+    let left = Mode { generation: 2, serves: raft.clone(), next: None, left_at_ms: 1 };
+    source
+        .commit(epoch, &[Record::TopicRemoved("orders".into()), Record::Mode(left)])
+        .await
+        .unwrap();
+    let hint = Hint { generation: 1, home: ensemble(), target: Some(raft), lost_before: 0 };
+    world.hints.lock().unwrap().insert(101, hint);
+    until(&mut world.start(101, &mut running).await, |_, hint| hint.generation == 2).await;
+    assert!(target.load().await.unwrap().1.topics.contains_key("orders"));
 }
 
 #[test]
