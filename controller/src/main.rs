@@ -25,7 +25,7 @@ use metadata::{Controller, ControllerId, Defaults, Uuid};
 use metadata_raft::Groups;
 use tikv_jemallocator::Jemalloc;
 
-/// See `docs/internals/decisions/007-memory-goes-back.md`.
+/// See `docs/internals/decisions/007-jemalloc.md`.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 

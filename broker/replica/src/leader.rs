@@ -240,7 +240,7 @@ impl Leader {
     /// Followers that have to leave the ISR because they are cut off from this leader: the controllers call them
     /// active, but they have stopped fetching, while another follower still fetches. None where the ISR would be
     /// too small without them; they leave after the lag time then
-    /// (`docs/internals/decisions/015-a-leader-without-followers-hands-over.md`).
+    /// (`docs/internals/decisions/015-isolated-leaders.md`).
     fn cut_off(&self, min_isr: usize, peers: &Peers<'_>) -> Vec<BrokerId> {
         let is_silent = |id: &BrokerId| peers.is_silent(*id, self.since_ms);
         let is_member = |id: &BrokerId| self.isr.contains(id);
@@ -255,7 +255,7 @@ impl Leader {
 
     /// The active ISR without this leader, to propose when no active follower reaches it any more. `None`
     /// while the fault may be a follower's, or where the others are too few to go on by themselves
-    /// (`docs/internals/decisions/015-a-leader-without-followers-hands-over.md`).
+    /// (`docs/internals/decisions/015-isolated-leaders.md`).
     pub(crate) fn handover(&self, min_isr: usize, peers: &Peers<'_>) -> Option<BTreeSet<BrokerId>> {
         let is_silent = |id: BrokerId| peers.is_silent(id, self.since_ms);
         if self.active(peers).count() < SILENT_FOLLOWERS_MIN || !self.active(peers).all(is_silent) {
