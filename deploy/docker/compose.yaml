@@ -8,8 +8,8 @@
 #
 #     docker compose -f compose.yaml -f zookeeper.yaml up --build --detach
 #
-# These files only set the initial mode. To start over in the other mode, first delete the data
-# with `docker compose down --volumes`.
+# These files only set the initial mode. Use `janus mode switch` to change it, or delete the data
+# with `docker compose down --volumes` to start over.
 
 name: janus
 

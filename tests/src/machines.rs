@@ -216,6 +216,7 @@ impl Machines {
             .words("sh -euxc")
             .argument(enter)
             .variable("N", &number.to_string())
+            .variable("BROKER_HOST", &host(number))
             .variable("MODE", &self.mode.to_string())
             .variable("CLUSTER_ID", &self.cluster_id);
         for variable in ["RUST_LOG", "JANUS_DATA", "JANUS_BOOTSTRAP"] {
