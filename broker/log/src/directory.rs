@@ -85,12 +85,14 @@ impl TailCopy {
 #[derive(Debug)]
 pub(crate) struct Listing {
     entries: Vec<DirectoryEntry>,
+    /// Segments were being deleted when the last process ended.
+    pub(crate) was_deleting: bool,
 }
 
 impl Listing {
     /// Of a directory that was made a moment ago.
     pub(crate) fn empty() -> Self {
-        Self { entries: Vec::new() }
+        Self { entries: Vec::new(), was_deleting: false }
     }
 
     /// Lists the directory, after removing what a deletion or a cleaning left half done.
@@ -98,10 +100,11 @@ impl Listing {
         let entries = disk::list(&home.directory)?;
         let left = [".deleted", ".cleaned", ".tmp", ".swap"];
         if !entries.iter().any(|entry| left.iter().any(|suffix| entry.name.ends_with(suffix))) {
-            return Ok(Self { entries });
+            return Ok(Self { entries, was_deleting: false });
         }
         finish_swaps(home, &entries)?;
-        Ok(Self { entries: disk::list(&home.directory)? })
+        let was_deleting = entries.iter().any(|entry| entry.name.ends_with(".log.deleted"));
+        Ok(Self { entries: disk::list(&home.directory)?, was_deleting })
     }
 
     pub(crate) fn has(&self, name: &str) -> bool {

@@ -78,6 +78,10 @@ impl HighWatermarks {
         }
         let recorded = self.entries.get(&key).and_then(|entry| {
             let offset = entry.offset.clamp(0, log.log_end_offset());
+            if offset < entry.offset {
+                let (directory, recorded) = (log.directory().display(), entry.offset);
+                tracing::warn!("{directory} ends at {offset}, below its high watermark {recorded}");
+            }
             (log.epoch_of(offset - 1) == Some(entry.epoch)).then_some(offset)
         });
         // Above the recovery point, a power loss may have undone a truncation: the checkpoint is about other records.

@@ -93,6 +93,9 @@ pub enum LogError {
         directory.display()
     )]
     Short { directory: PathBuf, log_end_offset: i64, recovery_point: i64 },
+    /// The oldest segments are gone, although neither retention nor DeleteRecords removed them.
+    #[error("{} lacks the segments with offsets [{from}, {to})", directory.display())]
+    MissingSegments { directory: PathBuf, from: i64, to: i64 },
     /// The directory belongs to another topic of the same name. `INCONSISTENT_TOPIC_ID`.
     #[error("{} belongs to topic id {found}, not {expected}", directory.display())]
     InconsistentTopicId { directory: PathBuf, found: Uuid, expected: Uuid },

@@ -50,6 +50,15 @@ pub struct Recovery {
     pub replicated: bool,
 }
 
+impl Recovery {
+    /// A replicated log can learn its start from the leader again. For any other log the checkpoint may be the only
+    /// durable record of a deletion, and is doubted only if it lies beyond the end.
+    fn doubts_log_start(&self) -> bool {
+        self.replicated
+            || self.clean_shutdown && (1..self.log_start_offset).contains(&self.recovery_point)
+    }
+}
+
 /// How much a cluster depends on the records of a log, and so what is done where some are missing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Worth {
@@ -69,7 +78,7 @@ impl Log {
         directory: &Path,
         config: LogConfig,
         shared: Arc<Shared>,
-        recovery: Recovery,
+        mut recovery: Recovery,
         now_ms: i64,
     ) -> Result<Self, LogError> {
         let irreplaceable = recovery.worth == Worth::Irreplaceable;
@@ -88,8 +97,32 @@ impl Log {
         let has_epochs = listing.len_of(epochs::FILE_NAME) > epochs::EMPTY_FILE_BYTES;
         let epochs = if has_epochs { load_epochs(directory)? } else { None };
         let mut log_start_offset = recovery.log_start_offset.max(segments[0].base_offset);
+        let mut damage = listing.unreadable();
         if let Some(first) = epochs.as_ref().and_then(|epochs| epochs.entries().first()) {
+            // Followers delete everything below their leader's log start offset, so the first leader epoch has to
+            // confirm it. It moves with every deletion.
+            let base_offset = segments[0].base_offset;
+            let confirmed = first.start_offset.max(base_offset);
+            if log_start_offset > confirmed && recovery.doubts_log_start() {
+                tracing::warn!(
+                    "{}: ignoring the checkpointed log start offset {log_start_offset}, because the \
+                     leader epochs start at {confirmed}",
+                    directory.display()
+                );
+                log_start_offset = base_offset;
+            }
             log_start_offset = log_start_offset.max(deleted_to(first, &segments[0], &home)?);
+            let from = first.start_offset.max(recovery.log_start_offset);
+            if from < base_offset && recovery.replicated && !listing.was_deleting {
+                if !irreplaceable {
+                    let directory = directory.to_owned();
+                    return Err(LogError::MissingSegments { directory, from, to: base_offset });
+                }
+                segments.insert(0, Segment::create(&home, from, now_ms)?);
+                (log_start_offset, damage) = (from, Some(from));
+                // Recovery would take the gap for the end of the log.
+                recovery.recovery_point = recovery.recovery_point.max(base_offset);
+            }
         }
         let epochs_are_lost = epochs.is_none();
         let truncated = listing.truncated(directory)?;
@@ -108,7 +141,7 @@ impl Log {
             cleaned_offset: recovery.cleaned_offset,
             promised_offset: recovery.recovery_point.max(recovery.cleaned_offset.unwrap_or(0)),
             truncated,
-            damage: listing.unreadable(),
+            damage,
             epochs_unwritten: false,
             epochs_unsynced: epochs.is_none(),
             epochs: epochs.unwrap_or_default(),

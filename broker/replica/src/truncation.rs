@@ -18,11 +18,21 @@ pub struct FollowerLog {
     pub is_compacted: bool,
 }
 
+impl FollowerLog {
+    /// A leader that replicated a compacted log has not seen the epochs whose records were all superseded, and reports
+    /// a divergence although it lacks nothing. The last common epoch ends at `leader_end_offset` in its log.
+    pub fn may_differ_by_compaction(&self, leader_end_offset: i64) -> bool {
+        self.is_compacted && self.hold.is_none() && leader_end_offset >= self.high_watermark
+    }
+}
+
 /// The leader of `leader_epoch` lacks this follower's records from `offset` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Halt {
     pub leader_epoch: i32,
     pub offset: i64,
+    /// See [`FollowerLog::may_differ_by_compaction`]. The follower keeps a stray and resumes by itself.
+    pub by_compaction: bool,
 }
 
 /// The methods named after a fetch response return the offset at which to halt, or `None` to do as the leader says.
@@ -41,12 +51,9 @@ impl TruncationGuard {
         self.unclean_epoch > log.last_epoch
     }
 
-    /// The logs agree up to `offset`. Their last common epoch ends at `leader_end_offset` on the leader.
-    pub fn diverged(&self, log: &FollowerLog, offset: i64, leader_end_offset: i64) -> Option<i64> {
-        // A leader that replicated a compacted log has not seen the epochs whose records were all superseded. It
-        // reports a divergence although it lacks nothing.
-        let skipped_epochs = log.is_compacted && leader_end_offset >= log.high_watermark;
-        let may_be_committed = offset < log.high_watermark && !skipped_epochs
+    /// The logs agree up to `offset`.
+    pub fn diverged(&self, log: &FollowerLog, offset: i64) -> Option<i64> {
+        let may_be_committed = offset < log.high_watermark
             || log.hold.is_some_and(|hold| offset <= hold)
             || self.missed_unclean_election(log);
         halt_at(log, offset).filter(|_| may_be_committed)
@@ -88,22 +95,22 @@ mod tests {
     #[test]
     fn a_follower_halts_below_its_high_watermark() {
         let guard = TruncationGuard::default();
-        assert_eq!(guard.diverged(&LOG, 100, 100), None);
-        assert_eq!(guard.diverged(&LOG, 99, 99), Some(99));
-        assert_eq!(guard.diverged(&LOG, 10, 120), Some(10));
+        assert_eq!(guard.diverged(&LOG, 100), None);
+        assert_eq!(guard.diverged(&LOG, 99), Some(99));
+        assert!(!LOG.may_differ_by_compaction(120));
         let compacted = FollowerLog { is_compacted: true, ..LOG };
-        assert_eq!(guard.diverged(&compacted, 10, 120), None);
-        assert_eq!(guard.diverged(&compacted, 10, 10), Some(10));
+        assert!(compacted.may_differ_by_compaction(120) && !compacted.may_differ_by_compaction(10));
+        assert_eq!(guard.diverged(&compacted, 10), Some(10));
     }
 
     #[test]
     fn after_an_unclean_election_the_whole_suffix_may_be_committed() {
         let mut guard = TruncationGuard::default();
         guard.note_unclean_election(3);
-        assert_eq!(guard.diverged(&LOG, 105, 105), None);
+        assert_eq!(guard.diverged(&LOG, 105), None);
         guard.note_unclean_election(4);
-        assert_eq!(guard.diverged(&LOG, 105, 105), Some(105));
-        assert_eq!(guard.diverged(&LOG, 110, 110), None);
+        assert_eq!(guard.diverged(&LOG, 105), Some(105));
+        assert_eq!(guard.diverged(&LOG, 110), None);
     }
 
     #[test]

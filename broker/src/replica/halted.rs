@@ -85,10 +85,12 @@ impl Replicas {
             let is_configured =
                 configured.map_or(by_default, |it| it.trim().eq_ignore_ascii_case("true"));
             self.tell_unclean_election(&partition);
-            let outcome = match is_configured || partition.missed_unclean_election() {
-                true => self.resume(key),
-                false => self.report_halt(key, &partition),
-            };
+            let by_compaction = partition.halt().is_some_and(|it| it.by_compaction);
+            let outcome =
+                match is_configured || by_compaction || partition.missed_unclean_election() {
+                    true => self.resume(key),
+                    false => self.report_halt(key, &partition),
+                };
             match outcome {
                 Ok(()) | Err(StrayError::NotHalted) => {}
                 Err(error) => {

@@ -62,6 +62,8 @@ fn worth_of(state: &metadata::Partition, me: BrokerId) -> Worth {
         true if state.leader == Some(me) || counted_on().all(|id| *id == me) => {
             Worth::Irreplaceable
         }
+        // After a recovery the ISR is empty.
+        false if *state.replicas == [me] => Worth::Irreplaceable,
         false if !state.isr.is_empty() => Worth::Replaceable,
         _ => Worth::CountedOn,
     }

@@ -91,8 +91,13 @@ impl Entry {
             return None;
         };
         let topic_id = partition_log::topic_id_of(&path).ok().flatten();
-        let description = stray::read_description(&path).ok().flatten().unwrap_or_default();
-        if let Ok(entry) = serde_json::from_slice::<Self>(&description)
+        let description = stray::read_description(&path).ok().flatten();
+        let description = description.map(|it| serde_json::from_slice::<Self>(&it).ok());
+        // A suffix must not return as a whole log.
+        let may_be_suffix = description
+            .as_ref()
+            .is_some_and(|it| it.as_ref().is_none_or(|it| it.previous_epoch.is_some()));
+        if let Some(entry) = description.flatten()
             && entry.stray.name == name
             && entry.stray.start_offset <= entry.stray.end_offset
         {
@@ -103,11 +108,8 @@ impl Entry {
                 ..entry
             });
         }
-        // A corrupt description may be that of a suffix, which must not return as a whole log.
-        let is_corrupt =
-            !description.is_empty() && serde_json::from_slice::<Self>(&description).is_err();
         let summary = Summary::read(&path).unwrap_or_default();
-        let reason = if is_corrupt && summary.start_offset > 0 {
+        let reason = if may_be_suffix && summary.start_offset > 0 {
             Reason::Truncated
         } else {
             Reason::Unknown

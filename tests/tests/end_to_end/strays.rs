@@ -83,6 +83,14 @@ fn deletion_frees_the_disk_of_a_broker_that_was_down() {
 }
 
 #[test]
+#[ignore = "make soak"]
+fn soak_deletion_frees_the_disk_of_a_broker_that_was_down_at_the_first_level() {
+    with_cluster(&["--feature janus.version=1"], |cluster| {
+        delete_while_a_broker_is_down(cluster, || ())
+    });
+}
+
+#[test]
 fn strays_of_an_earlier_version_return_or_can_be_restored() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.expect_error("stopped replicating");

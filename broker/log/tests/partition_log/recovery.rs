@@ -591,3 +591,39 @@ fn a_sync_that_takes_long_leaves_newer_epochs_as_they_are() {
     let written = fs::read_to_string(fixture.directory.join("leader-epoch-checkpoint"));
     assert!(written.expect("a file").ends_with(&format!("\n9 {end}\n")));
 }
+
+#[test]
+fn a_replicated_log_does_not_start_later_because_segments_are_missing() {
+    let mut fixture = filled();
+    let end = fixture.log.flush().expect("flush");
+    fs::remove_file(fixture.directory.join("00000000000000000000.log")).expect("remove");
+    let replicated = Recovery { replicated: true, ..unclean(end) };
+    let opened = Log::open(
+        &fixture.directory,
+        fixture.config.clone(),
+        fixture.shared.clone(),
+        replicated,
+        0,
+    );
+    assert!(matches!(opened, Err(LogError::MissingSegments { from: 0, .. })), "{opened:?}");
+    let log =
+        fixture.open(Recovery { worth: Worth::Irreplaceable, recovery_point: 0, ..replicated });
+    assert_eq!((log.log_start_offset(), log.damage(), log.log_end_offset()), (0, Some(0), end));
+}
+
+#[test]
+fn a_wrong_log_start_checkpoint_deletes_nothing() {
+    let mut fixture = filled();
+    let end = fixture.log.log_end_offset();
+    fixture.log.advance_log_start_offset(2, Reason::DeleteRecords).expect("advance");
+    fixture.log.close().expect("close");
+    for (log_start_offset, replicated) in [(9, true), (end + 9, true), (end + 9, false)] {
+        let log = fixture.open(Recovery {
+            log_start_offset,
+            replicated,
+            clean_shutdown: true,
+            ..unclean(end)
+        });
+        assert_eq!((log.log_start_offset(), log.log_end_offset()), (2, end));
+    }
+}

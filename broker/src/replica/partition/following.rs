@@ -24,7 +24,7 @@ impl State {
     }
 
     fn halt_if(&mut self, leader_epoch: i32, offset: Option<i64>) -> Result<(), ReplicaError> {
-        self.halt = offset.map(|offset| Halt { leader_epoch, offset });
+        self.halt = offset.map(|offset| Halt { leader_epoch, offset, by_compaction: false });
         self.halt.map_or(Ok(()), |_| Err(ReplicaError::Halted))
     }
 }
@@ -76,8 +76,11 @@ impl Partition {
         let log = state.following(leader_epoch)?;
         let local = state.log.as_ref().ok_or_else(gone)?.end_offset_for_epoch(common_epoch);
         let to = replica::common_end(common_epoch, end_offset, local, log.start_offset);
-        let halt = state.guard.diverged(&log, to, end_offset);
-        state.halt_if(leader_epoch, halt)?;
+        if let Some(offset) = state.guard.diverged(&log, to) {
+            let by_compaction = log.may_differ_by_compaction(end_offset);
+            state.halt = Some(Halt { leader_epoch, offset, by_compaction });
+            return Err(ReplicaError::Halted);
+        }
         let reason = match mutants::active(Mutant::TruncateCommitted) {
             true => Reason::KeptAsStray,
             false => Reason::Diverged,
