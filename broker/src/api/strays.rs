@@ -33,6 +33,11 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Ref
             return blocking(context, |it| Ok(Report { strays: Vec::new(), ..it.report() })).await;
         }
         StraysRequest::Delete(stray) => {
+            if !context.broker.settings.bool("delete.topic.enable") {
+                return Err(Refusal::invalid_request(
+                    "deletion is disabled by delete.topic.enable",
+                ));
+            }
             audit("delete a stray");
             blocking(context, move |it| it.delete_stray(&stray)).await?;
         }
@@ -50,6 +55,11 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Ref
             blocking(context, move |it| it.adopt_stray(&stray, topic, topic_id)).await?;
         }
         StraysRequest::Create { topic, topic_id, replicas } => {
+            let image = context.broker.image();
+            if let Some(id) = replicas.iter().flatten().find(|id| !image.brokers.contains_key(*id))
+            {
+                return Err(Refusal::invalid_request(format!("broker {id} is not registered")));
+            }
             submit(context, create(&topic, topic_id, replicas)).await?
         }
         StraysRequest::Replace { topic_id, partition, stray } => {

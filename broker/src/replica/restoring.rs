@@ -10,7 +10,7 @@ use strays::{Reason, Report, Stray, StrayId};
 use super::checkpoints::{Kept, name_of};
 use super::replicas::Ended;
 use super::stray_store::Entry;
-use super::{ReplicaKey, Replicas, StrayError};
+use super::{ReplicaError, ReplicaKey, Replicas, StrayError};
 use crate::clock::now_ms;
 
 /// A request to lead a partition with a stray or a halted replica. Dropping it withdraws the request.
@@ -55,6 +55,9 @@ impl Replicas {
         key: ReplicaKey,
         stray: Option<StrayId>,
     ) -> Result<Arc<Replacement>, StrayError> {
+        if matches!(self.find(key.0, key.1), Err(ReplicaError::NotLeader)) {
+            return Err(StrayError::NotAssigned);
+        }
         let partition = self.hosted(key);
         let last_epoch = match &stray {
             None => {

@@ -20,6 +20,8 @@ pub enum StrayError {
     NotFound,
     #[error("the replica is not halted")]
     NotHalted,
+    #[error("the broker is not a replica of the partition; reassign it, or restore with --as")]
+    NotAssigned,
     #[error(
         "the stray starts at offset {0} and does not continue this broker's log; restore the stray \
          that ends there first, or restore into a new topic with --as"

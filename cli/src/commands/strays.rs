@@ -312,6 +312,13 @@ impl Restore {
             let offsets = offsets(it.start_offset, it.end_offset);
             format!("{topic}-{} with offsets {offsets} from broker {}", it.partition, it.broker)
         };
+        // Otherwise a repeated command would select the strays that its first run displaced.
+        let mut strays = plan.replaced.iter().filter_map(|it| it.stray.as_ref());
+        ensure!(
+            !self.yes || strays.all(|it| selection.name.as_ref() == Some(&it.name)),
+            "no halted replica matches; to replace a log with a stray, name the stray's directory \
+             or omit --yes"
+        );
         if !plan.replaced.is_empty() && !self.yes {
             let replaced: Vec<String> = plan.replaced.iter().map(describe).collect();
             confirm(&format!(

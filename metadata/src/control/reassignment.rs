@@ -27,7 +27,7 @@ pub(super) fn reassign(
     Ok(after.into_iter().map(Record::from).collect())
 }
 
-/// Makes `broker` the leader by an unclean election, in an epoch above `log_epoch`. It becomes a replica if it is none.
+/// Makes `broker` the leader by an unclean election, in an epoch above `log_epoch`.
 pub(super) fn elect_replica(
     state: State<'_>,
     (topic_id, partition): (Uuid, i32),
@@ -38,14 +38,14 @@ pub(super) fn elect_replica(
     let id = TopicPartition::new(topic.name.clone(), partition);
     let unknown = || ControlError::UnknownTopicOrPartition(Some(id.to_string()));
     let before = state.image.partitions.get(&id).ok_or_else(unknown)?;
-    if !state.image.is_active(broker) {
+    if !state.image.is_active(broker) || !before.replicas.contains(&broker) {
         return Err(ControlError::EligibleLeadersNotAvailable);
     }
     // The epoch of a batch is not covered by its CRC. Leave room for later elections.
     if log_epoch > before.leader_epoch.max(i32::MAX - 1_000_000) {
         return Err(ControlError::InvalidRequest(format!("invalid leader epoch {log_epoch}")));
     }
-    let mut after = Partition {
+    let after = Partition {
         leader: Some(broker),
         isr: BrokerIds::from_iter([broker]),
         elr: BrokerIds::new(),
@@ -55,14 +55,6 @@ pub(super) fn elect_replica(
         partition_epoch: before.partition_epoch + 1,
         ..Partition::clone(before)
     };
-    if !after.replicas.contains(&broker) {
-        after.replicas.push(broker);
-        topic::check_replaced(
-            state,
-            &id,
-            [&after.replicas, &after.adding_replicas, &after.removing_replicas],
-        )?;
-    }
     Ok(vec![Record::from(after)])
 }
 

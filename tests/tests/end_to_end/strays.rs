@@ -185,7 +185,10 @@ fn followers_halt_when_their_leader_lacks_committed_records() {
         cluster.json("strays restore dropped --broker 3 --as rescued");
         assert_serves(cluster, "rescued", 10..110);
         produce(cluster, "dropped", 10..15);
-        cluster.json("strays restore dropped --replace --yes");
+        let unnamed = cluster.janus("strays restore dropped --replace --yes").run().failure(1);
+        assert!(unnamed.contains("name the stray's directory"), "{unnamed}");
+        let stray = &directories(cluster, 2, "dropped-0.")[0];
+        cluster.json(&format!("strays restore {stray} --replace --yes"));
         cluster.wait_until_in_sync();
         assert_serves(cluster, "dropped", 0..110);
         let displaced = listed(cluster, "", "strays");
