@@ -14,7 +14,6 @@
 
 mod describe;
 pub mod directory;
-mod documentation;
 mod dynamic;
 mod error;
 mod key;
@@ -29,7 +28,6 @@ mod suggestion;
 mod topic;
 
 pub use describe::Described;
-pub use documentation::documentation;
 pub use dynamic::{
     validate_broker_config, validate_client_metrics_config, validate_group_config,
     validate_topic_config, validate_topic_configs, validate_topic_together,
@@ -39,6 +37,7 @@ pub use key::{
     Check, Key, Scope, Type, Update, Usage, client_metrics_keys, group_keys, nearest,
     parse_host_port, server_key, server_keys, topic_key, topic_keys,
 };
+pub use keys::SERVER as SERVER_SECTIONS;
 pub use listeners::{Listener, Listeners, SecurityProtocol, host_name};
 pub use loader::environment;
 pub use server::{Role, Server};

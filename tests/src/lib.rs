@@ -19,6 +19,7 @@ mod clients;
 mod cluster;
 mod logs;
 mod machines;
+pub mod manual;
 mod program;
 mod znodes;
 

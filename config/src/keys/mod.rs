@@ -19,7 +19,7 @@ mod transaction;
 use crate::key::Key;
 
 /// The keys of servers in sections, as the documentation shows them.
-pub(crate) const SERVER: &[(&str, &[Key])] = &[
+pub const SERVER: &[(&str, &[Key])] = &[
     ("Server", server::KEYS),
     ("Network", network::KEYS),
     ("Controllers and ZooKeeper", controller::KEYS),

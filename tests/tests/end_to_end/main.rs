@@ -22,6 +22,7 @@ mod lab;
 mod load;
 mod local_cluster;
 mod machines;
+mod manual;
 mod metadata;
 mod metrics;
 mod outages;

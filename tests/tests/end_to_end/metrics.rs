@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use tests::manual::{assert_generated, table};
 use tests::{Cluster, FULL_ENSEMBLE, Mode, eventually, with_cluster, with_cluster_in};
 
 const RECORDS: usize = 1_000;
@@ -239,6 +240,55 @@ fn every_server_shows_what_dashboards_and_alerts_ask_for() {
             assert!(missing.is_empty(), "{file} asks for what no server shows: {missing:?}");
         }
     });
+}
+
+/// Raft mode has every metric. Labels appear only with samples, so the cluster gets some traffic.
+#[test]
+fn the_metrics_reference_is_current() {
+    with_cluster_in(Mode::Raft, &["group.initial.rebalance.delay.ms=0"], |cluster| {
+        cluster.create_topic("orders", 1, &[]);
+        cluster.kcat("-P -t orders").input("order\n").success();
+        cluster.kcat("-G billing -X auto.offset.reset=earliest -e -q orders").success();
+        cluster.kcat("-C -t orders -p 0 -o 1000000 -e -X auto.offset.reset=error").run();
+        cluster.wait_until_in_sync();
+        eventually("the committed offset is exported", || {
+            (sum(&scrape(cluster), "kafka_consumergroup_current_offset", &[]) > 0.0).then_some(())
+        });
+        let [brokers, controllers] = ["broker", "controller"].map(|role| {
+            let servers = servers(cluster).into_iter().filter(|(name, _)| name.starts_with(role));
+            reference_rows(
+                &servers.map(|(_, address)| get(&address, "/metrics").1).collect::<String>(),
+            )
+        });
+        let sections = [
+            ("All servers", &brokers & &controllers),
+            ("Brokers", &brokers - &controllers),
+            ("Controllers", &controllers - &brokers),
+        ];
+        let columns = ["Metric", "Type", "Labels", "Description"];
+        let page = sections.map(|(title, rows)| table(title, columns, rows.into_iter())).concat();
+        assert_generated("docs/reference/metrics.md", &page);
+    });
+}
+
+/// The name, type, labels and help of each metric in concatenated scrapes.
+fn reference_rows(text: &str) -> BTreeSet<[String; 4]> {
+    let mut families: BTreeMap<[&str; 3], BTreeSet<String>> = BTreeMap::new();
+    for family in text.split("# HELP ").skip(1) {
+        let mut lines = family.lines();
+        let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
+        let (_, kind) = lines.next().unwrap().rsplit_once(' ').unwrap();
+        let names =
+            lines.flat_map(|it| labels(it.rsplit_once(' ').unwrap().0).unwrap().1.into_keys());
+        let names = names.filter(|it| it != "le" && it != "quantile").map(|it| format!("`{it}`"));
+        families.entry([name, kind, help]).or_default().extend(names);
+    }
+    families
+        .into_iter()
+        .map(|([name, kind, help], labels)| {
+            [format!("`{name}`"), kind.into(), Vec::from_iter(labels).join(", "), help.into()]
+        })
+        .collect()
 }
 
 /// What is counted never shrinks or disappears.

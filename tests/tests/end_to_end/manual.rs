@@ -1,0 +1,119 @@
+//! Runs the commands of the README and the quick start, and generates the CLI reference.
+
+use std::fs;
+use std::time::Duration;
+
+use serde_json::Value;
+use tempfile::TempDir;
+use tests::manual::{assert_generated, code_blocks, read, root};
+use tests::{Program, binaries, janus};
+
+/// Make runs this test with the programs already built, so its targets get only a dry run.
+const PRELUDE: &str = r#"
+cd "$HOME"
+make() { MAKEFLAGS= command make --dry-run -C "$SOURCES" "$@" >/dev/null; }
+bootstrap() { sed -n 's|^listeners=PLAINTEXT://\([^,]*\).*|\1|p' janus-data/broker-1/server.properties; }
+"#;
+
+/// The home and working directory of a new user.
+struct Home(TempDir);
+
+impl Home {
+    fn run(&self, commands: &str) -> String {
+        // Without a network namespace, port 9092 may belong to another cluster.
+        let commands = commands.replace("localhost:9092", "$(bootstrap)");
+        let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
+        Program::new("bash")
+            .words("-o pipefail -euxc")
+            .argument(format!("{PRELUDE}{commands}"))
+            .variable("HOME", self.0.path().to_str().unwrap())
+            .variable("SOURCES", root().canonicalize().unwrap().to_str().unwrap())
+            .variable("PATH", &path)
+            .variable("JANUS_DATA", "")
+            .variable("JANUS_BOOTSTRAP", "")
+            .limit(Duration::from_secs(400))
+            .success()
+    }
+}
+
+impl Drop for Home {
+    fn drop(&mut self) {
+        janus("down --data").argument(self.0.path().join("janus-data")).run();
+    }
+}
+
+#[test]
+fn the_commands_of_the_readme_work() {
+    let home = Home(TempDir::new().unwrap());
+    // A busy test machine can stall for longer than the experiment's time limit.
+    let experiment = read("cli/lab/experiments/leader-kill.toml");
+    let (untimed, _) = experiment.split_once("[limits]").unwrap();
+    fs::write(home.0.path().join("untimed.toml"), untimed).unwrap();
+    let commands = code_blocks("README.md", "sh").concat();
+    let output = home.run(&commands.replace("run leader-kill ", "run untimed.toml "));
+
+    assert_eq!(output.lines().filter(|line| *line == "hello").count(), 2, "{output}");
+    let results = home.0.path().join("results");
+    assert!(results.join("report.html").exists());
+    let report: Value =
+        serde_json::from_slice(&fs::read(results.join("report.json")).unwrap()).unwrap();
+    let verdicts = report["runs"].as_array().unwrap().iter().map(|run| run["verdict"].as_str());
+    assert_eq!(Vec::from_iter(verdicts), [Some("pass"); 2]);
+}
+
+#[test]
+fn the_commands_of_the_quick_start_work() {
+    let home = Home(TempDir::new().unwrap());
+    let output = home.run(&code_blocks("docs/quick-start.md", "sh").concat());
+    for expected in ["alice ordered a book", "alice=book", "bob=lamp", "carol=desk"] {
+        assert!(output.lines().any(|line| line == expected), "no {expected} in:\n{output}");
+    }
+    assert!(!home.0.path().join("janus-data/broker-1").exists());
+}
+
+#[test]
+fn the_cli_reference_is_current() {
+    let programs = ["janus", "janus-broker", "janus-controller"];
+    assert_generated("docs/reference/cli.md", &programs.map(reference).concat());
+}
+
+/// The sections of a command and its subcommands.
+fn reference(command: &str) -> String {
+    let depth = command.split(' ').count();
+    let (description, _) = help(command, "--help");
+    let (_, usage) = help(command, "-h");
+    let mut blocks: Vec<String> = usage.split("\n\n").map(str::to_owned).collect();
+    blocks.retain(|block| depth == 1 || !block.starts_with("Common options:"));
+    let mut children = String::new();
+    for name in subcommands(&usage) {
+        let child = format!("{command} {name}");
+        let (_, usage) = help(&child, "-h");
+        if usage.contains("\nExample") || !subcommands(&usage).is_empty() {
+            children += &reference(&child);
+        } else {
+            // A target such as `kill broker`, which its parent explains.
+            blocks[0] += &usage.lines().next().unwrap().replace("Usage:", "\n      ");
+        }
+    }
+    let level = "#".repeat(depth.max(2));
+    format!(
+        "\n{level} {command}\n\n{description}\n\n```text\n{}\n```\n{children}",
+        blocks.join("\n\n")
+    )
+}
+
+/// The help of a command, split at its usage line.
+fn help(command: &str, flag: &str) -> (String, String) {
+    let (program, words) = command.split_once(' ').unwrap_or((command, ""));
+    let program = Program::new(binaries().join(program)).words(words).words(flag);
+    let text = program.variable("COLUMNS", "110").variable("JANUS_SECRET_FILE", "").success();
+    let text = Vec::from_iter(text.lines().map(str::trim_end)).join("\n");
+    let (description, usage) = text.split_at(text.find("Usage:").unwrap());
+    (description.trim().to_owned(), usage.trim().to_owned())
+}
+
+fn subcommands(usage: &str) -> Vec<&str> {
+    let list = usage.lines().skip_while(|line| *line != "Commands:").skip(1);
+    let names = list.map_while(|line| line.strip_prefix("  ")?.split(' ').next());
+    names.filter(|name| !["", "help"].contains(name)).collect()
+}

@@ -1,0 +1,35 @@
+//! Generates the API tables from the versions that the broker serves.
+
+use kafka::{ApiKey, SERVED, Served, find_served};
+use tests::manual::{assert_generated, table};
+
+#[test]
+fn the_compatibility_reference_is_current() {
+    let mut page =
+        table("Supported APIs", ["Key", "API", "Versions", "Notes"], SERVED.iter().map(row));
+    let others = ApiKey::ALL.iter().filter(|key| find_served(**key).is_none());
+    let others: Vec<&str> = others.map(|key| key.name()).collect();
+    page += &format!(
+        "\n## Unsupported APIs\n\nBrokers do not advertise these APIs. Some are used only between \
+         Kafka's own servers.\n\n{}.\n",
+        others.join(", ")
+    );
+    assert_generated("docs/reference/compatibility.md", &page);
+}
+
+fn row(api: &Served) -> [String; 4] {
+    let Served { key, min, max, advertised_min } = *api;
+    let versions = if min == max { min.to_string() } else { format!("{min}-{max}") };
+    let note = match (key, advertised_min) {
+        (_, None) => "Only between brokers; not advertised".into(),
+        (_, Some(from)) if from < min => {
+            format!("Advertised from version {from}, for older clients")
+        }
+        (ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls, _) => {
+            "Returns `SECURITY_DISABLED`".into()
+        }
+        (ApiKey::InitProducerId, _) => "Only without a transactional id".into(),
+        _ => String::new(),
+    };
+    [key.code().to_string(), key.name().into(), versions, note]
+}

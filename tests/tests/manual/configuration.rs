@@ -1,0 +1,84 @@
+//! Generates the configuration pages from the table of keys.
+
+use config::{
+    Key, SERVER_SECTIONS, Scope, Type, Update, Usage, client_metrics_keys, group_keys, topic_keys,
+};
+use tests::manual::{assert_generated, table};
+
+#[test]
+fn the_configuration_reference_is_current() {
+    let columns = ["Key", "Type", "Default", "Valid values", "Scope", "Update mode", "Description"];
+    let page = sections(columns, |key| {
+        (key.usage == Usage::Used).then(|| {
+            [
+                format!("`{}`", key.name),
+                key.kind.to_string().to_lowercase(),
+                default(key),
+                key.check.to_string(),
+                scope(key).into(),
+                update(key),
+                key.doc.into(),
+            ]
+        })
+    });
+    assert_generated("docs/reference/configuration.md", &page);
+}
+
+#[test]
+fn the_ignored_keys_reference_is_current() {
+    let page = sections(["Key", "Status", "Default", "Description"], |key| {
+        let status = match key.usage {
+            Usage::Used => return None,
+            Usage::Unused => "no effect",
+            Usage::Refused => "**unsupported**",
+            Usage::Retired => "removed",
+        };
+        Some([format!("`{}`", key.name), status.into(), default(key), key.doc.into()])
+    });
+    assert_generated("docs/reference/ignored-keys.md", &page);
+}
+
+fn sections<const N: usize>(columns: [&str; N], row: fn(&Key) -> Option<[String; N]>) -> String {
+    let server = SERVER_SECTIONS.iter().map(|(title, keys)| (*title, Vec::from_iter(*keys)));
+    let resources: [(&str, Vec<&Key>); 3] = [
+        ("Topics", topic_keys().collect()),
+        ("Group resources", group_keys().collect()),
+        ("Client metrics subscriptions", client_metrics_keys().collect()),
+    ];
+    server
+        .chain(resources)
+        .map(|(title, keys)| {
+            table(title, columns, keys.into_iter().filter(|key| !key.internal).filter_map(row))
+        })
+        .collect()
+}
+
+fn default(key: &Key) -> String {
+    match key.default {
+        None => String::new(),
+        Some("9223372036854775807" | "1.7976931348623157E308") => "no limit".into(),
+        Some("2147483647") if key.kind == Type::Int => "no limit".into(),
+        Some("") => "empty".into(),
+        Some(value) => format!("`{value}`"),
+    }
+}
+
+fn scope(key: &Key) -> &'static str {
+    match key.scope {
+        Scope::Broker => "broker",
+        Scope::Controller => "controller",
+        Scope::Both => "both",
+        Scope::Topic => "topic",
+        Scope::Group => "group",
+        Scope::ClientMetrics => "subscription",
+    }
+}
+
+fn update(key: &Key) -> String {
+    match (key.scope, key.update) {
+        (Scope::Topic | Scope::Group | Scope::ClientMetrics, _) => "dynamic".into(),
+        (_, Update::ReadOnly) => "read-only".into(),
+        (_, Update::PerBroker) => "per-broker".into(),
+        (_, Update::ClusterWide) => "cluster-wide".into(),
+    }
+}

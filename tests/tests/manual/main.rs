@@ -1,0 +1,6 @@
+//! Checks of the manual that need no running program. `end_to_end/manual.rs` has the others.
+
+mod compatibility;
+mod configuration;
+mod examples;
+mod links;
