@@ -62,6 +62,13 @@ impl Quorum {
         active.max_by_key(|(view, _)| view.epoch.map(|it| it.term)).map(|(_, mode)| mode)
     }
 
+    /// According to the active controller.
+    pub(crate) fn voters(&self) -> Vec<ControllerId> {
+        let view = self.active().and_then(|it| self.0.get(&it.answered_by));
+        let members = view.into_iter().flat_map(|(view, _)| &view.members);
+        members.filter(|it| it.voter).map(|it| it.id).collect()
+    }
+
     /// Whether a controller has stopped serving because its store does not continue what servers have seen.
     pub(crate) fn is_halted(&self) -> bool {
         self.0.values().any(|(view, _)| view.store_conflict.as_ref().is_some_and(|it| it.halted))
@@ -218,6 +225,10 @@ pub async fn add_voter(cluster: &Cluster, id: ControllerId) -> Result<(), Error>
     let deadline = Instant::now() + REQUEST_TIMEOUT;
     loop {
         let active = cluster.wait_for_active().await?.answered_by;
+        // An attempt that failed with a change of leader may have been committed.
+        if cluster.describe().await.voters().contains(&id) {
+            return Ok(());
+        }
         let change = Some(Change::AddAt(endpoint.clone()));
         let request = ChangeQuorumRequest { cluster_id: cluster.cluster_id.clone(), id, change };
         let added = call(active, "add a voter", async {

@@ -134,6 +134,7 @@ impl<O: Operator> Recovery<'_, O> {
             self.survey.quorum = settled_quorum(self.cluster).await?;
             self.survey.collect(self.cluster, silent).await?;
         }
+        self.survey.read_stores(self.cluster).await?;
         let controllers: Vec<ControllerId> = self.cluster.controllers.keys().copied().collect();
         Plan::new(&self.survey, &controllers, self.options.copy.as_deref())
     }
@@ -258,8 +259,6 @@ impl<O: Operator> Recovery<'_, O> {
         let export = self.options.export.as_ref().filter(|_| source.origin == Origin::Export);
         let hint = quorum.hints().max_by_key(|hint| hint.generation);
         let active = quorum.active();
-        let members =
-            active.and_then(|it| quorum.0.get(&it.answered_by)).map(|(view, _)| &view.members);
         Report {
             result: "recovered",
             mode: hint.map_or(Coordination::Raft, |hint| hint.home.mode()),
@@ -270,7 +269,7 @@ impl<O: Operator> Recovery<'_, O> {
             topics: plan.image.topics.len(),
             partitions: plan.image.partitions.len(),
             leaderless_partitions: active.map_or(-1, |it| it.leaderless_partitions),
-            voters: members.into_iter().flatten().filter(|it| it.voter).map(|it| it.id).collect(),
+            voters: quorum.voters(),
             given_up: if plan.replaces_store { plan.silent_controllers } else { Vec::new() },
             may_be_missing: match source.origin {
                 _ if !plan.replaces_store => "no metadata: the store was kept",

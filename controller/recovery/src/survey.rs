@@ -28,6 +28,8 @@ pub(crate) struct Survey {
     pub(crate) copies: BTreeMap<(Origin, i32), ImageCopy>,
     /// A controller has found that its store does not continue what servers have seen.
     pub(crate) store_rejected: bool,
+    /// Controllers whose copies have been read.
+    read: BTreeSet<ControllerId>,
     /// Controllers of a release that does not elect from log ends.
     pub(crate) old_controllers: BTreeSet<ControllerId>,
 }
@@ -35,13 +37,20 @@ pub(crate) struct Survey {
 impl Survey {
     pub(crate) async fn take(cluster: &Cluster) -> Result<Self, Error> {
         let mut survey = Self { quorum: settled_quorum(cluster).await?, ..Self::default() };
-        survey.store_rejected = survey.quorum.is_halted();
-        let stores =
-            survey.quorum.running().into_iter().map(|id| cluster.read_copies(id, 0, false));
-        for copy in try_join_all(stores).await?.into_iter().flatten() {
-            survey.add(copy);
-        }
+        survey.read_stores(cluster).await?;
         Ok(survey)
+    }
+
+    /// Reads the copies of the controllers that have not been asked yet: some may have started late.
+    pub(crate) async fn read_stores(&mut self, cluster: &Cluster) -> Result<(), Error> {
+        self.store_rejected |= self.quorum.is_halted();
+        let mut unread = self.quorum.running();
+        unread.retain(|id| self.read.insert(*id));
+        let stores = unread.into_iter().map(|id| cluster.read_copies(id, 0, false));
+        for copy in try_join_all(stores).await?.into_iter().flatten() {
+            self.add(copy);
+        }
+        Ok(())
     }
 
     pub(crate) fn add(&mut self, mut copy: ImageCopy) {

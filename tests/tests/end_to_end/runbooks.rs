@@ -44,6 +44,15 @@ fn each(cluster: &Cluster, command: &str, servers: &[&str]) {
     }
 }
 
+fn kill_all(cluster: &Cluster) {
+    for server in
+        ["broker 1", "broker 2", "broker 3"].iter().chain(&CONTROLLERS).chain(store(cluster))
+    {
+        let killed = cluster.janus(&format!("kill {server}")).run();
+        assert!(killed.status.success() || killed.stderr.contains("is not running"), "{killed}");
+    }
+}
+
 /// The servers that hold the metadata.
 fn store(cluster: &Cluster) -> &'static [&'static str] {
     match cluster.mode {
@@ -132,7 +141,7 @@ fn restored_backup() {
         }
         each(cluster, "resume", store(cluster));
         continue_without_broker_1(cluster);
-        cluster.json("kill all");
+        kill_all(cluster);
         for server in store(cluster) {
             fs::remove_dir_all(path(cluster, server, "data")).unwrap();
             fs::rename(path(cluster, server, "backup"), path(cluster, server, "data")).unwrap();
@@ -147,7 +156,7 @@ fn lose_quorum(cluster: &Cluster) {
     begin(cluster);
     cluster.json("stop controller 101");
     continue_without_broker_1(cluster);
-    cluster.json("kill all");
+    kill_all(cluster);
     wipe(cluster, &CONTROLLERS[1..]);
 }
 
@@ -236,7 +245,7 @@ fn soak_repeated_recoveries_from_one_export() {
         continue_without_broker_1(cluster);
         let id = property(cluster, "broker 3", "data/meta.properties", "cluster.id");
         for added in [0, 10] {
-            cluster.json("kill all");
+            kill_all(cluster);
             wipe(cluster, &CONTROLLERS);
             for server in CONTROLLERS {
                 let format = cluster.janus(&format!("format --cluster-id {id} --config"));
