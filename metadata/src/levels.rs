@@ -4,6 +4,7 @@
 
 use crate::control::{ConfigOperation, Election, TopicSelector};
 use crate::features::{DATA_SAFETY, INITIAL, JANUS_VERSION, Level};
+use crate::recovery::Step;
 use crate::{Command, ConfigResource, ControlError, Mode, Record, Store, TombstoneCause};
 
 impl Record {
@@ -54,17 +55,17 @@ impl Command {
             | Self::BalanceLeaders { .. }
             | Self::AllocateProducerIds { .. }
             | Self::Reconcile
-            | Self::Recover(_)
             | Self::FormCluster { .. }
             | Self::ReassignPartition { .. }
-            | Self::ElectReplica { .. }
             | Self::RemoveController { .. } => INITIAL,
             Self::AlterConfigs(it) => {
                 let operations = it.operations.iter().map(|(_, it)| operation(it));
                 operations.fold(resource(&it.resource), Level::max)
             }
             Self::ChangeMode(it) => mode(it),
-            Self::UpdateFeatures(_) => DATA_SAFETY,
+            Self::UpdateFeatures(_)
+            | Self::Recover(Step::Elect { .. } | Step::ClearIsr { .. } | Step::Restore(_))
+            | Self::ElectReplica { .. } => DATA_SAFETY,
         }
     }
 }

@@ -13,6 +13,7 @@ use metadata::control::{
     TopicSelector, UpdateFeatures,
 };
 use metadata::features::{INITIAL, LATEST, Level};
+use metadata::recovery::{RestoreTopic, Step};
 use metadata::{
     BATCH_BYTES_MAX, Broker, Cluster, ClusterImage, Command, Config, ConfigResource, ControlError,
     Controller, ControllerEpoch, Feature, FeatureLevels, Lineage, Listener, Mode, Outcome,
@@ -395,6 +396,29 @@ fn sample_commands() -> Vec<Command> {
         }),
         Command::RemoveController { id: 1 },
         Command::UpdateFeatures(UpdateFeatures::finalize(2)),
+        Command::Recover(Step::Elect {
+            partitions: [(Uuid::from_u128(1), 2)].into(),
+            reports: Default::default(),
+            accept_data_loss: true,
+        }),
+        Command::Recover(Step::ClearIsr {
+            topic_id: Uuid::from_u128(1),
+            partition: 2,
+            partition_epoch: 3,
+        }),
+        Command::Recover(Step::Restore(RestoreTopic {
+            name: "t".into(),
+            id: Uuid::from_u128(1),
+            replicas: vec![vec![1, 2]],
+            configs: [("k".to_string(), "v".to_string())].into(),
+            epoch: 3,
+        })),
+        Command::ElectReplica {
+            topic_id: Uuid::from_u128(1),
+            partition: 2,
+            broker: 3,
+            log_epoch: 4,
+        },
     ]
 }
 

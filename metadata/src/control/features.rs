@@ -170,7 +170,8 @@ pub fn admit(image: &ClusterImage, command: &Command, sender: Level) -> Result<(
         )));
     }
     match command {
-        Command::UpdateFeatures(_) => Ok(()),
+        // These only need an active controller that can decode them; `confine` checks what they write.
+        Command::UpdateFeatures(_) | Command::Recover(_) | Command::ElectReplica { .. } => Ok(()),
         _ => require(finalized, command.level()),
     }
 }
