@@ -35,10 +35,17 @@ impl BrokerPorts {
         Self { inter_broker_listener, mapped, ..Self::default() }
     }
 
-    /// Sets the brokers to connect to.
+    /// Sets the brokers to connect to. One that has just been fenced must be reached again, so that a new firewall rule
+    /// misleads this controller only once.
     pub(crate) fn track(&self, image: &ClusterImage) {
         if *self.brokers.borrow() != image.brokers {
-            self.brokers.send_replace(image.brokers.clone());
+            let before = self.brokers.send_replace(image.brokers.clone());
+            self.reached().retain(|(id, _)| {
+                before
+                    .get(id)
+                    .zip(image.brokers.get(id))
+                    .is_some_and(|(was, is)| was.fenced || !is.fenced)
+            });
         }
     }
 
@@ -48,11 +55,6 @@ impl BrokerPorts {
         let (addresses, reached) = (self.addresses(broker), self.reached());
         let is_known = addresses.iter().any(|it| reached.contains(&(broker.id, it.clone())));
         if is_known { addresses } else { Vec::new() }
-    }
-
-    /// Called after a refusal, so that a new firewall rule misleads this controller only once.
-    pub(crate) fn forget(&self, broker: BrokerId) {
-        self.reached().retain(|(id, _)| *id != broker);
     }
 
     /// Connects once to every port, and retries for unfenced brokers that were not reached.

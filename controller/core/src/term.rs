@@ -508,7 +508,6 @@ impl<'a> Term<'a> {
             self.probing.remove(&id);
         }
         if !self.driver.connections.is_connected(id, broker_epoch) {
-            self.driver.ports.forget(id);
             self.to_fence.insert(id, (broker_epoch, "its process has exited"));
         }
     }

@@ -12,7 +12,7 @@ const BROKERS: &[&str] = &["broker 1", "broker 2", "broker 3"];
 const CONTROLLERS: &[&str] = &["controller 101", "controller 102", "controller 103"];
 const REJECTED: &str = "metadata store rejected";
 /// Settings for a cluster at the latest feature level, and for one at the first.
-const LEVELS: [&[&str]; 2] = [&[], &["num.partitions=1 --feature janus.version=1"]];
+const LEVELS: [&[&str]; 2] = [&[], &["--feature janus.version=1"]];
 
 fn each(cluster: &Cluster, command: &str, servers: &[&str]) {
     for server in servers {

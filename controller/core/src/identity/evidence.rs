@@ -55,11 +55,22 @@ impl Evidence {
             {
                 return Err(rejected.conflict.clone());
             }
-            check(mark, store)?;
+            match check(mark, store) {
+                // It is this controller that has the wrong disk.
+                Err(conflict) if conflict.kind.is_unrelated() && self.is_confirmed(store) => {}
+                result => result?,
+            }
         }
         self.review(store, 0, |mark| check(mark, store))?;
         self.checkpoint.rejected = None;
         Ok(())
+    }
+
+    /// Whether the store has topics, and most of its brokers report that they belong to it.
+    fn is_confirmed(&self, store: StoreState<'_>) -> bool {
+        let reports = store.image.brokers.keys().filter_map(|id| self.reports.get(id));
+        let accepting = reports.filter(|report| check(&report.mark, store).is_ok()).count();
+        !store.image.topics.is_empty() && accepting * 2 > store.image.brokers.len()
     }
 
     /// Checks a store against the reports. `connected`: the brokers that follow it.
@@ -102,4 +113,30 @@ impl Evidence {
 fn may_be_contained(mark: &Mark, store: StoreState<'_>) -> bool {
     let was_loaded = store.start.is_some_and(|start| mark.position.offset < start.offset);
     mark.position.epoch > store.position.epoch && (was_loaded || mark.digest == digest(store.image))
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::contract::broker;
+    use metadata::{Cluster, ClusterImage, Position, Record, Topic, Uuid};
+
+    use super::*;
+
+    #[test]
+    fn most_brokers_overrule_a_controller_with_a_foreign_disk() {
+        let mut image = ClusterImage::from_records(&[
+            Record::Cluster(Cluster { id: "same".into() }),
+            Record::Topic(Topic { name: "orders".into(), id: Uuid::from_u128(1), partitions: 0 }),
+        ]);
+        (1..=3).for_each(|id| image.apply(&Record::Broker(broker(id, 1))));
+        let store = StoreState::new(Position::default(), &image);
+        let mut evidence = Evidence::default();
+        evidence.checkpoint.mark = Some(Mark::of_logs(Vec::new(), [Uuid::from_u128(2)]));
+        for id in 1..=2 {
+            assert!(evidence.admit(store).is_err());
+            let mark = Mark::of(store.position, &image);
+            evidence.record(id, Some(Report { mark, is_broker: true, received: Instant::now() }));
+        }
+        assert_eq!(evidence.admit(store), Ok(()));
+    }
 }
