@@ -51,6 +51,39 @@ pub struct OpenLog {
     /// The high watermark.
     pub committed: LogEnd,
     pub corrupt: bool,
+    /// Set if the broker's metadata from before the recovery kept records that the recovered configuration removes.
+    pub retention: Option<Retention>,
+}
+
+/// What a topic's configuration keeps. `u64::MAX` is unlimited.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retention {
+    pub ms: u64,
+    pub bytes: u64,
+    pub compact: bool,
+}
+
+impl Retention {
+    /// Keeps every record that either of them keeps.
+    pub fn union(self, other: Self) -> Self {
+        Self {
+            ms: self.ms.max(other.ms),
+            bytes: self.bytes.max(other.bytes),
+            compact: self.compact && other.compact,
+        }
+    }
+
+    /// Makes a topic's configuration keep at least this.
+    pub(crate) fn extend(self, configs: &mut BTreeMap<String, String>) {
+        for (key, limit) in [("retention.ms", self.ms), ("retention.bytes", self.bytes)] {
+            let configured = configs.get(key).map_or(0, |it| it.trim().parse().unwrap_or(u64::MAX));
+            configs
+                .insert(key.into(), i64::try_from(limit.max(configured)).unwrap_or(-1).to_string());
+        }
+        if !self.compact {
+            configs.insert("cleanup.policy".into(), "delete".into());
+        }
+    }
 }
 
 impl OpenLog {

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::io;
 
-use metadata::log_report::{LogEnd, LogState, ReplicaLog};
+use metadata::log_report::{LogEnd, LogState, ReplicaLog, Retention};
 use metadata::{ClusterImage, Uuid};
-use partition_log::PartitionDirectory;
+use partition_log::{LogConfig, PartitionDirectory};
 
 use super::ReplicaError;
 use super::replicas::Replicas;
+use super::topic_config::TopicConfigs;
 
 type Logs = BTreeMap<(Uuid, i32), ReplicaLog>;
 
@@ -35,6 +36,30 @@ impl Replicas {
             }
         }
         Ok(logs)
+    }
+
+    /// Notes where `superseded` kept more than `image` does, for partitions whose recovered state is in doubt.
+    pub fn compare_retention(
+        &self,
+        image: &ClusterImage,
+        superseded: &ClusterImage,
+        logs: &mut Logs,
+    ) {
+        let (settings, me) = (&self.options.settings, self.options.me);
+        let (mut now, mut before) =
+            (TopicConfigs::new(settings, image, me), TopicConfigs::new(settings, superseded, me));
+        for (id, partition) in
+            image.awaiting_log_ends().filter(|(_, it)| it.last_known_leader.is_none())
+        {
+            if let Some(ReplicaLog { topic, state: LogState::Open(log) }) =
+                logs.get_mut(&(id, partition.id.partition))
+                && let Some(name) = superseded.topic_names.get(&id)
+            {
+                let current = retention(&now.of(topic).log);
+                log.retention = Some(current.union(retention(&before.of(name).log)))
+                    .filter(|it| *it != current);
+            }
+        }
     }
 
     fn add_unopened(&self, logs: &mut Logs) -> io::Result<()> {
@@ -69,5 +94,15 @@ impl Replicas {
                 *best = end.max(*best);
             }
         }
+    }
+}
+
+fn retention(config: &LogConfig) -> Retention {
+    let limit =
+        |value: i64| u64::try_from(value).ok().filter(|_| config.delete).unwrap_or(u64::MAX);
+    Retention {
+        ms: limit(config.retention_ms),
+        bytes: limit(config.retention_bytes),
+        compact: config.compact,
     }
 }

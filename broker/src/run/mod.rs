@@ -58,8 +58,12 @@ pub async fn run(
     let assembly = assemble(settings, build, &listeners, ports.advertised, &mut storage)?;
     let Assembly { broker, session, updates, leaderships, .. } = assembly;
 
-    tokio::spawn(reporter::offer_metadata(broker.clone(), session.options.offers.subscribe()));
-    tokio::spawn(reporter::report_log_ends(broker.clone()));
+    tokio::spawn(reporter::offer_metadata(
+        broker.clone(),
+        assembly.checkpoint.clone(),
+        session.options.offers.subscribe(),
+    ));
+    tokio::spawn(reporter::report_log_ends(broker.clone(), assembly.checkpoint.clone()));
     // Heartbeats and leases go on while everything else waits for a disk.
     let membership = Unhindered::new("membership")
         .map_err(|error| failed(format!("start the membership thread: {error}")))?;

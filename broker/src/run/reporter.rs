@@ -25,6 +25,7 @@ const REPORT_DELAY: Duration = Duration::from_millis(100);
 /// Responds to each collection once.
 pub(super) async fn offer_metadata(
     broker: Arc<Broker>,
+    checkpoint: MetadataCheckpoint,
     mut requests: watch::Receiver<Option<OfferRequest>>,
 ) {
     let mut completed = None;
@@ -33,7 +34,7 @@ pub(super) async fn offer_metadata(
         let is_new = |it: &OfferRequest| it.collection.is_none() || it.collection != completed;
         let Some(request) = request.filter(is_new) else { continue };
         let collection = request.collection;
-        match offer(&broker, request).await {
+        match offer(&broker, &checkpoint, request).await {
             Ok(()) => {
                 tracing::info!("sent this broker's metadata to a controller for a recovery");
                 completed = collection;
@@ -45,23 +46,22 @@ pub(super) async fn offer_metadata(
     }
 }
 
-async fn offer(broker: &Arc<Broker>, mut request: OfferRequest) -> Result<(), Status> {
-    if request.collection.is_some() {
-        let replicas = broker.replicas.clone();
-        let read = move || {
-            MetadataCheckpoint::superseded(replicas.directories().iter().map(|it| &*it.path))
-        };
-        if let Some(superseded) = blocking::run(read).await.map_err(internal)? {
-            let copy = copy_of(broker, Origin::Superseded, &superseded);
-            request.client.offer_metadata(to_request(broker, copy).await?).await?;
-        }
+async fn offer(
+    broker: &Arc<Broker>,
+    checkpoint: &MetadataCheckpoint,
+    mut request: OfferRequest,
+) -> Result<(), Status> {
+    let (report, superseded) = read(broker, checkpoint).await?;
+    if let Some(superseded) = superseded.filter(|_| request.collection.is_some()) {
+        let copy = copy_of(broker, Origin::Superseded, &superseded);
+        request.client.offer_metadata(to_request(broker, copy).await?).await?;
     }
-    let logs = Some(Arc::new(log_report(broker).await?));
+    let logs = Some(Arc::new(report));
     let current = ImageCopy { logs, ..copy_of(broker, Origin::Broker, &request.known) };
     request.client.offer_metadata(to_request(broker, current).await?).await.map(drop)
 }
 
-pub(super) async fn report_log_ends(broker: Arc<Broker>) {
+pub(super) async fn report_log_ends(broker: Arc<Broker>, checkpoint: MetadataCheckpoint) {
     let mut changes = broker.membership.images.changes();
     loop {
         changes.mark_unchanged();
@@ -72,17 +72,17 @@ pub(super) async fn report_log_ends(broker: Arc<Broker>) {
             changes.changed().await.ok();
             continue;
         }
-        if let Err(status) = report(&broker).await {
+        if let Err(status) = report(&broker, &checkpoint).await {
             tracing::debug!("cannot report log ends: {}", status.message());
         }
         timeout(REPORT_INTERVAL, changes.changed()).await.ok();
     }
 }
 
-async fn report(broker: &Arc<Broker>) -> Result<(), Status> {
+async fn report(broker: &Arc<Broker>, checkpoint: &MetadataCheckpoint) -> Result<(), Status> {
     let client = broker.membership.controller.client();
     let mut client = client.ok_or_else(|| Status::unavailable("no controller is active"))?;
-    let (image, mut report) = (broker.image(), log_report(broker).await?);
+    let (image, mut report) = (broker.image(), read(broker, checkpoint).await?.0);
     report.logs.retain(|(_, index), log| {
         matches!(log.state, LogState::Stray(_))
             || image.partition(&log.topic, *index).is_none_or(|it| it.awaits_log_ends())
@@ -92,10 +92,25 @@ async fn report(broker: &Arc<Broker>) -> Result<(), Status> {
     client.report_logs(to_request(broker, copy).await?).await.map(drop)
 }
 
-async fn log_report(broker: &Arc<Broker>) -> Result<LogReport, Status> {
-    let (broker_epoch, broker) = (broker.membership.epoch(), broker.clone());
-    let logs = blocking::run(move || broker.replicas.inventory(&broker.image())).await;
-    Ok(LogReport { broker_epoch, logs: logs.map_err(internal)?.map_err(internal)? })
+/// The logs, and the metadata from before the latest recovery.
+async fn read(
+    broker: &Arc<Broker>,
+    checkpoint: &MetadataCheckpoint,
+) -> Result<(LogReport, Option<Published>), Status> {
+    let (broker_epoch, image) = (broker.membership.epoch(), broker.image());
+    // Writing the recovered image is what turns the old checkpoint into the superseded one.
+    checkpoint.flush(&broker.membership.images).await;
+    let replicas = broker.replicas.clone();
+    let read = blocking::run(move || {
+        let mut logs = replicas.inventory(&image).map_err(internal)?;
+        let superseded =
+            MetadataCheckpoint::superseded(replicas.directories().iter().map(|it| &*it.path));
+        if let Some(superseded) = &superseded {
+            replicas.compare_retention(&image, &superseded.image, &mut logs);
+        }
+        Ok((LogReport { broker_epoch, logs }, superseded))
+    });
+    read.await.map_err(internal)?
 }
 
 fn copy_of(broker: &Broker, origin: Origin, published: &Published) -> ImageCopy {

@@ -146,6 +146,15 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
         true => "the store will be replaced by a new raft quorum with the chosen copy".into(),
         false => "the store is intact and will be kept".into(),
     });
+    for it in
+        plan.copies.iter().filter(|it| it.status == "diverged" && it.name.starts_with("broker"))
+    {
+        lines.push(format!(
+            "WARNING: {} followed another history and may have other records at the same offsets; read \"Restored \
+             backup\" in docs/operations/recovery.md first",
+            it.name
+        ));
+    }
     for it in &plan.restored_topics {
         let configuration = match &it.configuration_from {
             Some(copy) => format!("the configuration in copy {copy}"),

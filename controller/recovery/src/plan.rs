@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use metadata::identity::is_same_store;
 use metadata::log_report::{LogReports, LogState};
-use metadata::{BrokerId, ClusterImage, ControllerId, Partition, Position, Record, Uuid};
+use metadata::{Broker, BrokerId, ClusterImage, ControllerId, Partition, Position, Record, Uuid};
 use mutants::Mutant;
 use serde::Serialize;
 
@@ -94,6 +94,7 @@ impl Plan {
             topic.request.records(&image).iter().for_each(|record| image.apply(record));
         }
         if replaces_store {
+            add_brokers(&mut image, survey, source);
             distrust_partitions(&mut image, survey, source);
             raise_counters(&mut image, survey);
         }
@@ -123,6 +124,17 @@ impl Plan {
             waiting: waiting.collect(),
             source: source.clone(),
             image,
+        })
+    }
+
+    /// Whether the operator saw that this partition lacks the logs of these brokers. A broker that had not opened its
+    /// logs finds a missing one only after the recovery.
+    pub(crate) fn shows_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
+        let key = (&partition.id.topic, partition.id.partition);
+        self.waiting.binary_search_by_key(&key, |it| (&it.topic, it.partition)).is_ok_and(|index| {
+            brokers.iter().all(|id| {
+                self.waiting[index].brokers.contains(id) || self.silent_brokers.contains(id)
+            })
         })
     }
 
@@ -172,6 +184,18 @@ fn is_intact(survey: &Survey, served: &ImageCopy, best: &ImageCopy) -> bool {
         .is_some_and(|it| it.position == served.position && it.fingerprint != served.fingerprint);
     let mut exports = survey.images().filter(|it| it.origin == Origin::Export);
     !is_edited && served.continues(best) && exports.all(|it| served.continues(it))
+}
+
+/// Partitions may have moved to a broker that joined after the source was made.
+fn add_brokers(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
+    let newer = survey
+        .images()
+        .filter(|it| is_same_store(&it.image, &source.image) && !source.continues(it));
+    for broker in newer.flat_map(|it| it.image.brokers.values()) {
+        if !image.brokers.contains_key(&broker.id) {
+            image.apply(&Record::Broker(Broker { fenced: true, ..Broker::clone(broker) }));
+        }
+    }
 }
 
 /// A new replica gets its records from a leader that knew of it. So an assignment is complete if none of its brokers has

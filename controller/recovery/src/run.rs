@@ -223,15 +223,27 @@ impl<O: Operator> Recovery<'_, O> {
             let (mut waiting, mut electable, mut is_pending) = (Vec::new(), Vec::new(), false);
             for partition in image.leaderless.iter().filter_map(|id| image.partitions.get(id)) {
                 let Some(topic) = image.topics.get(&partition.id.topic) else { continue };
+                let elect =
+                    |unclean| log_report::elect(&image, topic.id, partition, &reports, unclean);
+                let mut is_accepted = false;
                 let verdict = match partition.awaits_log_ends() {
-                    true => log_report::elect(&image, topic.id, partition, &reports, accept),
+                    true => match elect(false) {
+                        Verdict::Blocked(brokers)
+                            if accept && plan.shows_loss(partition, &brokers) =>
+                        {
+                            is_accepted = true;
+                            elect(true)
+                        }
+                        verdict => verdict,
+                    },
                     false => Verdict::Blocked(
                         partition.isr.iter().chain(&partition.elr).copied().collect(),
                     ),
                 };
                 let brokers = match verdict {
                     Verdict::Change(_) => {
-                        electable.push((topic.id, partition.id.partition));
+                        is_pending = true;
+                        electable.extend(is_accepted.then_some((topic.id, partition.id.partition)));
                         partition.replicas.clone()
                     }
                     Verdict::Pending(brokers) => {
@@ -243,13 +255,11 @@ impl<O: Operator> Recovery<'_, O> {
                 };
                 waiting.push(Waiting::new(partition, brokers.to_vec()));
             }
-            if is_late || (electable.is_empty() && !is_pending) {
+            if is_late || !is_pending {
                 return Ok(waiting);
             }
-            if accept {
-                for partitions in electable.chunks(PARTITIONS_PER_REQUEST) {
-                    self.cluster.submit(active, unclean_election(partitions, &reports)).await?;
-                }
+            for partitions in electable.chunks(PARTITIONS_PER_REQUEST) {
+                self.cluster.submit(active, unclean_election(partitions, &reports)).await?;
             }
         }
     }

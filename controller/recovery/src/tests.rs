@@ -5,8 +5,9 @@ use std::sync::Arc;
 use grpc::{DescribeModeReply, DescribeQuorumReply, QuorumMember};
 use metadata::contract::partition;
 use metadata::log_report::{
-    self, LogEnd, LogReport, LogReports, LogState, OpenLog, ReplicaLog, Verdict,
+    self, LogEnd, LogReport, LogReports, LogState, OpenLog, ReplicaLog, Retention, Verdict,
 };
+use metadata::recovery::{RestoreTopic, Step};
 use metadata::{
     Broker, ClusterImage, Command, Config, ConfigResource, ControllerEpoch, Defaults, Partition,
     Position, ProducerIds, Record, Tombstone, TombstoneCause, Topic, Uuid, decide,
@@ -241,7 +242,7 @@ fn a_later_epoch_does_not_replace_committed_records_with_uncommitted_ones() {
             end,
             epoch_start_offset,
             committed,
-            corrupt: false,
+            ..Default::default()
         })
     };
     let leader = |first| {
@@ -297,6 +298,63 @@ fn a_partition_that_was_reassigned_after_the_copy_follows_its_log() {
     assert_eq!(elect(&doubtful, &states[..2], false), Verdict::Blocked([3][..].into()));
     let after = changed(elect(&doubtful, &states, false));
     assert_eq!((after.leader, &*after.replicas), (None, &[1, 2, 3][..]));
+}
+
+#[test]
+fn only_the_loss_in_the_plan_is_accepted() {
+    let plan = plan([1, 3].map(|id| of_broker(id, 9, &[ORDERS], &[])));
+    assert!(plan.shows_loss(&awaiting(), &[2]));
+    assert!(!plan.shows_loss(&awaiting(), &[1, 2]));
+    assert!(!plan.shows_loss(&partition("later", 0, &[2]), &[2]));
+}
+
+#[test]
+fn an_older_copy_waits_for_brokers_that_joined_later() {
+    let mut newer = image(&[ORDERS]);
+    newer.apply(&broker(4, false));
+    let survey =
+        survey([copy(Origin::Export, -1, 5, image(&[ORDERS])), copy(Origin::Store, 101, 9, newer)]);
+    assert_eq!(Plan::new(&survey, &[], Some("export")).unwrap().waiting[0].brokers, [1, 2, 3, 4]);
+}
+
+#[test]
+fn the_longest_reported_retention_applies_before_the_election() {
+    let mut image = image(&[ORDERS]);
+    image.apply(&Record::from(awaiting()));
+    let reports = [(1, u64::MAX, 5), (2, 7, 9)].map(|(id, ms, bytes)| {
+        let retention = Some(Retention { ms, bytes, compact: false });
+        let log = OpenLog { leader_epoch: 50, retention, ..Default::default() };
+        (id, report(id, &[(ORDERS, 0, LogState::Open(log))]))
+    });
+    let partitions = [(Uuid::from_u128(ORDERS.1), 0)].into();
+    let step = Step::Elect { partitions, reports: reports.into(), accept_data_loss: false };
+    let records = decide(&Defaults::default(), &image, &Command::Recover(step)).unwrap();
+    let [Record::Config(config), Record::Partition(_)] = &records[..] else {
+        panic!("{records:?}")
+    };
+    assert_eq!(Vec::from_iter(config.values.values()), ["delete", "9", "-1"]);
+}
+
+#[test]
+fn a_restored_topic_is_validated_like_a_new_one() {
+    let is_accepted = |name: &str, id, replicas: &[i32]| {
+        let (id, replicas) = (Uuid::from_u128(id), vec![replicas.to_vec()]);
+        let request =
+            RestoreTopic { name: name.into(), id, replicas, configs: [].into(), epoch: 0 };
+        decide(
+            &Defaults::default(),
+            &image(&[("a.b", 1)]),
+            &Command::Recover(Step::Restore(request)),
+        )
+        .is_ok()
+    };
+    assert!(is_accepted("c", 2, &[1]) && is_accepted("a.b", 1, &[1]));
+    for (name, id) in [("a.b", 2), ("a_b", 2), ("c", 0), ("c", 1), ("../c", 2)] {
+        assert!(!is_accepted(name, id, &[1]), "{name} {id}");
+    }
+    assert!(
+        !is_accepted("c", 2, &[]) && !is_accepted("c", 2, &[-1]) && !is_accepted("c", 2, &[1, 1])
+    );
 }
 
 #[tokio::test]

@@ -90,7 +90,8 @@ pub(crate) fn missing(
         };
         let is_taken =
             image.topics.get(name).is_some_and(|it| it.id != *id && !is_obsolete(&it.id))
-                || restored.iter().any(|it| it.topic == *name);
+                || restored.iter().any(|it| collide(&it.topic, name))
+                || image.topics.keys().any(|it| it != name && collide(it, name));
         let reason = if is_taken {
             format!("another topic has its name; run `janus strays restore {name} --as NAME`")
         } else if seems_deleted {
@@ -143,6 +144,12 @@ pub(crate) fn omitted_configs(survey: &Survey, source: &ImageCopy) -> Vec<Omitte
         }
     }
     omitted
+}
+
+/// Topic names must differ in more than `.` and `_`.
+fn collide(one: &str, other: &str) -> bool {
+    let unify = |byte| if byte == b'.' { b'_' } else { byte };
+    one.bytes().map(unify).eq(other.bytes().map(unify))
 }
 
 fn configs_of(image: &ClusterImage, topic: &Arc<str>) -> BTreeMap<String, String> {

@@ -1,12 +1,12 @@
 //! The steps of a recovery that the active controller decides.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::state::State;
 use super::{Outcome, topic};
-use crate::log_report::{self, Verdict};
+use crate::log_report::{self, LogReports, LogState, OpenLog, Retention, Verdict};
 use crate::recovery::{RestoreTopic, Step};
-use crate::{BrokerId, ControlError, Record};
+use crate::{BrokerId, Config, ConfigResource, ControlError, Record};
 
 pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
     let image = state.image;
@@ -20,7 +20,7 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
                     Verdict::Pending(_) | Verdict::Blocked(_) => None,
                 }
             });
-            Ok(changed.collect())
+            Ok(extend_retention(state, reports).chain(changed).collect())
         }
         Step::ClearIsr { topic_id, partition, partition_epoch } => {
             let name = image.topic_names.get(topic_id);
@@ -36,6 +36,26 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
     }
 }
 
+/// An outdated retention setting must not remove what a broker with a newer copy has kept.
+fn extend_retention(state: State<'_>, reports: &LogReports) -> impl Iterator<Item = Record> {
+    let mut topics: BTreeMap<ConfigResource, Retention> = BTreeMap::new();
+    for ((topic_id, index), log) in reports.values().flat_map(|it| &it.logs) {
+        if let LogState::Open(OpenLog { retention: Some(retention), .. }) = log.state
+            && let Some(name) = state.image.topic_names.get(topic_id)
+            && state.image.partition(name, *index).is_some_and(|it| it.awaits_log_ends())
+        {
+            let kept = topics.entry(ConfigResource::Topic(name.clone())).or_insert(retention);
+            *kept = kept.union(retention);
+        }
+    }
+    topics.into_iter().filter_map(move |(resource, retention)| {
+        let before = state.image.configs.get(&resource).map(|it| &**it);
+        let mut values = before.cloned().unwrap_or_default();
+        retention.extend(&mut values);
+        (before != Some(&values)).then_some(Record::Config(Config { resource, values }))
+    })
+}
+
 fn restore(state: State<'_>, request: &RestoreTopic) -> Outcome {
     let RestoreTopic { name, id, replicas, .. } = request;
     topic::check_name(name)?;
@@ -45,7 +65,16 @@ fn restore(state: State<'_>, request: &RestoreTopic) -> Outcome {
     if let Some(other) = state.image.topic_names.get(id).filter(|other| *other != name) {
         return Err(ControlError::TopicAlreadyExists(other.clone()));
     }
-    let is_valid = |it: &Vec<BrokerId>| !it.is_empty() && BTreeSet::from_iter(it).len() == it.len();
+    if id.is_nil() {
+        return Err(ControlError::InvalidRequest("the topic id is reserved".into()));
+    }
+    if let Some(other) = topic::colliding(state, name).filter(|other| other != name) {
+        let reason = format!("Topic '{name}' collides with existing topic: {other}");
+        return Err(ControlError::InvalidTopic(reason));
+    }
+    let is_valid = |it: &Vec<BrokerId>| {
+        it.iter().min().is_some_and(|id| *id >= 0) && BTreeSet::from_iter(it).len() == it.len()
+    };
     if replicas.is_empty() || !replicas.iter().all(is_valid) {
         let reason = format!("every partition of topic {name} needs a list of distinct replicas");
         return Err(ControlError::InvalidReplicaAssignment(reason));

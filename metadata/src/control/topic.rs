@@ -279,7 +279,7 @@ pub fn check_name(name: &str) -> Result<(), ControlError> {
 }
 
 /// Metric names hold no dots: `a.b` and `a_b` would be one.
-fn colliding(state: State<'_>, name: &str) -> Option<Arc<str>> {
+pub(super) fn colliding(state: State<'_>, name: &str) -> Option<Arc<str>> {
     if !name.contains(['.', '_']) {
         return None;
     }

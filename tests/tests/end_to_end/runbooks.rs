@@ -103,6 +103,7 @@ fn begin(cluster: &Cluster) {
 fn continue_without_broker_1(cluster: &Cluster) {
     cluster.json("kill broker 1");
     produce(cluster, "orders", 0, 10..110);
+    cluster.json("topics alter orders --config retention.ms=987654321");
     cluster.json(
         "topics create later --partitions 1 --replication-factor 2 --config retention.ms=987654321",
     );
@@ -112,7 +113,10 @@ fn continue_without_broker_1(cluster: &Cluster) {
 fn verify_both_topics(cluster: &Cluster) {
     verify(cluster, "orders", 0, 110);
     verify(cluster, "later", 0, 20);
-    assert!(cluster.json("topics describe later").to_string().contains("987654321"));
+    for topic in ["orders", "later"] {
+        let described = cluster.json(&format!("topics describe {topic}"));
+        assert!(described.to_string().contains("987654321"), "{described}");
+    }
 }
 
 #[test]

@@ -189,6 +189,7 @@ impl Partition {
         if partition.recovering && partition.leader.is_some() {
             state.guard.note_unclean_election(partition.leader_epoch);
         }
+        state.awaits_log_ends = partition.awaits_log_ends();
         state.is_replicated = partition.replicas.len() > 1;
         let leader_may_lack_records = state.missed_unclean_election();
         let State { log, replica, halt, .. } = &mut *state;
@@ -486,6 +487,9 @@ impl Partition {
     /// delete as much. Forgets producers that have been silent for too long. `None` once the replica is
     /// deleted.
     pub fn retain(&self, now_ms: i64) -> Option<Result<Removed, StorageError>> {
+        if !self.has_current_config() {
+            return None;
+        }
         let mut guard = self.lock();
         let State { log, replica, .. } = &mut *guard;
         let log = log.as_mut()?;

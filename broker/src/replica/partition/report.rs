@@ -5,6 +5,12 @@ use metadata::log_report::{LogEnd, LogState, OpenLog};
 use super::Partition;
 
 impl Partition {
+    /// False until the replica has a role, and between a recovery and its election.
+    pub fn has_current_config(&self) -> bool {
+        let state = self.look();
+        state.replica.leader_epoch() >= 0 && !state.awaits_log_ends
+    }
+
     /// `None` once the log is gone.
     pub fn log_state(&self) -> Option<LogState> {
         let state = self.look();
@@ -23,6 +29,7 @@ impl Partition {
             epoch_start_offset: epoch_before(end).map_or(end, |it| it.start_offset),
             committed: up_to(state.replica.high_watermark().min(end)),
             corrupt: log.damage().is_some(),
+            retention: None,
         }))
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct State {
     pub(super) slot: Option<HighWatermarkSlot>,
     /// A partition with one replica has no follower to protect, and saves the write to `slot`.
     pub(super) is_replicated: bool,
+    /// The recovered configuration may be outdated, so retention and compaction are suspended.
+    pub(super) awaits_log_ends: bool,
 }
 
 /// Passes on to a waiting request what the core decided.
@@ -45,6 +47,7 @@ impl State {
             halt: None,
             slot: None,
             is_replicated: false,
+            awaits_log_ends: false,
         }
     }
 

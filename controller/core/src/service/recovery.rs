@@ -133,8 +133,17 @@ impl ControllerService {
         };
         let decided = self.decide(&self.requests, vec![Command::Recover(step)]).await;
         let records = decided.map_err(|_| unavailable())?.outcomes.into_iter().flatten().flatten();
-        let elected =
-            records.filter(|it| matches!(it, Record::Partition(it) if it.leader.is_some())).count();
+        let mut elected = 0;
+        for record in records {
+            match record {
+                Record::Partition(it) => elected += usize::from(it.leader.is_some()),
+                Record::Config(it) => warn!(
+                    "Extended the retention of {} to what a broker had before the recovery: {:?}",
+                    it.resource, it.values
+                ),
+                _ => {}
+            }
+        }
         let left = self.publication.current().map_or(0, |it| it.image.awaiting_log_ends().count());
         if elected > 0 {
             info!(
