@@ -25,7 +25,7 @@ impl Dns {
     fn new(cluster: &Cluster) -> Self {
         let directory = cluster.folder().to_owned();
         Program::new("cc")
-            .words("-Wall -Wextra -shared -fPIC fixtures/test_dns.c -o")
+            .words("-Wall -Wextra -Werror -shared -fPIC fixtures/test_dns.c -o")
             .argument(directory.join("dns.so"))
             .success();
         Self(directory)
