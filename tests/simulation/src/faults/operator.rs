@@ -35,7 +35,7 @@ pub(super) struct Incident {
     foreign: Option<Backup>,
     /// The servers of the active temporary fault, and the data that they get back when it ends.
     displaced: Option<(Vec<Place>, Option<Backup>)>,
-    /// Controllers with a corrupt raft log.
+    /// Controllers whose raft log is corrupt, or may conflict with that of a corrupt leader.
     corrupt: BTreeSet<NodeId>,
     last_topic: Option<String>,
 }
@@ -58,7 +58,7 @@ impl Incident {
         self.stage != Stage::Closed
     }
 
-    /// A controller that rejects its corrupt log gets a new disk, as its error message advises.
+    /// A controller that exits because of a corrupt log gets a new disk, as the runbook says.
     pub(super) fn exited(&mut self, node: NodeId, cluster: &Cluster, evidence: &mut Evidence) {
         if self.corrupt.remove(&node) {
             evidence.tell("operator", format!("formatted a new disk for node {}", id_of(node)));
@@ -87,6 +87,7 @@ impl Faults {
             }
             Stage::Repairing if !is_busy => {
                 incident.stage = Stage::Closed;
+                incident.corrupt.clear();
                 cluster.metadata.set_tampered(false);
             }
             _ if now() > incident.last_fault + RUNBOOK_TIMEOUT => {
@@ -188,7 +189,7 @@ impl Faults {
                     node,
                     self.incident.backup.as_ref().ok_or("there is no backup")?,
                 );
-                self.incident.corrupt.insert(node);
+                self.incident.corrupt.extend(cluster.layout.controller_nodes());
             }
             OperatorFault::DeleteZnodes => {
                 let chroot = cluster.chroot().ok_or("the cluster is in raft mode")?;
