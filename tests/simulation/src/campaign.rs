@@ -20,6 +20,8 @@ pub struct Campaign {
     pub mode: Mode,
     /// Processes at once.
     pub jobs: usize,
+    /// Only seeds whose history contains this text are run.
+    pub matching: Option<String>,
 }
 
 /// How a history in another process ended.
@@ -52,6 +54,10 @@ impl Played {
 impl Campaign {
     pub fn mode_name(&self) -> String {
         self.mode.to_possible_value().expect("every mode has a name").get_name().to_owned()
+    }
+
+    fn skips(&self, seed: u64) -> bool {
+        self.matching.as_ref().is_some_and(|text| !generate(seed).to_string().contains(text))
     }
 
     /// Has a worker run this program with these arguments.
@@ -137,6 +143,9 @@ impl Campaign {
         let (started, done) = (Instant::now(), AtomicU64::new(0));
         let broken = Mutex::new(Vec::new());
         self.each(from, count, |worker, seed| {
+            if self.skips(seed) {
+                return true;
+            }
             let mut play = || self.run(worker, &["run", &seed.to_string()], None);
             let mut played = play();
             if twice && played.as_ref().is_ok_and(|first| first.holds) {
@@ -169,7 +178,7 @@ impl Campaign {
         println!(
             "{} mode, seeds {from} to {}: {} of {done} failed, {:.0} per minute",
             self.mode_name(),
-            from + done.saturating_sub(1),
+            from.saturating_add(count.saturating_sub(1)),
             broken.len(),
             done as f64 / minutes
         );
@@ -211,7 +220,14 @@ impl Campaign {
     fn find(&self, mutant: &str, within: u64) -> Result<Option<(u64, String)>, String> {
         let found = Mutex::new(None::<(u64, String)>);
         self.each(1, within, |worker, seed| {
-            let campaign = Campaign { mode: REAL_MODES[seed as usize % REAL_MODES.len()], jobs: 1 };
+            if self.skips(seed) {
+                return true;
+            }
+            let campaign = Campaign {
+                mode: REAL_MODES[seed as usize % REAL_MODES.len()],
+                jobs: 1,
+                matching: None,
+            };
             let arguments = ["run", &seed.to_string()];
             let mut holds = |mutant| match campaign.run(worker, &arguments, mutant) {
                 Ok(played) if played.holds => None,

@@ -144,9 +144,8 @@ impl Kernel {
             };
         }
         let count = into.len().min(socket.inbox.len());
-        for (place, byte) in into.iter_mut().zip(socket.inbox.drain(..count)) {
-            place.write(byte);
-        }
+        into[..count].write_copy_of_slice(&socket.inbox.make_contiguous()[..count]);
+        socket.inbox.drain(..count);
         let peer = socket.peer;
         let sender = peer.and_then(|it| Some((it, self.sockets.open.get_mut(&it)?)));
         if let Some((peer, sender)) = sender {
