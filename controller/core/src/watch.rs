@@ -197,9 +197,12 @@ impl Publication {
         leases: impl Fn(&ClusterImage) -> Leases + Send + Sync + 'static,
         connection: Option<ConnectionGuard>,
     ) -> impl Stream<Item = Result<MetadataBatch, Status>> + Send + 'static {
-        let sent = has.and_then(|(epoch, offset)| self.find(epoch.generation, offset));
         let mut current = self.subscribe();
         let epoch = current.borrow_and_update().as_ref().map(|it| it.epoch);
+        // A recovery skips a generation. Images from before it may be of a rejected store that used the same offsets.
+        let oldest = epoch.map_or(0, |it| it.generation.saturating_sub(1));
+        let has = has.filter(|(epoch, _)| epoch.generation >= oldest);
+        let sent = has.and_then(|(epoch, offset)| self.find(epoch.generation, offset));
         current.mark_changed();
         let queue = VecDeque::new();
         let leases = Box::new(leases);
