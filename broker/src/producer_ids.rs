@@ -17,16 +17,20 @@ const BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The ids of the current block that are left.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
-    left: Mutex<Range<i64>>,
+    /// With the generation of the metadata store in which they were requested.
+    left: Mutex<(u32, Range<i64>)>,
 }
 
 impl ProducerIds {
     /// An id that no producer of this cluster has had. `me`: this broker.
     pub async fn next(&self, me: BrokerId, membership: &Membership) -> Result<i64, ErrorCode> {
         // Held while a block is fetched: others wait for the same block.
-        let mut left = self.left.lock().await;
-        if left.is_empty() {
+        let (requested_in, left) = &mut *self.left.lock().await;
+        let generation = membership.images.published().epoch.generation;
+        // A block from before a recovery may come from a restored store, which assigns blocks a second time.
+        if left.is_empty() || *requested_in != generation {
             *left = allocate(me, membership).await?;
+            *requested_in = generation;
         }
         left.next().ok_or(ErrorCode::UnknownServerError)
     }
