@@ -171,6 +171,13 @@ impl Client {
         overdue
     }
 
+    /// Whether an operator fault explains that `broker` lacks committed records of a topic.
+    fn may_lack_records(&self, broker: i32, topic: Uuid) -> bool {
+        let evidence = self.evidence.borrow();
+        evidence.restored_broker == Some(broker)
+            || evidence.metadata_lost && self.metadata.was_deleted(topic)
+    }
+
     /// The id of the topic that has this name now.
     fn topic_id(&self, name: &str) -> Option<Uuid> {
         self.metadata.with(|image| image.topics.get(name).map(|topic| topic.id))

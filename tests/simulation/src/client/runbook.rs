@@ -107,7 +107,12 @@ impl Client {
             self.restore_topics(&reports).await?;
         }
         if runbook.broker_disk_lost {
-            self.elect_surviving_replicas(cluster, &reports).await?;
+            self.elect_halted_followers(&reports).await?;
+        }
+        let is_offline = reports.values().any(|it| !it.offline.is_empty());
+        if is_offline && (runbook.metadata_lost || runbook.broker_disk_lost) {
+            self.recover(cluster, &Options { accept_data_loss: true, ..Options::default() })
+                .await?;
         }
         Ok(self.verify_replicas()?)
     }
@@ -159,10 +164,9 @@ impl Client {
         Err(format!("topic {} had to be restored from strays", stray.topic).into())
     }
 
-    /// Continues from the other replicas where the leader lost its log, or the end of it.
-    async fn elect_surviving_replicas(
+    /// Continues from the followers where a leader lost the end of its log.
+    async fn elect_halted_followers(
         &mut self,
-        cluster: &recovery::Cluster,
         reports: &BTreeMap<i32, Report>,
     ) -> Result<(), Problem> {
         let halted: BTreeSet<Uuid> =
@@ -174,10 +178,6 @@ impl Client {
                 RestoreOptions { replace: true, ..Default::default() },
             )
             .await?;
-        }
-        if reports.values().any(|it| !it.offline.is_empty()) {
-            self.recover(cluster, &Options { accept_data_loss: true, ..Options::default() })
-                .await?;
         }
         Ok(())
     }

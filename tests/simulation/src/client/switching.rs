@@ -12,28 +12,27 @@ use tokio::time::sleep;
 use tonic::Request;
 
 use super::Client;
-use crate::cluster::CLUSTER_ID;
+use crate::cluster::{CLUSTER_ID, has_slow_ensemble};
 use crate::judge::now;
+use crate::kernel::{SECOND, Time};
 
 const DEADLINE: Duration = Duration::from_secs(1);
 /// A controller looks for ten seconds whether the cluster could move.
 const CHANGE_DEADLINE: Duration = Duration::from_secs(12);
+/// Verifying the target reads its tree several times, which takes seconds on a throttled ensemble.
+const SLOW_TARGET_CHECKS: Time = 20 * SECOND;
 /// The pause between two looks.
-const PAUSE: Duration = Duration::from_millis(100);
+const PAUSE: Duration = Duration::from_millis(250);
 
 impl Client {
     /// Returns when the cluster has the mode that it did not have before, whoever asked for that.
     pub(super) async fn switch(&mut self) {
-        let Some((ensemble, controllers)) = self.other_mode.clone() else {
+        let Some((mut ensemble, controllers)) = self.other_mode.clone() else {
             return self.tell("memory mode cannot be switched");
         };
         let (since, mut left, mut told) = (now(), None, String::new());
+        let extra_time = if has_slow_ensemble(self.history.seed) { SLOW_TARGET_CHECKS } else { 0 };
         loop {
-            // The tree of a lost store stays in the ensemble, so a recovered cluster moves to a new chroot.
-            let ensemble = match self.metadata.recovered_generation() {
-                0 => ensemble.clone(),
-                generation => format!("{ensemble}-{generation}"),
-            };
             let problem = match find_active(&controllers).await {
                 None => "no controller is active".to_owned(),
                 Some((client, hint)) => {
@@ -52,11 +51,14 @@ impl Client {
                     }
                 }
             };
+            if self.evidence.borrow().store_tampered && problem.contains("choose an empty chroot") {
+                ensemble.push_str("-new");
+            }
             if problem != told {
                 self.tell(format!("mode switch: {problem}"));
                 told = problem;
             }
-            if self.evidence.borrow().is_overdue(since) {
+            if self.evidence.borrow().is_overdue_by(since, extra_time) {
                 let what =
                     format!("the mode switch is incomplete long after the last fault: {told}");
                 return self.evidence.borrow_mut().object("switch", "", what);

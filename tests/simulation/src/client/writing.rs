@@ -183,7 +183,9 @@ impl Client {
         let answer = answer.ok_or_else(|| Failure::Silence("empty response".into()))?;
         match accept(answer.error_code) {
             Ok(()) | Err(Failure::Refused(ErrorCode::DuplicateSequenceNumber)) => {}
-            Err(Failure::Refused(code @ ErrorCode::OutOfOrderSequenceNumber)) => {
+            Err(Failure::Refused(code @ ErrorCode::OutOfOrderSequenceNumber))
+                if !self.may_lack_records(leader, topic) =>
+            {
                 let what = format!(
                     "broker {leader} rejected a batch of client {} for {to} with {}, although every earlier batch \
                      was acknowledged",
@@ -201,13 +203,27 @@ impl Client {
         Ok(answer.base_offset)
     }
 
+    /// A producer id must be unique: brokers would drop the batches of its second owner as duplicates.
+    fn check_producer_id(&self, id: i64) -> Result<(), Failure> {
+        let mut evidence = self.evidence.borrow_mut();
+        if evidence.producer_ids.insert(id) {
+            return Ok(());
+        }
+        let what = format!("producer id {id} was assigned twice");
+        // A restored store cannot be detected while every server that has seen newer metadata is down.
+        if !self.metadata.awaits_recovery() {
+            evidence.object("producer-id", "", what.clone());
+        }
+        Err(Failure::Silence(what))
+    }
+
     async fn session(&mut self) -> Result<&Session, Failure> {
         if self.session.is_none() {
             let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
             let answer = self.wire.ask_any(&request, 4).await?;
             accept(answer.error_code)?;
             let (id, epoch) = (answer.producer_id, answer.producer_epoch);
-            self.evidence.borrow_mut().got_producer_id(id);
+            self.check_producer_id(id)?;
             self.session = Some(Session { id, epoch, ..Session::default() });
         }
         Ok(self.session.get_or_insert_default())

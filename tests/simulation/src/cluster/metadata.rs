@@ -139,9 +139,10 @@ impl Metadata {
         (known.succession.position(), known.image.clone())
     }
 
-    /// The generation of the last recovery; 0: there was none.
-    pub fn recovered_generation(&self) -> u32 {
-        self.lock().succession.recovered_generation()
+    /// Whether an operator fault has altered a store that no recovery has replaced yet.
+    pub fn awaits_recovery(&self) -> bool {
+        let succession = &self.lock().succession;
+        succession.is_tampered() && succession.recovered_generation() == 0
     }
 
     /// See [`Succession::set_tampered`].

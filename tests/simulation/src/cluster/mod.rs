@@ -28,6 +28,7 @@ use crate::world::World;
 pub use controller::ControllerProcess;
 pub use disks::Backup;
 pub use metadata::{Leaver, Metadata};
+pub use zookeeper::has_slow_ensemble;
 
 pub const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 const CLIENT_PORT: u16 = 9092;

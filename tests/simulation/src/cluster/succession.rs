@@ -20,6 +20,8 @@ pub struct Succession {
     serving: Option<(StoreName, u32)>,
     /// An operator fault has altered a store, and the runbook is not complete. Until then stores may go back or fork.
     tampered: bool,
+    /// The last term that a broker has used since then.
+    used: Option<(StoreName, ControllerEpoch)>,
     /// The generation of the last recovery. A store that it replaced may still accept writes, which have no effect.
     recovered_generation: u32,
 }
@@ -66,7 +68,7 @@ impl Succession {
 
     /// Suspends the checks after an operator fault, or resumes them from the store that serves now.
     pub fn set_tampered(&mut self, tampered: bool) {
-        self.tampered = tampered;
+        (self.tampered, self.used) = (tampered, None);
         let serving = self.serving.map(|(store, _)| store).filter(|_| !tampered);
         for (_, contents) in self.stores.iter_mut().filter(|(name, _)| Some(**name) != serving) {
             contents.offset = 0;
@@ -132,7 +134,7 @@ impl Succession {
         (contents.epoch, contents.offset) = (epoch, offset);
         records.iter().for_each(|record| contents.image.apply(record));
         if self.tampered {
-            return Ok(self.follow(store, epoch.generation));
+            return Ok(self.follow(store, epoch, records));
         }
         let decides = stored.as_ref().is_none_or(|mode| name_of(&mode.serves) == store);
         if let Some(mode) = stored.filter(|mode| epoch.generation < mode.generation) {
@@ -161,18 +163,27 @@ impl Succession {
         Ok(Commit::Copy)
     }
 
-    /// After an operator fault, the serving store is the last one that committed while it had an active broker.
-    fn follow(&mut self, store: StoreName, generation: u32) -> Commit {
+    /// After an operator fault, a store serves if a recovery created it or it has committed a broker's request.
+    fn follow(&mut self, store: StoreName, epoch: ControllerEpoch, records: &[Record]) -> Commit {
+        let generation = epoch.generation;
         let image = &self.stores[&store].image;
         let mode = image.mode.as_deref();
         let serves = mode.map_or(generation == FIRST_GENERATION, |it| name_of(&it.serves) == store);
-        if !serves || image.brokers.values().all(|it| it.fenced) {
+        // Only a recovery starts a generation without leaving another store.
+        let is_recovered =
+            generation > FIRST_GENERATION && mode.is_some_and(|it| it.left_at_ms == 0);
+        let is_used = self.used == Some((store, epoch))
+            || records.iter().any(|record| match record {
+                Record::Broker(broker) => !broker.fenced,
+                other => matches!(other, Record::Topic(_) | Record::TopicRemoved(_)),
+            });
+        if !serves || !(is_recovered || is_used) {
             return Commit::Copy;
         }
-        // Only a recovery starts a generation without leaving another store.
-        if generation > FIRST_GENERATION && mode.is_some_and(|it| it.left_at_ms == 0) {
+        if is_recovered {
             self.recovered_generation = generation;
         }
+        self.used = Some((store, epoch));
         self.serving = Some((store, generation));
         Commit::Unverified
     }

@@ -17,11 +17,14 @@ pub const SESSION_TIMEOUT_MS: u32 = 3_000;
 const SLOW_ONE_IN: u64 = 8;
 const SLOW_BYTES_PER_MS: u64 = 4;
 
+pub fn has_slow_ensemble(seed: u64) -> bool {
+    seed.is_multiple_of(SLOW_ONE_IN)
+}
+
 /// The ensemble's state outlives its servers, as it would on their disks.
 pub fn ensemble(seed: u64) -> Server {
     let ensemble = Server::new(TICK_MS);
-    let is_slow = seed.is_multiple_of(SLOW_ONE_IN);
-    if is_slow { ensemble.with_bandwidth(SLOW_BYTES_PER_MS) } else { ensemble }
+    if has_slow_ensemble(seed) { ensemble.with_bandwidth(SLOW_BYTES_PER_MS) } else { ensemble }
 }
 
 pub async fn serve(ensemble: Server, node: NodeId, stop: Stop) {

@@ -88,6 +88,7 @@ impl Faults {
             Stage::Repairing if !is_busy => {
                 incident.stage = Stage::Closed;
                 incident.corrupt.clear();
+                evidence.restored_broker = None;
                 cluster.metadata.set_tampered(false);
             }
             _ if now() > incident.last_fault + RUNBOOK_TIMEOUT => {
@@ -139,14 +140,20 @@ impl Faults {
         let runbook = &mut self.incident.runbook;
         match broker {
             Some(broker) => {
+                if matches!(fault, OperatorFault::Replace { with: Contents::Backup, .. }) {
+                    evidence.restored_broker = Some(broker);
+                }
                 self.lossy = true;
                 self.bad_disks.insert(broker);
                 runbook.broker_disk_lost |= is_permanent;
             }
             None => {
                 cluster.metadata.set_tampered(true);
-                runbook.metadata_lost |= is_permanent;
-                evidence.metadata_lost |= is_permanent;
+                // A mode switch can move the metadata onto the temporary disks, which are then taken away.
+                let is_lost = is_permanent || cluster.other_mode().is_some();
+                runbook.metadata_lost |= is_lost;
+                evidence.store_tampered = true;
+                evidence.metadata_lost |= is_lost;
             }
         }
         Ok(())
@@ -223,6 +230,9 @@ impl Faults {
         };
         self.kill_until(&servers, now() + RESTART, cluster);
         (cluster.wrong_chroot, cluster.missing_directory) = (false, None);
+        if broker_of(fault).is_none() {
+            cluster.metadata.set_tampered(true);
+        }
         if let Some(own) = own {
             servers.iter().for_each(|it| cluster.restore(node_of(*it, &cluster.layout), &own));
         }

@@ -17,7 +17,7 @@ pub(super) const KEYS: u64 = 3;
 /// In one of so many histories the cluster changes its mode.
 const SWITCHES_ONE_IN: u64 = 5;
 /// One in this many histories has operator faults.
-const INCIDENTS_ONE_IN: u64 = 4;
+const INCIDENTS_ONE_IN: u64 = 6;
 /// One in this many clusters starts at an older feature level.
 const UPGRADES_ONE_IN: u64 = 4;
 

@@ -12,6 +12,8 @@ use super::{
 const TOPIC: &str = "o";
 /// Does not exist at the time of the backup.
 const NEW_TOPIC: &str = "n";
+/// Enough for a recovery that waits in vain for every broker.
+const STALE_RECOVERY_MS: u64 = 18_000;
 const CONTENTS: [Contents; 5] =
     [Contents::Empty, Contents::Empty, Contents::Backup, Contents::Backup, Contents::Foreign];
 
@@ -28,37 +30,41 @@ struct Incident<'a> {
 /// Adds one incident to a history.
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
     let backup_ms = draw.between(200, 2_000);
-    let at_ms = backup_ms + draw.between(500, 1_500);
+    let at_ms = backup_ms + draw.between(800, 1_500);
     let lasts_ms = draw.between(200, 2_500);
     let brokers = draw.some_of(&[1, 2, 3].map(Place::Broker), 3);
     let mut incident = Incident { draw, history, backup_ms, at_ms, lasts_ms, brokers };
-    incident.add_clients();
+    let kind = incident.draw.below(14);
+    let is_stale_recovery = kind >= 12;
+    let has_new_topic = is_stale_recovery || incident.draw.one_in(2);
+    incident.add_clients(has_new_topic);
     incident.fault(backup_ms, 0, OperatorFault::Backup);
-    match incident.draw.below(12) {
+    match kind {
         0..3 => incident.replace_store(),
         3..5 => incident.exchange_store(),
         5 => incident.corrupt_store(),
         6..8 => incident.lose_controllers(),
         8..11 => incident.lose_broker_disk(),
-        _ => incident.swap_addresses(),
+        11 => incident.swap_addresses(),
+        _ => incident.recover_from_stale_copy(),
     }
 }
 
 impl Incident<'_> {
-    fn add_clients(&mut self) {
+    fn add_clients(&mut self, has_new_topic: bool) {
         let produce = |topic: &str, index| {
             let to = Partition { topic: topic.to_owned(), index };
             step(Operation::Produce { to, records: 2, bytes: 50, key: None }, 2, 10)
         };
         self.add_topic(TOPIC, 2);
         let writes = [produce(TOPIC, 0), produce(TOPIC, 1)];
-        let changes_ms = self.backup_ms + 150;
+        let changes_ms = self.backup_ms + 450;
         // Separate producers, so that each requests its producer id at a different stage.
         for at_ms in [0, changes_ms, self.at_ms + self.draw.below(self.lasts_ms + 500)] {
             let producer = *self.draw.one_of(&[Producer::Idempotent, Producer::Once]);
             add_client(self.history, producer, [&[wait(at_ms)], &writes[..]].concat());
         }
-        if self.draw.one_in(2) {
+        if has_new_topic {
             self.add_topic(NEW_TOPIC, 1);
             let steps = vec![
                 once(Operation::Delete { topic: NEW_TOPIC.into() }),
@@ -172,9 +178,36 @@ impl Incident<'_> {
         }
     }
 
-    /// An early recovery finds only stale copies: the brokers that know the changes are still down.
+    /// Only the backup survives until the recovery is complete. Its ISRs contain one broker, which misses the changes.
+    fn recover_from_stale_copy(&mut self) {
+        let end_ms = self.at_ms + self.lasts_ms;
+        let late_ms = end_ms + STALE_RECOVERY_MS;
+        for (index, earlier_ms) in [(1, 150), (2, 100)] {
+            self.stop(self.brokers[index], self.backup_ms - earlier_ms, self.backup_ms + 10);
+        }
+        for (index, from_ms) in
+            [self.backup_ms + 350, self.at_ms, self.at_ms].into_iter().enumerate()
+        {
+            let until_ms = late_ms + self.draw.below(1_000);
+            add_fault(
+                self.history,
+                from_ms,
+                until_ms - from_ms,
+                Trouble::Kill(self.brokers[index]),
+            );
+        }
+        self.restart_controllers();
+        self.fault(
+            self.at_ms,
+            self.lasts_ms,
+            OperatorFault::Replace { disks: Disks::Store, with: Contents::Empty },
+        );
+        self.fault(end_ms + 200, 0, OperatorFault::Recover);
+    }
+
+    /// The brokers that know the changes may return at any step of an early recovery.
     fn restart_brokers_or_recover_early(&mut self) {
-        if !self.draw.one_in(3) {
+        if !self.draw.one_in(4) {
             return self.restart_brokers();
         }
         let end_ms = self.at_ms + self.lasts_ms;

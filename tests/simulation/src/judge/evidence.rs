@@ -49,7 +49,13 @@ pub struct Evidence {
     pub beyond_the_model: BTreeSet<String>,
     /// An operator fault destroyed metadata, so a recovery may have undone the deletion of a topic.
     pub metadata_lost: bool,
-    producer_ids: BTreeSet<i64>,
+    /// An operator fault has altered a store, and may have left another cluster's tree in the ensemble.
+    pub store_tampered: bool,
+    /// A broker that runs on a restored disk, until the runbook is complete. As the last member of an ISR it leads with
+    /// an outdated log while its followers halt, so clients retry when it contradicts what they have seen.
+    pub restored_broker: Option<i32>,
+    /// Every id that a broker has assigned.
+    pub producer_ids: BTreeSet<i64>,
     /// By the number that stands in the offset's metadata: the topic that it was committed for, once that is certain.
     commits: Vec<Option<Uuid>>,
     records: u64,
@@ -120,7 +126,11 @@ impl Evidence {
 
     /// Whether a client that began to wait at `since` should have been answered by now.
     pub fn is_overdue(&self, since: Time) -> bool {
-        self.calm_since.is_some_and(|calm| now() > calm.max(since) + PATIENCE)
+        self.is_overdue_by(since, 0)
+    }
+
+    pub fn is_overdue_by(&self, since: Time, extra: Time) -> bool {
+        self.calm_since.is_some_and(|calm| now() > calm.max(since) + PATIENCE + extra)
     }
 
     pub fn next_number(&mut self) -> u64 {
@@ -207,13 +217,6 @@ impl Evidence {
     /// Whether a client may have deleted this topic.
     pub fn may_be_deleted(&self, topic: Uuid, name: &str) -> bool {
         self.deleted.contains(&topic) || self.deletions_under_way.contains(name)
-    }
-
-    /// A producer id must be unique: brokers would drop the batches of its second owner as duplicates.
-    pub fn got_producer_id(&mut self, id: i64) {
-        if !self.producer_ids.insert(id) {
-            self.object("producer-id", "", format!("producer id {id} was assigned twice"));
-        }
     }
 
     /// Before the end is asked for: it must not be less than this.
