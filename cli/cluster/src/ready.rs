@@ -63,7 +63,10 @@ impl LocalCluster {
                 let quorum = self.describe_quorum().await?;
                 let conflict = quorum.view.as_ref().and_then(|it| it.store_conflict.as_ref());
                 match conflict.filter(|it| it.halted) {
-                    Some(conflict) if was_halted => bail!("{}", conflict.message),
+                    Some(conflict) if was_halted => bail!(
+                        "{}\nA recovery needs running servers: `janus start --no-wait all` starts them",
+                        conflict.message
+                    ),
                     conflict => was_halted = conflict.is_some(),
                 }
                 let outsiders = probe.waiting.extract_if(.., |id, _| is_outside(*id, &quorum));

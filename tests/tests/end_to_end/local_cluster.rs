@@ -160,7 +160,7 @@ fn a_server_that_does_not_start_shows_its_log_and_the_others_are_stopped() {
     folder.run("down");
     std::fs::remove_file(folder.data().join("broker-1/data/meta.properties")).unwrap();
     let error = folder.fail("up --detach", 1);
-    assert!(error.contains("broker 1 ended"), "{error}");
+    assert!(error.contains("broker 1 exited"), "{error}");
     assert!(error.contains("not formatted"), "{error}");
     let status = folder.status();
     assert_eq!(states(&status), ["down"]);
