@@ -126,7 +126,7 @@ fn brokers(status: &Status, problems: &mut Problems) {
     let fenced = of_state(BrokerState::Fenced);
     if !fenced.is_empty() {
         let sentence = format!(
-            "{} fenced: unreachable, starting, or out of disk space",
+            "{} fenced: unreachable, starting, out of disk space, or running an outdated release",
             are("broker", &fenced)
         );
         problems.add(Health::Degraded, sentence);

@@ -14,7 +14,7 @@ use serde_json::json;
 use super::voters::{Controllers, submit};
 use crate::Usage;
 use crate::arguments::Common;
-use crate::output::{Format, Table};
+use crate::output::{Format, Table, confirm, is_person_there};
 
 /// Show feature levels and the build of each server, or finalize an upgrade
 #[derive(Debug, Args)]
@@ -33,6 +33,9 @@ enum Action {
         /// Only check whether the upgrade can be finalized
         #[arg(long)]
         dry_run: bool,
+        /// Do not ask for confirmation on a terminal
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -70,7 +73,12 @@ impl FeaturesCommand {
             false => None,
         };
         let features = describe(common, controllers.as_ref()).await?;
-        if let Some(Action::Finalize { dry_run }) = self.action {
+        if let Some(Action::Finalize { dry_run, yes }) = self.action {
+            check_builds(&features)?;
+            let is_irreversible = !dry_run && level_of(&features.finalized, JANUS_VERSION) < LATEST;
+            if is_irreversible && !yes && is_person_there() {
+                confirm("Finalize the upgrade? Servers cannot be rolled back afterwards.")?;
+            }
             return finalize(common, controllers.as_ref(), &features, dry_run).await;
         }
         let output = common.output();
@@ -130,7 +138,6 @@ async fn finalize(
     before: &Features,
     dry_run: bool,
 ) -> Result<()> {
-    check_builds(before)?;
     let after = Features { finalized: TABLE.highest(LATEST), ..Features::default() };
     let update = UpdateFeatures { validate_only: dry_run, ..UpdateFeatures::finalize(LATEST) };
     match controllers {

@@ -207,8 +207,7 @@ impl Controllers {
 
     pub(super) async fn connect_to_active(&self) -> Result<ControllerClient> {
         let active = self.active();
-        let active =
-            active.context("no controller is active: a majority of the voters must be running")?;
+        let active = active.context("no controller is active; `janus status` shows the cause")?;
         self.connect(&self.member(active)?.endpoint).await
     }
 
