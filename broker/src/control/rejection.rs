@@ -12,7 +12,7 @@ impl StoreRejection {
     /// Keeps a response if it reports a conflict.
     pub(super) fn note(&self, reply: &DescribeQuorumReply) {
         if let Some(conflict) = &reply.store_conflict
-            && self.0.send_replace(Some(reply.clone())).is_none()
+            && self.0.send_replace(Some(without_standby_contacts(reply.clone()))).is_none()
         {
             tracing::error!("{}; this broker keeps its logs and metadata", conflict.message);
         }
@@ -49,4 +49,12 @@ impl StoreRejection {
         // `self` holds the sender, so the channel stays open.
         self.0.subscribe().wait_for(is_halted).await.ok();
     }
+}
+
+/// A standby knows only its own fetch time, which would make all other voters look unreachable.
+fn without_standby_contacts(mut reply: DescribeQuorumReply) -> DescribeQuorumReply {
+    if reply.members.iter().filter(|it| it.last_fetch_timestamp_ms >= 0).count() == 1 {
+        reply.members.iter_mut().for_each(|it| it.last_fetch_timestamp_ms = -1);
+    }
+    reply
 }

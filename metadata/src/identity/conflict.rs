@@ -44,7 +44,8 @@ impl ConflictKind {
     fn remedy(self) -> &'static str {
         match self {
             Self::Empty | Self::Foreign => {
-                "check zookeeper.connect (including the chroot) and the servers' data directories, or run \
+                "check the servers' data directories and, in ZooKeeper mode, the address and chroot in \
+                 zookeeper.connect, or run \
                  `janus mode recover` if the store is lost"
             }
             Self::Older | Self::Forked => {

@@ -71,7 +71,9 @@ pub(crate) fn assert_rejected(cluster: &Cluster, kind: &str) {
     }
     eventually("the brokers report it", || {
         let remote = janus(&format!("--bootstrap {} status -o json", cluster.bootstrap)).run();
-        reports(&serde_json::from_str(&remote.stdout).ok()?, kind).then_some(())
+        let status: Value = serde_json::from_str(&remote.stdout).ok()?;
+        let all_up = status["controllers"].as_array()?.iter().all(|it| it["role"] != "down");
+        (reports(&status, kind) && all_up).then_some(())
     });
 }
 
