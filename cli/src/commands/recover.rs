@@ -63,6 +63,12 @@ pub(super) async fn recover(common: &Common, flags: RecoverOptions) -> Result<()
     terminal.confirmed?;
     let report = result?;
     output.say(&report, || summarize(&report))?;
+    if flags.accept_data_loss && !report.silent_brokers.is_empty() {
+        output.note(
+            "a partition with fewer running replicas than min.insync.replicas rejects acks=all and hides its newest \
+             records from consumers; `janus status` lists them: replace the brokers, or lower that setting",
+        );
+    }
     for id in &report.given_up {
         let endpoint = &cluster.controllers[id];
         output.note(format!(

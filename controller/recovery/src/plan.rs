@@ -251,23 +251,18 @@ fn blockers(
         let log = reports.get(id).and_then(|it| it.logs.get(&(topic_id, partition.id.partition)));
         log.is_some_and(|log| log.state == LogState::Offline)
     };
-    if partition.awaits_log_ends() {
-        let others = image.brokers.keys().filter(|_| partition.last_known_leader.is_none());
-        let needed: BTreeSet<BrokerId> = partition.replicas.iter().chain(others).copied().collect();
-        return needed
-            .into_iter()
-            .filter(|id| !reports.contains_key(id) || is_offline(id))
-            .collect();
+    let is_gone = |id: &BrokerId| !reports.contains_key(id) || is_offline(id);
+    let is_blocked = match &partition.leader {
+        Some(leader) => is_offline(leader),
+        None => partition.isr.iter().chain(&partition.elr).all(is_gone),
+    };
+    if !is_blocked {
+        return Vec::new();
     }
-    match partition.leader {
-        Some(leader) => Some(leader).filter(is_offline).into_iter().collect(),
-        None => {
-            let eligible: Vec<BrokerId> =
-                partition.isr.iter().chain(&partition.elr).copied().collect();
-            let are_gone = eligible.iter().all(|id| !reports.contains_key(id) || is_offline(id));
-            if are_gone { eligible } else { Vec::new() }
-        }
-    }
+    let is_in_doubt = partition.leader.or(partition.last_known_leader).is_none();
+    let others = image.brokers.keys().filter(|_| is_in_doubt);
+    let needed: BTreeSet<BrokerId> = partition.replicas.iter().chain(others).copied().collect();
+    needed.into_iter().filter(is_gone).collect()
 }
 
 fn summary(copy: &ImageCopy, source: &ImageCopy) -> CopySummary {
