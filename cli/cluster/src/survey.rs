@@ -108,6 +108,7 @@ impl Status {
             }
         }
         self.features = Features::of(&reply);
+        self.store_problem = store_problem(&reply).or(self.store_problem.take());
         self.mode = Some(reply.mode);
         self.generation = Some(reply.generation);
         self.zookeeper = foreign_ensemble(&reply.zookeeper_connect);
@@ -249,7 +250,7 @@ fn of_local(
     }
     Status {
         is_local: true,
-        store_problem: reply.and_then(grpc::DescribeQuorumReply::store_problem),
+        store_problem: reply.and_then(store_problem),
         cluster_id: state.cluster_id.clone(),
         mode: Some(reply.map_or_else(|| state.mode.to_string(), |reply| reply.mode.clone())),
         generation: reply.map(|reply| reply.generation),
@@ -295,6 +296,15 @@ fn of_remote(view: &View, quorum: Option<&QuorumView>) -> Status {
         controllers: controllers.collect(),
         ..totals(Some(view))
     }
+}
+
+/// Names the ensemble in use, so that a mistyped address is visible.
+fn store_problem(reply: &grpc::DescribeQuorumReply) -> Option<String> {
+    let problem = reply.store_problem()?;
+    Some(match reply.zookeeper_connect.as_str() {
+        "" => problem,
+        connect => format!("{problem} (controller {} uses ZooKeeper {connect})", reply.answered_by),
+    })
 }
 
 /// The status of a cluster whose brokers have no metadata.

@@ -129,7 +129,8 @@ fn mistype_the_chroot(cluster: &Cluster) {
     with_mistyped_chroot(cluster, || {
         // Controllers that have served do not bootstrap, even if no broker runs.
         let status = cluster.wait_for_status("the store is rejected", |it| reports(it, "empty"));
-        assert!(status["store_problem"].as_str().unwrap().contains("no cluster id"), "{status}");
+        let problem = status["store_problem"].as_str().unwrap();
+        assert!(problem.contains("no cluster id") && problem.contains("/janos"), "{problem}");
     });
 
     // Only the logs remain as evidence, as on the first start after an upgrade.
