@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use clap::{Args, Subcommand};
 use client::{CALL_TIMEOUT, Client, Connection};
 use config::directory::{format_uuid, parse_uuid};
@@ -173,7 +173,8 @@ impl Survey {
         let sending = async {
             Connection::open(&self.addresses[&broker], CALL_TIMEOUT).await?.strays(request).await
         };
-        sending.await.with_context(|| format!("broker {broker}"))
+        let response: Result<Report> = sending.await;
+        response.map_err(|error| anyhow!("broker {broker}: {error}"))
     }
 
     fn all<T>(&self, part: fn(&Report) -> &Vec<T>) -> Vec<(i32, &T)> {
@@ -188,8 +189,11 @@ impl Survey {
             return Ok(());
         }
         let failures: Vec<&str> = self.failures.values().map(String::as_str).collect();
-        Err(Unknown(format!("not all brokers reported their strays: {}", failures.join("; ")))
-            .into())
+        Err(Unknown(format!(
+            "not all brokers reported their strays (see `janus status`): {}",
+            failures.join("; ")
+        ))
+        .into())
     }
 }
 
