@@ -29,7 +29,7 @@ pub(super) struct RecoverOptions {
     /// A metadata export to consider along with the servers' copies
     #[arg(long, value_name = "FILE")]
     from: Option<PathBuf>,
-    /// Recover this copy instead of the best one, such as broker-1, controller-101 or export
+    /// Recover this copy instead of the best one, such as broker-1, controller-101 or export; `logs` needs no copy
     #[arg(long = "use", value_name = "COPY")]
     copy: Option<String>,
     /// Elect leaders without waiting for replicas that are down or have lost their logs

@@ -6,7 +6,7 @@ use futures::{Stream, TryStreamExt};
 use grpc::{MetadataCopy, MetadataPosition};
 use metadata::identity::{self, ConflictKind, Mark, StoreState};
 use metadata::log_report::LogReport;
-use metadata::{ClusterImage, ControllerEpoch, Position, codec};
+use metadata::{Cluster, ClusterImage, ControllerEpoch, Position, Record, codec};
 use tonic::Status;
 
 /// A million partitions take a tenth of this.
@@ -17,6 +17,8 @@ const LOGS_PER_MESSAGE: usize = 5000;
 /// Where a copy was found. Among equal copies, a recovery uses the last in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
+    /// Nothing but the cluster id: all topics are restored from the brokers' logs. Never sent.
+    Logs,
     /// What a broker had before the latest recovery.
     Superseded,
     Export,
@@ -35,6 +37,7 @@ impl Origin {
     fn wire_name(self) -> &'static str {
         match self {
             Self::Superseded => "superseded",
+            Self::Logs => "logs",
             Self::Export => "export",
             Self::NextStore => "next store",
             Self::Store => "store",
@@ -67,12 +70,18 @@ impl ImageCopy {
         Self { origin, node, position, fingerprint: image.fingerprint.value(), image, logs: None }
     }
 
+    pub(crate) fn of_logs(cluster_id: &str) -> Self {
+        let image =
+            ClusterImage::from_records(&[Record::Cluster(Cluster { id: cluster_id.to_owned() })]);
+        Self::new(Origin::Logs, -1, Position::default(), Arc::new(image))
+    }
+
     /// The name by which an operator selects it.
     pub fn name(&self) -> String {
         let node = self.node;
         match self.origin {
             Origin::Superseded => format!("broker-{node}-superseded"),
-            Origin::Export => "export".into(),
+            Origin::Export | Origin::Logs => self.origin.wire_name().into(),
             Origin::NextStore => format!("controller-{node}-target"),
             Origin::Store => format!("controller-{node}"),
             Origin::Memory => format!("controller-{node}-memory"),
@@ -84,6 +93,7 @@ impl ImageCopy {
     pub(crate) fn owner(&self) -> String {
         match self.origin {
             Origin::Broker | Origin::Superseded => format!("broker {}", self.node),
+            Origin::Logs => "the brokers' logs".into(),
             origin => format!("the {} of controller {}", origin.wire_name(), self.node),
         }
     }

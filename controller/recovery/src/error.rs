@@ -13,13 +13,14 @@ pub enum Error {
     LeaderUnreachable(ControllerId),
     #[error(
         "no controller responds: start at least one controller (after `janus format`, if its disk is lost), \
-         and check the secret file"
+         and check the secret file, and that its meta.properties has the brokers' cluster.id"
     )]
     NoController,
     #[error("no controller is active: check their logs, then run the command again")]
     NoActiveController,
     #[error(
-        "no running server has a copy of the metadata: start the brokers, or pass an export with --from"
+        "no running server has a copy of the metadata: start all brokers, or pass an export with --from. If all \
+         brokers are running and there is no export, `--use logs` rebuilds the topics from their logs"
     )]
     NoCopy,
     #[error("there is no copy '{name}'; --use accepts: {}", .known.join(", "))]

@@ -153,6 +153,9 @@ impl Plan {
 /// copy is the one that continues what most brokers have, because they have the data.
 fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, Error> {
     if let Some(name) = name {
+        if survey.copies.contains_key(&(Origin::Logs, -1)) && survey.reports().is_empty() {
+            return Err(Error::NoCopy);
+        }
         return survey.images().find(|it| it.name() == name).ok_or_else(|| Error::UnknownCopy {
             name: name.to_owned(),
             known: survey.images().map(ImageCopy::name).collect(),

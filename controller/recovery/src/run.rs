@@ -79,7 +79,9 @@ pub async fn recover(
     operator.progress("checking the controllers");
     let mut recovery =
         Recovery { cluster, options, operator, survey: Survey::take(cluster).await? };
-    export.into_iter().for_each(|copy| recovery.survey.add(copy));
+    let logs =
+        Some(ImageCopy::of_logs(&cluster.cluster_id)).filter(|it| Some(it.name()) == options.copy);
+    export.into_iter().chain(logs).for_each(|copy| recovery.survey.add(copy));
     recovery.operator.progress("collecting the brokers' metadata and logs");
     let mut plan = recovery.plan(&[]).await?;
     recovery.operator.show(&plan);
@@ -284,6 +286,9 @@ impl<O: Operator> Recovery<'_, O> {
             may_be_missing: match source.origin {
                 _ if !plan.replaces_store => "no metadata: the store was kept",
                 Origin::Broker => "metadata changes that no responding broker had received",
+                Origin::Logs => {
+                    "all dynamic configuration, and the logs of brokers that were not running"
+                }
                 Origin::Export => "metadata changes since the export was made",
                 _ => "metadata changes that only lost or silent servers had",
             },

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use grpc::{DescribeModeReply, DescribeQuorumReply, QuorumMember};
 use metadata::contract::partition;
+use metadata::identity::{self, Mark, StoreState};
 use metadata::log_report::{
     self, LogEnd, LogReport, LogReports, LogState, OpenLog, ReplicaLog, Retention, Verdict,
 };
@@ -138,6 +139,22 @@ fn topics_and_partitions_that_only_disks_know_are_restored() {
     assert_eq!(plan.image.configs[&ConfigResource::Topic("later".into())]["retention.ms"], "-1");
     assert_eq!(plan.waiting.len(), 4);
     assert!(plan.waiting.iter().all(|it| it.brokers == [2, 3]));
+}
+
+#[test]
+fn without_any_copy_the_topics_are_rebuilt_from_the_logs_on_request() {
+    let logs = Some(report(1, &[(ORDERS, 0, LogState::Unopened)]));
+    let broker = ImageCopy { logs, ..copy(Origin::Broker, 1, 0, ClusterImage::default()) };
+    assert!(matches!(Plan::new(&survey([broker.clone()]), &[], None), Err(Error::NoCopy)));
+    let plan = Plan::new(&survey([broker, ImageCopy::of_logs("id")]), &[], Some("logs")).unwrap();
+    assert!(plan.replaces_store && plan.waiting.is_empty());
+
+    let recovered = metadata::recovery::carry_on(&plan.image, 3, std::time::Duration::ZERO);
+    let recovered = ClusterImage::from_records(&recovered);
+    assert_eq!(*recovered.awaiting_log_ends().next().unwrap().1.replicas, [1]);
+    let mark = Mark::of_logs(Vec::new(), [Uuid::from_u128(ORDERS.1)]);
+    let position = Position { epoch: ControllerEpoch { generation: 3, term: 1 }, offset: 1 };
+    identity::check(&mark, StoreState::new(position, &recovered)).unwrap();
 }
 
 #[test]

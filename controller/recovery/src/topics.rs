@@ -79,7 +79,7 @@ pub(crate) fn missing(
                     && it.position.epoch.generation + 1 >= source.position.epoch.generation
                     && source.continues(it)
             }),
-            None => !logs.in_use && !was_recovered,
+            None => !logs.in_use && !was_recovered && source.origin != Origin::Logs,
         };
         // The topic was deleted and created again after the copy was made.
         let is_obsolete = |other: &Uuid| {

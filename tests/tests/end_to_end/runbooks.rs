@@ -236,7 +236,7 @@ fn lost_disk() {
     });
 }
 
-/// No server remembers the first recovery or the newer topic: only the logs are left.
+/// No server remembers the first recovery or the newer topic: only the logs are left. The last one lacks the export too.
 #[test]
 #[ignore = "make soak"]
 fn soak_repeated_recoveries_from_one_export() {
@@ -248,7 +248,7 @@ fn soak_repeated_recoveries_from_one_export() {
         produce(cluster, "orders", 1, 0..30);
         continue_without_broker_1(cluster);
         let id = property(cluster, "broker 3", "data/meta.properties", "cluster.id");
-        for added in [0, 10] {
+        for added in [0, 10, 20] {
             kill_all(cluster);
             wipe(cluster, &CONTROLLERS);
             for server in CONTROLLERS {
@@ -259,7 +259,10 @@ fn soak_repeated_recoveries_from_one_export() {
                 fs::remove_file(cluster.log_dir(broker).join("janus-metadata-checkpoint")).unwrap();
             }
             cluster.json("start --no-wait all");
-            cluster.janus("mode recover --yes --from").argument(&export).success();
+            match added {
+                20 => cluster.janus("mode recover --yes --use logs").success(),
+                _ => cluster.janus("mode recover --yes --from").argument(&export).success(),
+            };
             verify(cluster, "orders", 0, 110 + added);
             verify(cluster, "orders", 1, 30 + added);
             verify(cluster, "later", 0, 20 + added);
