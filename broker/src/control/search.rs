@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use grpc::client::{ControllerClient, connect};
-use metadata::identity::frame;
+use metadata::identity::{ConflictKind, frame};
 use metadata::{ClusterImage, ControllerEpoch, ControllerId};
 use tokio::task::JoinSet;
 
@@ -215,6 +215,10 @@ pub(super) async fn find_active(
         };
         if is_new && refusals.len() == tries.len() {
             return Err(problem);
+        }
+        if refusals.len() == tries.len() {
+            let detail = "all controllers have another cluster id or secret";
+            rejection.note_own(&ConflictKind::Foreign.because(detail));
         }
         answers += 1;
         if answers % 100 == 30 {

@@ -84,6 +84,10 @@ fn coordination(status: &Status, problems: &mut Problems) {
     if status.controller.is_none() && all > 0 && status.store_problem.is_none() {
         let up = all - down.len() - voteless.len();
         let why = match up < needed {
+            true if !voteless.is_empty() => format!(
+                "{up} of {all} can vote, {needed} needed; start the other voters or, if their disks are \
+                 lost, run `janus quorum recover`"
+            ),
             true => format!(
                 "{up} of {all} running, {needed} {} needed",
                 if needed == 1 { "is" } else { "are" }
@@ -97,7 +101,7 @@ fn coordination(status: &Status, problems: &mut Problems) {
     } else if !down.is_empty() {
         problems.add(Health::Degraded, format!("{} down", are("controller", &down)));
     }
-    if let Some(id) = voteless.first() {
+    if let Some(id) = voteless.first().filter(|_| status.controller.is_some()) {
         let sentence = format!(
             "{} no vote: run `janus quorum replace {id}` if its disk was replaced, or \
              `janus quorum add {id}@HOST:PORT` if it is not a quorum member",

@@ -42,6 +42,8 @@ impl LocalCluster {
                 controller.role = ControllerRole::Observer;
             }
         }
+        status.store_problem =
+            status.store_problem.or_else(|| wrong_cluster_id(&state, &self.data));
         status.complete(view.as_ref()).await;
         Ok(status)
     }
@@ -296,6 +298,22 @@ fn of_remote(view: &View, quorum: Option<&QuorumView>) -> Status {
         controllers: controllers.collect(),
         ..totals(Some(view))
     }
+}
+
+/// A controller that was formatted with another cluster id rejects every request, so only its disk shows the cause.
+fn wrong_cluster_id(state: &ClusterState, data: &Path) -> Option<String> {
+    state.of_role(Role::Controller).find_map(|server| {
+        let meta = std::fs::read_to_string(server.id.folder(data).join("data/meta.properties")).ok()?;
+        let found = meta.lines().find_map(|line| line.strip_prefix("cluster.id="))?.trim();
+        (found != state.cluster_id).then(|| {
+            format!(
+                "metadata store rejected as foreign: {} is formatted for cluster {found}; attach the \
+                 right disk, or format an empty one with --cluster-id {} and, if the store is lost, run \
+                 `janus mode recover`",
+                server.id, state.cluster_id
+            )
+        })
+    })
 }
 
 /// Names the ensemble in use, so that a mistyped address is visible.
