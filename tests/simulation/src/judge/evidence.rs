@@ -54,6 +54,8 @@ pub struct Evidence {
     /// A broker that runs on a restored disk, until the runbook is complete. As the last member of an ISR it leads with
     /// an outdated log while its followers halt, so clients retry when it contradicts what they have seen.
     pub restored_broker: Option<i32>,
+    /// A broker stays fenced beyond the end of its fault if no controller is active.
+    pub longest_fencing_ms: u64,
     /// Every id that a broker has assigned.
     pub producer_ids: BTreeSet<i64>,
     /// By the number that stands in the offset's metadata: the topic that it was committed for, once that is certain.

@@ -26,7 +26,7 @@ pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Ev
         if evidence.may_be_deleted(*topic, name) || evidence.beyond_the_model.contains(name) {
             return None;
         }
-        let mut missing = retained(log, Policy::of(history, name));
+        let mut missing = retained(log, Policy::of(history, evidence, name));
         missing.retain(|(offset, _)| *offset >= evidence.trimmed_to(log));
         let mut files = files_of(cluster, log.partition.directory());
         while !missing.is_empty() && let Some(file) = files.next() {

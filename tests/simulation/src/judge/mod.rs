@@ -41,7 +41,7 @@ struct Policy {
 }
 
 impl Policy {
-    fn of(history: &History, topic: &str) -> Self {
+    fn of(history: &History, evidence: &Evidence, topic: &str) -> Self {
         let altered =
             history.clients.iter().flat_map(|it| &it.steps).filter_map(|step| {
                 match &step.operation {
@@ -52,7 +52,8 @@ impl Policy {
         let created = history.topic(topic).into_iter().flat_map(|it| &it.settings);
         let kept_ms = history.topic(topic).and_then(|it| it.setting("delete.retention.ms"));
         let kept_ms = kept_ms.and_then(|it| it.parse().ok()).unwrap_or(u64::MAX);
-        let forgets_deletions = history.faults.iter().any(|fault| fault.away_ms() >= kept_ms);
+        let forgets_deletions = evidence.longest_fencing_ms >= kept_ms
+            || history.faults.iter().any(|fault| fault.away_ms() >= kept_ms);
         let policy = Self { forgets_deletions, ..Self::default() };
         created.chain(altered).fold(policy, |policy, setting| Self {
             forgets_deletions,
@@ -67,7 +68,7 @@ impl Policy {
 pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &ClusterImage) {
     let logs = std::mem::take(&mut evidence.logs);
     for ((topic, _), log) in &logs {
-        let policy = Policy::of(history, &log.partition.topic);
+        let policy = Policy::of(history, evidence, &log.partition.topic);
         let trimmed_to = evidence.trimmed_to(log);
         check_order(log, policy, trimmed_to, evidence);
         if image.topic_names.contains_key(topic) {

@@ -51,7 +51,7 @@ pub fn check_replicas(
             .map(|node| (id_of(node), read_batches(&cluster.replica(node, &log.partition))))
             .collect();
         let Some(start) = log.found.keys().next() else { continue };
-        let first = match Policy::of(history, name).expires {
+        let first = match Policy::of(history, evidence, name).expires {
             // Each replica deletes old segments at its own time.
             true => {
                 let starts = replicas.iter().filter_map(|(_, it)| it.range(start..).next());
@@ -99,7 +99,7 @@ pub fn check_compacted(
     let logs = std::mem::take(&mut evidence.logs);
     for ((topic, index), log) in &logs {
         let name = &log.partition.topic;
-        let policy = Policy::of(history, name);
+        let policy = Policy::of(history, evidence, name);
         let partition = image.topic_names.get(topic).and_then(|it| image.partition(it, *index));
         let Some(partition) = partition.filter(|_| policy.compacts && !policy.expires) else {
             continue;
