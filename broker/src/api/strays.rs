@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka::ErrorCode;
-use metadata::recovery::{RestoreTopic, Step};
+use metadata::recovery::{RestoreTopic, Step, first_epoch};
 use metadata::{Command, Uuid};
 use strays::{Report, StrayId, StraysRequest, StraysResponse};
 
 use super::Context;
 use super::forward::forward;
 use super::refusal::Refusal;
+use crate::clock::now_ms;
 use crate::replica::{ReplicaKey, Replicas, StrayError, is_internal};
 
 const TIMEOUT: Duration = Duration::from_secs(25);
@@ -60,7 +61,11 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Ref
             {
                 return Err(Refusal::invalid_request(format!("broker {id} is not registered")));
             }
-            submit(context, create(&topic, topic_id, replicas)).await?
+            // The lost metadata may have used leader epochs that no log contains.
+            let generation = context.broker.membership.images.published().epoch.generation;
+            let epoch =
+                first_epoch(generation, Duration::from_millis(now_ms().max(0).unsigned_abs()));
+            submit(context, create(&topic, topic_id, replicas, epoch)).await?
         }
         StraysRequest::Replace { topic_id, partition, stray } => {
             audit("replace the log of a partition");
@@ -71,7 +76,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Ref
 }
 
 /// The topic's configuration was lost with it, and the default retention might delete what is being restored.
-fn create(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>) -> Command {
+fn create(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: i32) -> Command {
     let policy = if is_internal(topic) { "compact" } else { "delete" };
     let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
     let configs = BTreeMap::from(configs.map(|(key, value)| (key.to_owned(), value.to_owned())));
@@ -80,7 +85,7 @@ fn create(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>) -> Command {
         id,
         replicas,
         configs,
-        epoch: 0,
+        epoch,
     }))
 }
 
