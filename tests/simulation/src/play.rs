@@ -342,7 +342,20 @@ impl Play {
             (0..topic.partitions).map(|index| Partition { topic: topic.name.clone(), index })
         });
         let read = |from| Step { operation: Operation::Reread { from }, times: 1, pause_ms: 0 };
-        let steps: Vec<Step> = partitions.map(read).collect();
+        let image = self.cluster.metadata.image();
+        let renamed: Vec<Partition> = self
+            .evidence
+            .borrow()
+            .logs
+            .keys()
+            .filter_map(|(id, index)| {
+                let name =
+                    image.topic_names.get(id).filter(|it| self.history.topic(it).is_none())?;
+                image.partition(name, *index)?;
+                Some(Partition { topic: name.to_string(), index: *index })
+            })
+            .collect();
+        let steps: Vec<Step> = partitions.chain(renamed).map(read).collect();
         let finished = Rc::new(Cell::new(false));
         let tell_finished = finished.clone();
         self.cluster.world.start(self.cluster.layout.client_node(), async move {

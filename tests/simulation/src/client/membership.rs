@@ -90,6 +90,10 @@ impl Client {
 
     /// A group forgets a member only when it has been silent for a whole session.
     fn check_eviction(&self, group: &str, membership: &Membership) {
+        // The coordinator may have loaded an outdated or newly created offsets topic.
+        if self.evidence.borrow().is_repairing_loss() {
+            return;
+        }
         let silent = membership.seen.map(|seen| now().saturating_sub(seen));
         if let Some(silent) = silent.filter(|silent| *silent < SESSION_MS * MILLISECOND) {
             let what = format!(

@@ -163,7 +163,8 @@ impl Succession {
         Ok(Commit::Copy)
     }
 
-    /// After an operator fault, a store serves if a recovery created it or it has committed a broker's request.
+    /// After an operator fault, a store serves if a recovery created it, if it has committed a broker's request, or
+    /// if such a store has switched to it.
     fn follow(&mut self, store: StoreName, epoch: ControllerEpoch, records: &[Record]) -> Commit {
         let generation = epoch.generation;
         let image = &self.stores[&store].image;
@@ -177,7 +178,11 @@ impl Succession {
                 Record::Broker(broker) => !broker.fenced,
                 other => matches!(other, Record::Topic(_) | Record::TopicRemoved(_)),
             });
-        if !serves || !(is_recovered || is_used) {
+        let left = self.used.and_then(|(used, _)| self.stores[&used].image.mode.as_deref());
+        let is_successor = left.is_some_and(|it| {
+            name_of(it.next.as_ref().unwrap_or(&it.serves)) == store && it.generation <= generation
+        });
+        if !serves || !(is_recovered || is_used || is_successor) {
             return Commit::Copy;
         }
         if is_recovered {

@@ -216,6 +216,11 @@ impl Evidence {
         self.deleted.extend(topic);
     }
 
+    /// Whether the cluster has yet to recover from lost metadata or a restored broker disk.
+    pub fn is_repairing_loss(&self) -> bool {
+        self.restored_broker.is_some() || self.metadata_lost && self.calm_since.is_none()
+    }
+
     /// Whether a client may have deleted this topic.
     pub fn may_be_deleted(&self, topic: Uuid, name: &str) -> bool {
         self.deleted.contains(&topic) || self.deletions_under_way.contains(name)

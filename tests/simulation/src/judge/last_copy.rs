@@ -28,7 +28,10 @@ pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Ev
         }
         let mut missing = retained(log, Policy::of(history, evidence, name));
         missing.retain(|(offset, _)| *offset >= evidence.trimmed_to(log));
-        let mut files = files_of(cluster, log.partition.directory());
+        // `janus strays restore --as` renames a topic.
+        let renamed = cluster.metadata.with(|image| image.topic_names.get(topic).cloned());
+        let names = [Some(name.as_str()), renamed.as_deref()].into_iter().flatten();
+        let mut files = names.flat_map(|name| files_of(cluster, format!("{name}-{}", log.partition.index)));
         while !missing.is_empty() && let Some(file) = files.next() {
             remove_found(&file, &mut missing);
         }

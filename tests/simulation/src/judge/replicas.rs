@@ -10,7 +10,7 @@ use records::{RecordIter, batches};
 use super::{Evidence, Policy, Record, check_keys};
 use crate::client::{BATCH_BYTES_MAX, decode};
 use crate::cluster::{Cluster, id_of};
-use crate::history::History;
+use crate::history::{History, Partition};
 
 /// (last offset, CRC, leader epoch) of each batch by its first offset.
 type Batches = BTreeMap<i64, (i64, u32, i32)>;
@@ -48,7 +48,9 @@ pub fn check_replicas(
             .broker_nodes()
             .filter(|node| is_sound(id_of(*node)) && partition.isr.contains(&id_of(*node)));
         let replicas: Vec<(i32, Batches)> = replicas
-            .map(|node| (id_of(node), read_batches(&cluster.replica(node, &log.partition))))
+            .map(|node| {
+                (id_of(node), read_batches(&cluster.replica(node, &current_name(partition))))
+            })
             .collect();
         let Some(start) = log.found.keys().next() else { continue };
         let first = match Policy::of(history, evidence, name).expires {
@@ -107,7 +109,7 @@ pub fn check_compacted(
         let trimmed_to = evidence.trimmed_to(log);
         let nodes = cluster.layout.broker_nodes();
         for node in nodes.filter(|node| partition.isr.contains(&id_of(*node))) {
-            let directory = cluster.replica(node, &log.partition);
+            let directory = cluster.replica(node, &current_name(partition));
             // A damaged block is read by nobody, until it is noticed.
             let Some(found) = read_records(&directory) else { continue };
             let reader = format!("the log of broker {} ends", id_of(node));
@@ -115,6 +117,11 @@ pub fn check_compacted(
         }
     }
     evidence.logs = logs;
+}
+
+/// The operator may have restored the topic under another name.
+fn current_name(partition: &metadata::Partition) -> Partition {
+    Partition { topic: partition.id.topic.to_string(), index: partition.id.partition }
 }
 
 /// None: something cannot be read.
