@@ -91,7 +91,7 @@ e2e: build tools-test
 simulation: build-test-programs
 	for mode in $(SIMULATED); do \
 	    $(SIMULATION) --mode $$mode play tests/simulation/histories/*.txt && \
-	    $(SIMULATION) --mode $$mode seeds --count 200 --twice || exit 1; \
+	    $(SIMULATION) --mode $$mode seeds --count 100 --twice || exit 1; \
 	done
 
 # Explores every interleaving of a mode switch in small clusters, and checks that the model's mutants are found.

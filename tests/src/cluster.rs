@@ -62,6 +62,13 @@ pub fn with_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
     }
 }
 
+/// For a slow test without faults, of what brokers do alone: in raft mode, and in both modes under `make soak`.
+pub fn with_any_cluster(settings: &[&str], test: impl Fn(&Cluster)) {
+    for mode in Mode::ALL.into_iter().filter(is_wanted).take(crate::sized(1, 2)) {
+        with_cluster_in(mode, settings, &test);
+    }
+}
+
 /// The same in one mode, for a test that is about it.
 pub fn with_cluster_in(mode: Mode, settings: &[&str], test: impl FnOnce(&Cluster)) {
     judge(Instant::now(), Cluster::start(mode, settings), test);

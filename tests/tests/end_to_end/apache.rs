@@ -42,7 +42,7 @@ fn the_page_shows_a_cluster_of_apache_kafka() {
     let folder = tempfile::tempdir().unwrap();
     let runtime = Runtime::new().unwrap();
     let _in_runtime = runtime.enter();
-    let options = small(KafkaRelease::Kafka43);
+    let options = KafkaOptions { coordinators: 1, ..small(KafkaRelease::Kafka43) };
     let mut kafka = runtime.block_on(KafkaCluster::make(folder.path(), options)).unwrap();
     kafka.start_all().unwrap();
     runtime.block_on(kafka.wait_until_serving()).unwrap();

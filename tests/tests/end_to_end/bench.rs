@@ -6,7 +6,7 @@ use tests::{Mode, janus};
 #[test]
 fn a_quick_run_measures_and_leaves_nothing_behind() {
     let temporary = tempfile::tempdir().unwrap();
-    for mode in Mode::ALL {
+    for mode in Mode::ALL.into_iter().take(tests::sized(1, 2)) {
         let words = "bench run cold-start requests --quick --peer none -o json --mode";
         let text = janus(words)
             .words(&mode.to_string())

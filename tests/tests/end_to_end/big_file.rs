@@ -5,11 +5,15 @@ use std::path::{Path, PathBuf};
 
 use tests::with_cluster;
 
-const LINES: usize = 1_000_000;
 const PARTITIONS: i32 = 3;
 
+/// A third of them must exceed the queue of kcat.
+fn line_count() -> usize {
+    tests::sized(360_000, 1_000_000)
+}
+
 #[test]
-fn a_million_lines_come_out_as_they_went_in_although_leaders_die() {
+fn lines_come_out_as_they_went_in_although_leaders_die() {
     let text = text();
     with_cluster(&[], |cluster| {
         cluster.create_topic("text", PARTITIONS, &[]);
@@ -50,7 +54,10 @@ fn a_million_lines_come_out_as_they_went_in_although_leaders_die() {
             lines.extend(read.lines().map(str::to_owned));
             let ordered = lines[before..].is_sorted_by(|a, b| a[..7] < b[..7]);
             assert!(ordered, "partition {partition} is out of order or has a line twice");
-            assert!(lines.len() > before + LINES / 10, "partition {partition} has few lines");
+            assert!(
+                lines.len() > before + line_count() / 10,
+                "partition {partition} has few lines"
+            );
         }
         lines.sort_unstable();
         let came_out: String = lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect();
@@ -72,11 +79,11 @@ fn text() -> String {
         .flat_map(|text| text.lines().map(str::to_owned).collect::<Vec<_>>())
         // A line is a record here, and kcat cuts records only at line feeds.
         .filter(|line| !line.contains(['\r', '\0']) && line.len() < 10_000)
-        .take(LINES)
+        .take(line_count())
         .collect();
     assert!(!lines.is_empty(), "this machine has no documentation");
     let mut text = String::new();
-    for (number, line) in lines.iter().cycle().take(LINES).enumerate() {
+    for (number, line) in lines.iter().cycle().take(line_count()).enumerate() {
         writeln!(text, "{number:07}\t{line}").unwrap();
     }
     text

@@ -1,6 +1,6 @@
 //! Clients in use today work unchanged: librdkafka in kcat and in Python, kafka-python, Java.
 
-use tests::{Cluster, with_cluster};
+use tests::{Cluster, with_any_cluster, with_cluster};
 
 const CODECS: [&str; 4] = ["gzip", "snappy", "lz4", "zstd"];
 
@@ -79,7 +79,7 @@ fn kafka_python_administers_produces_and_consumes() {
 
 #[test]
 fn every_client_reads_what_every_client_compressed() {
-    with_cluster(&[], |cluster| {
+    with_any_cluster(&[], |cluster| {
         cluster.create_topic("packed", 1, &[]);
         let mut expected = String::new();
         for producer in ["kcat", "confluent", "kafka-python", "java"] {

@@ -94,7 +94,7 @@ fn binaries_refuse_a_wrong_configuration_with_exit_code_2() {
         format.success();
         let stderr = server(role).argument(&file).run().failure(2);
         assert!(stderr.contains(":5: janus.cluster.secret.file: "), "{stderr}");
-        assert!(stderr.contains("; generate a secret with"), "{stderr}");
+        assert!(stderr.contains("; generate one with"), "{stderr}");
         std::fs::remove_dir_all(&data).unwrap();
     }
     for role in [Role::Broker, Role::Controller] {

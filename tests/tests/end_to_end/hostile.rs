@@ -22,7 +22,7 @@ use kafka::messages::{
 };
 use kafka::{Chunks, ErrorCode, Str};
 use records::{BatchBuilder, Codec};
-use tests::{Cluster, eventually, report, with_cluster};
+use tests::{Cluster, eventually, report, sized, with_cluster};
 
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire::{self, ask};
@@ -38,7 +38,6 @@ const CLIENT_METRICS: i8 = 16;
 
 /// What a broker may take at the worst of these tests; `docs/reference/limits.md` adds it up.
 const BROKER_BYTES_MAX: u64 = 704 << 20;
-const IDLE_CONNECTIONS: usize = 10_000;
 /// Fetches of one connection that reads none of the answers.
 const UNREAD_FETCHES: usize = 200;
 /// Connections that each send half of a request, and how many of them the broker must have closed
@@ -477,7 +476,7 @@ fn idle_connections_cost_little(cluster: &Cluster) {
     let status = cluster.status();
     let port = status["brokers"][0]["port"].as_u64().unwrap() as u16;
     let before = broker_bytes(cluster)[0];
-    let idle: Vec<TcpStream> = (0..IDLE_CONNECTIONS)
+    let idle: Vec<TcpStream> = (0..sized(1_000, 10_000))
         .map(|_| {
             let mut stream = connect(port);
             // Half a frame: the broker has begun to read.
@@ -488,9 +487,9 @@ fn idle_connections_cost_little(cluster: &Cluster) {
     let versions = ask(&mut connect(port), &ApiVersionsRequest::default(), 0);
     assert_eq!(ErrorCode::from(versions.error_code), ErrorCode::None);
     let after = broker_bytes(cluster)[0];
-    let each = after.saturating_sub(before) / IDLE_CONNECTIONS as u64;
+    let each = after.saturating_sub(before) / idle.len() as u64;
     report(format!("  {} idle connections take {each} bytes each", idle.len()));
-    assert_memory_is_bounded(cluster, "10,000 idle connections");
+    assert_memory_is_bounded(cluster, "idle connections");
 }
 
 /// Requests of every size that together ask for many times what a broker lends.
@@ -502,11 +501,11 @@ fn requests_that_do_not_fit_together_are_served_one_after_another() {
         let sizes = [100, 100 << 10, 900 << 10, 1_900 << 10, 3 << 20, 20 << 20];
         let report_of_load = under_load(cluster, |_| {
             std::thread::scope(|scope| {
-                for bytes in sizes.into_iter().cycle().take(4 * sizes.len()) {
+                for bytes in sizes.into_iter().cycle().take(sized(2, 4) * sizes.len()) {
                     let mut stream = connect_to_leader(cluster, "plain");
                     scope.spawn(move || {
                         let batch: Bytes = batch(Codec::None, None, &noise(5, bytes)).into();
-                        for _ in 0..8 {
+                        for _ in 0..sized(2, 8) {
                             let expected = match bytes {
                                 ..1_000_000 => ErrorCode::None,
                                 _ => ErrorCode::MessageTooLarge,

@@ -1,7 +1,7 @@
 //! The tools of Apache Kafka 4.3 do their work on a cluster: exit status 0, no complaint, and the
 //! output that they give on Apache Kafka.
 
-use tests::{Cluster, eventually, kafka_tool, with_cluster};
+use tests::{Cluster, eventually, kafka_tool, with_any_cluster, with_cluster};
 
 /// Runs a tool that must do its work without complaint; its stdout.
 fn tool(cluster: &Cluster, script: &str, words: &str) -> String {
@@ -111,7 +111,7 @@ fn kafka_configs_changes_topics_and_brokers_while_they_run() {
 
 #[test]
 fn console_clients_and_kafka_consumer_groups_share_a_group() {
-    with_cluster(&[], |cluster| {
+    with_any_cluster(&[], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         let lines: String = (0..20).map(|number| format!("k{number}:v{number}\n")).collect();
         tool_with_input(
@@ -168,7 +168,7 @@ fn row<'a>(table: &'a str, first: &str) -> Vec<&'a str> {
 
 #[test]
 fn offsets_are_found_and_records_deleted() {
-    with_cluster(&[], |cluster| {
+    with_any_cluster(&[], |cluster| {
         cluster.create_topic("orders", 2, &[]);
         let records =
             |prefix: &str| (0..10).map(|it| format!("{prefix}{it}\n")).collect::<String>();
@@ -239,7 +239,7 @@ fn preferred_leaders_come_back_and_replicas_are_moved() {
 
 #[test]
 fn load_generators_run_and_log_directories_are_described() {
-    with_cluster(&[], |cluster| {
+    with_any_cluster(&[], |cluster| {
         cluster.create_topic("load", 3, &[]);
         let measured = tool(
             cluster,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use tests::{Cluster, eventually, kafka_tool, with_cluster};
+use tests::{Cluster, eventually, kafka_tool, with_any_cluster, with_cluster};
 
 /// Settings under which old data goes soon.
 const EAGER: [&str; 4] = [
@@ -15,7 +15,7 @@ const EAGER: [&str; 4] = [
 
 #[test]
 fn kafka_dump_log_reads_every_file_of_a_used_cluster() {
-    with_cluster(&["log.segment.bytes=1048576"], |cluster| {
+    with_any_cluster(&["log.segment.bytes=1048576"], |cluster| {
         cluster.create_topic("orders", 2, &[]);
         let line = "a line of text that is as long as many lines are, to fill the segments soon";
         let mut written = 0;

@@ -20,10 +20,8 @@ use tests::{Cluster, Mode, eventually, janus, report, sized, with_cluster};
 
 use crate::load::{assert_nothing_broken, under, wait_until_it_flows};
 
-/// Records a second.
-const RATE: u32 = 10_000;
-/// Those of a quiet time, with which the switches are compared.
-const QUIET_RECORDS: u64 = 30_000;
+/// Seconds of load without a switch, for comparison.
+const QUIET_SECONDS: u64 = 3;
 /// Repeats of the experiment: another death for every two, one on the way to each mode.
 const DEATHS: usize = 6;
 /// Between two changes of the topics.
@@ -168,10 +166,11 @@ fn a_loaded_cluster_switches_there_and_back_without_a_restart() {
     with_cluster(&[], |cluster| {
         let (mut before, mut frozen_ms) = (processes(cluster), Vec::new());
         let topics = Topics::begin(&cluster.bootstrap);
-        let heavy = |options| LoadOptions { rate: RATE, ..options };
+        let rate = sized(3_000, 10_000) as u32;
+        let heavy = |options| LoadOptions { rate, ..options };
         let result = under(heavy, cluster, |load| {
             load.mark_fault("quiet");
-            let quiet = load.acknowledged() + QUIET_RECORDS;
+            let quiet = load.acknowledged() + QUIET_SECONDS * u64::from(rate);
             eventually("a quiet time", || (load.acknowledged() > quiet).then_some(()));
             let mut mode = cluster.mode;
             for number in 0..switches() {
