@@ -11,7 +11,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::features::{INITIAL, LATEST, Level};
-use crate::log_report::LogReport;
 use crate::{Command, Outcome, Record};
 
 /// The newest format that this build reads.
@@ -73,16 +72,6 @@ pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, DecodeError> {
     decode(bytes, "outcome")
 }
 
-/// Encodes what a broker reports about its logs.
-pub fn encode_logs(report: &LogReport) -> Vec<u8> {
-    encode(INITIAL, report)
-}
-
-/// Decodes what a broker reports about its logs.
-pub fn decode_logs(bytes: &[u8]) -> Result<LogReport, DecodeError> {
-    decode(bytes, "log report")
-}
-
 /// What a record adds to an encoded batch, in bytes.
 pub fn encoded_len(record: &Record) -> usize {
     postcard::serialize_with_flavor(record, postcard::ser_flavors::Size::default())
@@ -113,7 +102,7 @@ fn level_of(records: &[Record]) -> Level {
     records.iter().map(Record::level).max().unwrap_or(INITIAL)
 }
 
-fn encode<T: Serialize + ?Sized>(level: Level, value: &T) -> Vec<u8> {
+pub(crate) fn encode<T: Serialize + ?Sized>(level: Level, value: &T) -> Vec<u8> {
     let format = u8::try_from(level).unwrap_or(u8::MAX);
     postcard::to_extend(value, vec![format]).expect("memory takes everything")
 }
@@ -133,7 +122,10 @@ pub(crate) fn with_encoded<T: Serialize + ?Sized, R>(
 }
 
 /// Lengths inside are not trusted: serde allocates little ahead of the bytes that are there.
-fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str) -> Result<T, DecodeError> {
+pub(crate) fn decode<T: DeserializeOwned>(
+    bytes: &[u8],
+    what: &'static str,
+) -> Result<T, DecodeError> {
     let malformed = |reason: String| DecodeError::Malformed { what, reason };
     match bytes.split_first() {
         None => Err(malformed("the input is empty".into())),

@@ -11,6 +11,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::codec::{self, DecodeError};
+use crate::features::INITIAL;
 use crate::{BrokerId, BrokerIds, ClusterImage, Partition};
 
 /// The logs of one broker process.
@@ -137,6 +139,16 @@ impl Partition {
             partition_epoch: self.partition_epoch.saturating_add(1),
             ..self.clone()
         }
+    }
+}
+
+impl LogReport {
+    pub fn encode(&self) -> Vec<u8> {
+        codec::encode(INITIAL, self)
+    }
+
+    pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
+        codec::decode(bytes, "log report")
     }
 }
 

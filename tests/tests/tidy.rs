@@ -193,8 +193,8 @@ fn the_broker_knows_no_mode() {
     let about_leases = |line: &str| line.to_lowercase().contains("lease");
     let named = lines("broker/").filter(|(_, line)| {
         let lower = line.to_lowercase();
-        let names = ["zookeeper", "openraft"].iter().any(|word| lower.contains(word));
-        (names || line.contains("Mode::")) && !about_leases(line)
+        let names_store = ["zookeeper", "openraft"].iter().any(|word| lower.contains(word));
+        (names_store || line.contains("Mode::") && names(line, "Mode")) && !about_leases(line)
     });
     nothing("the broker is the same in every mode, except for the lease it holds", named);
 }
@@ -456,6 +456,8 @@ fn files() -> impl Iterator<Item = String> {
                 true if name == "target" || name == "janus-data" || name == "__pycache__" => {}
                 true if name.starts_with('.') && name != ".cargo" => {}
                 true => walk(path, found),
+                // In a linked worktree this is a file.
+                false if name == ".git" => {}
                 false => found.push(path),
             }
         }

@@ -60,7 +60,7 @@ impl Znodes {
                     held.insert(wanted.connect.clone(), new);
                 }
                 Err(error) => {
-                    tracing::error!("cannot register this broker in ZooKeeper: {error}")
+                    tracing::error!("cannot acquire the ZooKeeper lease: {error}")
                 }
             }
         }

@@ -145,8 +145,7 @@ impl ImageCopy {
             let mut logs = report.logs.iter().map(|(key, log)| (*key, log.clone()));
             for _ in 0..report.logs.len().div_ceil(LOGS_PER_MESSAGE).max(1) {
                 let logs = logs.by_ref().take(LOGS_PER_MESSAGE).collect();
-                let part =
-                    codec::encode_logs(&LogReport { broker_epoch: report.broker_epoch, logs });
+                let part = LogReport { broker_epoch: report.broker_epoch, logs }.encode();
                 messages.push(MetadataCopy { logs: part.into(), ..head.clone() });
             }
         }
@@ -177,7 +176,7 @@ impl ImageCopy {
                 image.apply(&record);
             }
             if !message.logs.is_empty() {
-                let part = codec::decode_logs(&message.logs).map_err(invalid)?;
+                let part = LogReport::decode(&message.logs).map_err(invalid)?;
                 let report = logs.get_or_insert_default();
                 report.broker_epoch = part.broker_epoch;
                 report.logs.extend(part.logs);
