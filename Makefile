@@ -44,7 +44,7 @@ CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-conta
     kcat podman podman-compose runc
 TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven python3-venv zookeeper iproute2 procps systemd
 
-.PHONY: audit bench build build-test-programs campaigns check check-histories check-tests containers crate-tests demo \
+.PHONY: all-tests audit bench build build-test-programs campaigns check check-histories check-tests containers demo \
     doc-tests e2e fix gaps install lint mistakes mutants scale simulation soak soak-model soak-seeds soak-tests \
     switch-kills switch-model switches test tools tools-check tools-test
 
@@ -77,15 +77,16 @@ check-histories: tools
 
 # What CI runs.
 test:
-	@$(STAGES) lint crate-tests switch-model simulation e2e
+	@$(STAGES) lint switch-model simulation all-tests
 
-crate-tests: tools-test
-	$(NEXTEST) --status-level slow -E 'not binary(end_to_end) & $(SELECTED)'
+# Crate tests and end-to-end tests in one run, so that their waits overlap.
+all-tests: build tools-test
+	cargo build --locked --workspace --bins --tests
+	$(NEXTEST) -E '$(SELECTED)'
 
 # Real binaries and real Kafka clients.
-e2e: build tools-test
-	cargo build --locked --workspace --bins --tests
-	$(NEXTEST) -E 'binary(end_to_end) & $(SELECTED)'
+e2e:
+	@$(STAGES) all-tests FILTER='binary(end_to_end) & ($(FILTER))'
 
 # Every history that ever failed, and a fixed range of seeds.
 simulation: build-test-programs

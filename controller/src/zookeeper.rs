@@ -158,7 +158,10 @@ mod tests {
 
     #[test]
     fn the_session_timeout_follows_the_broker_session_unless_it_is_set() {
-        let timeout = |text| session_timeout_ms(&Settings::from_text(text, "test", &[]).unwrap());
+        let timeout = |text: &str| {
+            let text = format!("node.id=101\n{text}");
+            session_timeout_ms(&Settings::from_text(&text, "test", &[]).unwrap())
+        };
         assert_eq!(timeout(""), 18_000);
         assert_eq!(timeout("broker.session.timeout.ms=3000"), 3000);
         assert_eq!(

@@ -41,6 +41,14 @@ fn a_cluster_of_the_first_version_starts_whole() {
 }
 
 #[test]
+fn a_switched_cluster_at_level_2_starts_whole() {
+    with_old_cluster("level-2", |cluster| {
+        assert_whole(cluster);
+        assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 2);
+    });
+}
+
+#[test]
 fn a_switched_cluster_at_level_1_starts_whole_and_is_finalized() {
     with_old_cluster("a5ebc50", |cluster| {
         assert_whole(cluster);

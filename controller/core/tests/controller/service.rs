@@ -107,12 +107,16 @@ async fn another_clusters_requests_are_refused() {
     let request = WatchRequest { cluster_id: other.clone(), ..Default::default() };
     assert_eq!(client.watch(request).await.unwrap_err().code(), Code::FailedPrecondition);
 
-    let garbage = SubmitRequest {
+    let garbage = |format: u8| SubmitRequest {
         cluster_id: CLUSTER.into(),
-        commands: vec![vec![0xff; 3].into()],
+        commands: vec![vec![format, 0xff, 0xff].into()],
         ..Default::default()
     };
-    assert_eq!(client.submit(garbage).await.unwrap_err().code(), Code::InvalidArgument);
+    assert_eq!(client.submit(garbage(1)).await.unwrap_err().code(), Code::InvalidArgument);
+    // A command in a newer format fails alone.
+    let outcomes = client.submit(garbage(0xff)).await.unwrap().into_inner().outcomes;
+    let outcome = codec::decode_outcome(&outcomes[0]).unwrap();
+    assert!(matches!(outcome, Err(ControlError::UnsupportedVersion(_))), "{outcome:?}");
     // A tool that asks which cluster this is cannot name it.
     let reply = client.describe_quorum(DescribeQuorumRequest::default()).await.unwrap();
     assert_eq!(reply.into_inner().cluster_id, CLUSTER);
