@@ -65,13 +65,19 @@ impl LogStore {
         covered: Option<LogId>,
         snapshot_index: Option<u64>,
     ) -> io::Result<Option<u64>> {
-        let (mut next, mut gap) = (covered.map_or(0, |it| it.index + 1), false);
+        let after = |id: Option<LogId>| id.map_or(0, |it| it.index + 1);
+        // Raft reads every entry that was not purged, also those that a snapshot covers.
+        let (mut next, mut gap) = (after(self.purged()?).min(after(covered)), false);
         self.database.storage.scan(0..u64::MAX, &mut |index, _| {
             gap = index > next;
             next += u64::from(index == next);
             !gap
         })?;
-        Ok((gap || snapshot_index >= Some(next)).then_some(next))
+        if gap {
+            return Ok(Some(next));
+        }
+        let next = next.max(after(covered));
+        Ok((snapshot_index >= Some(next)).then_some(next))
     }
 
     /// Index up to which entries were removed.
