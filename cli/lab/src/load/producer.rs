@@ -30,6 +30,8 @@ impl ProducerTask {
     pub(super) fn new(options: &LoadOptions, run: Run, index: usize) -> anyhow::Result<Self> {
         let mut config = client::config(&options.bootstrap, &options.client);
         config
+            // The clients of an interrupted run must not recreate its deleted topic.
+            .set("allow.auto.create.topics", "false")
             .set("client.id", format!("janus-load-{index}"))
             .set("message.timeout.ms", options.delivery_timeout_ms.to_string())
             .set("linger.ms", "1");
