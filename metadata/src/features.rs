@@ -20,17 +20,30 @@ pub type Level = i16;
 pub type Levels = BTreeMap<String, Level>;
 
 pub const JANUS_VERSION: &str = "janus.version";
+/// 1: flexible records in `__transaction_state`. 2: the transaction protocol of KIP-890.
+pub const TRANSACTION_VERSION: &str = "transaction.version";
+/// 1: the consumer group protocol of KIP-848.
+pub const GROUP_VERSION: &str = "group.version";
 
 /// The formats of the releases without feature levels, and the level of metadata that records none.
 pub const INITIAL: Level = 1;
 /// Feature levels, store identity, deletion tombstones and unclean recovery.
 pub const DATA_SAFETY: Level = 2;
+/// Transactions and the consumer group protocol.
+pub const TRANSACTIONS: Level = 3;
+/// ACLs, SCRAM credentials and client quotas.
+pub const SECURITY: Level = 3;
 /// The highest `janus.version` that this build supports.
-pub const LATEST: Level = DATA_SAFETY;
+pub const LATEST: Level = SECURITY;
 
 /// Every level above the lowest of each feature.
-pub const TABLE: Table =
-    Table(&[Row { feature: JANUS_VERSION, level: DATA_SAFETY, requires: DATA_SAFETY }]);
+pub const TABLE: Table = Table(&[
+    Row { feature: JANUS_VERSION, level: DATA_SAFETY, requires: DATA_SAFETY },
+    Row { feature: JANUS_VERSION, level: TRANSACTIONS, requires: TRANSACTIONS },
+    Row { feature: TRANSACTION_VERSION, level: 1, requires: TRANSACTIONS },
+    Row { feature: TRANSACTION_VERSION, level: 2, requires: TRANSACTIONS },
+    Row { feature: GROUP_VERSION, level: 1, requires: TRANSACTIONS },
+]);
 
 /// Names of Kafka's internal topics that a broker without feature levels auto-creates as ordinary topics.
 pub const RESERVED_TOPICS: [&str; 2] = ["__transaction_state", "__share_group_state"];
