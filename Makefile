@@ -39,7 +39,7 @@ SEEDS ?= 10000
 # The metadata stores of simulated clusters.
 SIMULATED = memory raft zookeeper
 
-BUILD_PACKAGES = gcc g++ make cmake pkg-config libclang-dev librocksdb-dev zlib1g-dev
+BUILD_PACKAGES = gcc g++ make cmake pkg-config libclang-dev librocksdb-dev libssl-dev zlib1g-dev
 CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-containernetworking-plugin-dnsname \
     kcat podman podman-compose runc
 TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven python3-venv zookeeper iproute2 procps systemd

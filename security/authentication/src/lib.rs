@@ -1,0 +1,1 @@
+//! SASL mechanisms, JAAS configuration and principal mapping rules.

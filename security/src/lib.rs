@@ -1,0 +1,1 @@
+//! Principals, ACLs, stored credentials and quotas.
