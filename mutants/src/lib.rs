@@ -63,6 +63,52 @@ mutants! {
     KeepOffsetsByName = "keep-offsets-by-name",
     /// A coordinator measures sessions by the wall clock: whoever sets it forward evicts every member of every group.
     TimeSessionsByWallClock = "time-sessions-by-wall-clock",
+    /// A transaction coordinator sends markers before the Prepare record is replicated.
+    MarkersBeforePrepare = "markers-before-prepare",
+    /// A transaction coordinator acts on loaded records that are not replicated yet.
+    ServeUnreplicatedLoad = "serve-unreplicated-load",
+    /// A new transaction coordinator does not resume the prepared transactions that it loads.
+    ForgetPrepareOnLoad = "forget-prepare-on-load",
+    /// A transaction coordinator writes the Complete record, and stops retrying, while a marker is still missing.
+    CompleteBeforeLastMarker = "complete-before-last-marker",
+    /// A transaction coordinator does not bump the producer epoch, so requests of the previous epoch are not fenced.
+    SkipEpochBump = "skip-epoch-bump",
+    /// A leader appends a verified transactional batch although a marker was appended during the verification.
+    SkipGuardCheck = "skip-guard-check",
+    /// A leader accepts a marker with a stale coordinator epoch or producer epoch.
+    AcceptLateMarker = "accept-late-marker",
+    /// A leader rejects the retry of a marker that it has already appended.
+    RejectRepeatedMarker = "reject-repeated-marker",
+    /// The last stable offset is one too high, which exposes the first batch of an open transaction.
+    LsoOffByOne = "lso-off-by-one",
+    /// The last stable offset passes a transaction whose marker is not below the high watermark.
+    LsoPassesUnreplicatedMarker = "lso-passes-unreplicated-marker",
+    /// A follower does not index aborted transactions.
+    NoAbortIndexOnFollowers = "no-abort-index-on-followers",
+    /// A truncation keeps the index entries of the abort markers that it removes.
+    AbortIndexSurvivesTruncation = "abort-index-survives-truncation",
+    /// A fetch that is served from the tail cache lists no aborted transactions.
+    NoAbortsOnTailReads = "no-aborts-on-tail-reads",
+    /// Compaction lets an aborted record supersede the committed value of its key.
+    AbortedValueSupersedes = "aborted-value-supersedes",
+    /// Compaction removes a marker that a replica has not fetched yet.
+    DropMarkerEarly = "drop-marker-early",
+    /// A group coordinator applies the offsets of aborted transactions when it loads.
+    ReplayAbortedOffsets = "replay-aborted-offsets",
+    /// A consumer group assigns a partition before its previous owner has revoked it.
+    AssignBeforeRevocation = "assign-before-revocation",
+    /// A consumer group accepts an offset commit from a member that was fenced or has left.
+    AcceptFencedCommit = "accept-fenced-commit",
+    /// A consumer group does not rebalance when a subscribed topic gains partitions.
+    MissNewPartition = "miss-new-partition",
+    /// A follower serves consumers records above its high watermark.
+    FollowerServesAboveHighWatermark = "follower-serves-above-high-watermark",
+    /// A follower serves `read_committed` consumers records above its last stable offset.
+    FollowerServesAboveLso = "follower-serves-above-lso",
+    /// A consumer's fetch that waits on a follower is not woken when the high watermark advances.
+    ForgetFollowerWakeUp = "forget-follower-wake-up",
+    /// A follower that has left the ISR or lost its lease keeps serving consumers.
+    FollowerServesWhenCutOff = "follower-serves-when-cut-off",
     /// A topic is deleted by its name. When the command is sent again, because a controller died before it
     /// answered, that may be another topic.
     DeleteByName = "delete-by-name",
