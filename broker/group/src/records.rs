@@ -141,7 +141,7 @@ pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Entry>
         OffsetsKey::GroupMetadata(key) => {
             Ok(Some(Entry::Group(name(&key.group), read(value)?.map(loaded_group))))
         }
-        OffsetsKey::Unknown(_) => Ok(None),
+        _ => Ok(None),
     }
 }
 

@@ -615,6 +615,6 @@ fn show_record(record: &Record) -> String {
                 members.collect::<Vec<_>>().join(" "),
             )
         }
-        OffsetsKey::Unknown(kind) => format!("unknown {kind}"),
+        other => format!("{other:?}"),
     }
 }

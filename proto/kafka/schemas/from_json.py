@@ -26,6 +26,15 @@ CONSUMER_OFFSETS = [
     "GroupMetadataKey",
     "GroupMetadataValue",
 ]
+CONSUMER_GROUP_RECORDS = [
+    "ConsumerGroupMetadata",
+    "ConsumerGroupPartitionMetadata",
+    "ConsumerGroupMemberMetadata",
+    "ConsumerGroupTargetAssignmentMetadata",
+    "ConsumerGroupTargetAssignmentMember",
+    "ConsumerGroupCurrentMemberAssignment",
+    "ConsumerGroupRegularExpression",
+]
 CONSUMER_PROTOCOL = ["ConsumerProtocolSubscription", "ConsumerProtocolAssignment"]
 
 
@@ -46,16 +55,18 @@ def snake(name):
 
 
 def field_lines(field, indent):
-    words = [f"{'  ' * indent}{field['name']}: {field['type']} {field['versions']}"]
+    versions = field.get("versions") or field["taggedVersions"]
+    words = [f"{'  ' * indent}{field['name']}: {field['type']} {versions}"]
     if field.get("nullableVersions", "none") != "none":
         words.append(f"nullable={field['nullableVersions']}")
     if "tag" in field:
-        if field["taggedVersions"] != field["versions"]:
+        if field["taggedVersions"] != versions:
             raise SystemExit(f"{field['name']}: tagged in some versions only")
         words.append(f"tag={field['tag']}")
-    if "default" in field:
+    # Only the string "null" makes null the default; Kafka ignores a JSON null.
+    if field.get("default") is not None:
         default = field["default"]
-        default = str(default).lower() if isinstance(default, bool) else str(default)
+        default = default if isinstance(default, str) else json.dumps(default)
         if default.startswith("0x"):
             default = str(int(default, 16))
         # An empty string is what a field without a default starts with anyway.
@@ -92,7 +103,7 @@ def main():
         raise SystemExit(__doc__)
     libs = pathlib.Path(sys.argv[1])
     jar = {}
-    for name in ["kafka-clients", "kafka-group-coordinator"]:
+    for name in ["kafka-clients", "kafka-group-coordinator", "kafka-transaction-coordinator"]:
         jars = [p for p in libs.glob(f"{name}-*.jar") if re.search(r"-\d[\d.]*\.jar$", p.name)]
         jars = [p for p in jars if "-api-" not in p.name]
         if len(jars) != 1:
@@ -109,6 +120,9 @@ def main():
     for name in CONSUMER_PROTOCOL:
         write(snake(name), [clients[name]])
     write("consumer_offsets", [coordinator[name] for name in CONSUMER_OFFSETS])
+    records = coordinator | jar["kafka-transaction-coordinator"]
+    for name in [*CONSUMER_GROUP_RECORDS, "TransactionLog"]:
+        write(snake(name), [records[f"{name}Key"], records[f"{name}Value"]])
 
 
 if __name__ == "__main__":

@@ -5,53 +5,69 @@
 
 use bytes::Bytes;
 
-use crate::messages::{GroupMetadataKey, LegacyOffsetCommitKey, OffsetCommitKey};
+use crate::messages::{self, LegacyOffsetCommitKey, OffsetCommitKey};
 use crate::{Data, DecodeError, Decoder, EncodeError, Encoder};
 
-/// What a record of `__consumer_offsets` is about.
-#[derive(Clone, Debug, PartialEq)]
-pub enum OffsetsKey {
-    /// An offset that a group committed for a partition; the value is an `OffsetCommitValue`.
-    OffsetCommit(OffsetCommitKey),
-    /// The state of a classic group; the value is a `GroupMetadataValue`.
-    GroupMetadata(GroupMetadataKey),
-    /// Another kind of record, by its number; to be passed over.
-    Unknown(i16),
+const LEGACY_OFFSET_COMMIT: i16 = 0;
+
+macro_rules! offsets_keys {
+    ($($(#[$doc:meta])* $number:literal $variant:ident $key:ident;)*) => {
+        /// The key of a record of `__consumer_offsets`.
+        #[derive(Clone, Debug, PartialEq)]
+        pub enum OffsetsKey {
+            $($(#[$doc])* $variant(messages::$key),)*
+            /// Any other record type, by its number.
+            Unknown(i16),
+        }
+
+        impl OffsetsKey {
+            /// Reads the key of a record.
+            pub fn from_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
+                let mut d = Decoder::new(bytes);
+                match d.i16()? {
+                    LEGACY_OFFSET_COMMIT => {
+                        let LegacyOffsetCommitKey { group, topic, partition } =
+                            Data::decode(&mut d, 0)?;
+                        Ok(Self::OffsetCommit(OffsetCommitKey { group, topic, partition }))
+                    }
+                    $($number => Data::decode(&mut d, 0).map(Self::$variant),)*
+                    number => Ok(Self::Unknown(number)),
+                }
+            }
+
+            /// Writes the key of a record; of an unknown type only its number.
+            pub fn to_bytes(&self) -> Result<Bytes, EncodeError> {
+                let mut e = Encoder::new();
+                match self {
+                    $(Self::$variant(key) => {
+                        e.i16($number);
+                        key.encode(&mut e, 0)?;
+                    })*
+                    Self::Unknown(number) => e.i16(*number),
+                }
+                Ok(e.finish().to_bytes())
+            }
+        }
+    };
 }
 
-const LEGACY_OFFSET_COMMIT: i16 = 0;
-const OFFSET_COMMIT: i16 = 1;
-const GROUP_METADATA: i16 = 2;
-
-impl OffsetsKey {
-    /// Reads the key of a record.
-    pub fn from_bytes(bytes: Bytes) -> Result<Self, DecodeError> {
-        let mut d = Decoder::new(bytes);
-        match d.i16()? {
-            LEGACY_OFFSET_COMMIT => {
-                let LegacyOffsetCommitKey { group, topic, partition } = Data::decode(&mut d, 0)?;
-                Ok(Self::OffsetCommit(OffsetCommitKey { group, topic, partition }))
-            }
-            OFFSET_COMMIT => Data::decode(&mut d, 0).map(Self::OffsetCommit),
-            GROUP_METADATA => Data::decode(&mut d, 0).map(Self::GroupMetadata),
-            kind => Ok(Self::Unknown(kind)),
-        }
-    }
-
-    /// Writes the key of a record; of an unknown kind only its number.
-    pub fn to_bytes(&self) -> Result<Bytes, EncodeError> {
-        let mut e = Encoder::new();
-        match self {
-            Self::OffsetCommit(key) => {
-                e.i16(OFFSET_COMMIT);
-                key.encode(&mut e, 0)?;
-            }
-            Self::GroupMetadata(key) => {
-                e.i16(GROUP_METADATA);
-                key.encode(&mut e, 0)?;
-            }
-            Self::Unknown(kind) => e.i16(*kind),
-        }
-        Ok(e.finish().to_bytes())
-    }
+offsets_keys! {
+    /// An offset that a group committed for a partition.
+    1 OffsetCommit OffsetCommitKey;
+    /// The state of a classic group.
+    2 GroupMetadata GroupMetadataKey;
+    /// The epoch of a consumer group.
+    3 ConsumerGroup ConsumerGroupMetadataKey;
+    /// The subscribed topics of a consumer group, which only Kafka 4.0 and older write.
+    4 PartitionMetadata ConsumerGroupPartitionMetadataKey;
+    /// The subscription of a member.
+    5 MemberMetadata ConsumerGroupMemberMetadataKey;
+    /// The epoch of a target assignment.
+    6 TargetAssignmentMetadata ConsumerGroupTargetAssignmentMetadataKey;
+    /// The target assignment of a member.
+    7 TargetAssignmentMember ConsumerGroupTargetAssignmentMemberKey;
+    /// The epoch and the current assignment of a member.
+    8 CurrentMemberAssignment ConsumerGroupCurrentMemberAssignmentKey;
+    /// The topics that match a regular expression.
+    16 RegularExpression ConsumerGroupRegularExpressionKey;
 }

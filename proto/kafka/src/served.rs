@@ -16,8 +16,8 @@ pub struct Served {
     pub min: i16,
     /// The highest version that is answered.
     pub max: i16,
-    /// The lowest version that ApiVersions names; none if it does not name the API at all.
-    pub advertised_min: Option<i16>,
+    /// The lowest version that ApiVersions names.
+    pub advertised_min: i16,
 }
 
 impl Served {
@@ -28,18 +28,13 @@ impl Served {
 }
 
 const fn served(key: ApiKey, min: i16, max: i16) -> Served {
-    Served { key, min, max, advertised_min: Some(min) }
-}
-
-/// For the handshake between brokers only: clients must not believe that they can log in.
-const fn hidden(key: ApiKey, min: i16, max: i16) -> Served {
-    Served { key, min, max, advertised_min: None }
+    Served { key, min, max, advertised_min: min }
 }
 
 /// What the broker serves, by rising key.
 pub const SERVED: &[Served] = &[
     // librdkafka before 2.11 stops compressing when Produce 0 to 2 are missing (KAFKA-18659).
-    Served { key: ApiKey::Produce, min: 3, max: 13, advertised_min: Some(0) },
+    Served { key: ApiKey::Produce, min: 3, max: 13, advertised_min: 0 },
     served(ApiKey::Fetch, 4, 18),
     served(ApiKey::ListOffsets, 1, 11),
     served(ApiKey::Metadata, 0, 13),
@@ -52,20 +47,25 @@ pub const SERVED: &[Served] = &[
     served(ApiKey::SyncGroup, 0, 5),
     served(ApiKey::DescribeGroups, 0, 6),
     served(ApiKey::ListGroups, 0, 5),
-    hidden(ApiKey::SaslHandshake, 0, 1),
+    served(ApiKey::SaslHandshake, 0, 1),
     served(ApiKey::ApiVersions, 0, 4),
     served(ApiKey::CreateTopics, 2, 7),
     served(ApiKey::DeleteTopics, 1, 6),
     served(ApiKey::DeleteRecords, 0, 2),
     served(ApiKey::InitProducerId, 0, 5),
     served(ApiKey::OffsetForLeaderEpoch, 2, 4),
+    served(ApiKey::AddPartitionsToTxn, 0, 5),
+    served(ApiKey::AddOffsetsToTxn, 0, 4),
+    served(ApiKey::EndTxn, 0, 5),
+    served(ApiKey::WriteTxnMarkers, 1, 2),
+    served(ApiKey::TxnOffsetCommit, 0, 5),
     served(ApiKey::DescribeAcls, 1, 3),
     served(ApiKey::CreateAcls, 1, 3),
     served(ApiKey::DeleteAcls, 1, 3),
     served(ApiKey::DescribeConfigs, 1, 4),
     served(ApiKey::AlterConfigs, 0, 2),
     served(ApiKey::DescribeLogDirs, 1, 5),
-    hidden(ApiKey::SaslAuthenticate, 0, 2),
+    served(ApiKey::SaslAuthenticate, 0, 2),
     served(ApiKey::CreatePartitions, 0, 3),
     served(ApiKey::DeleteGroups, 0, 2),
     served(ApiKey::ElectLeaders, 0, 2),
@@ -73,12 +73,21 @@ pub const SERVED: &[Served] = &[
     served(ApiKey::AlterPartitionReassignments, 0, 1),
     served(ApiKey::ListPartitionReassignments, 0, 0),
     served(ApiKey::OffsetDelete, 0, 0),
+    served(ApiKey::DescribeClientQuotas, 0, 1),
+    served(ApiKey::AlterClientQuotas, 0, 1),
+    served(ApiKey::DescribeUserScramCredentials, 0, 0),
+    served(ApiKey::AlterUserScramCredentials, 0, 0),
     served(ApiKey::DescribeQuorum, 0, 2),
     served(ApiKey::UpdateFeatures, 0, 2),
     served(ApiKey::DescribeCluster, 0, 2),
     served(ApiKey::DescribeProducers, 0, 0),
     served(ApiKey::UnregisterBroker, 0, 0),
+    served(ApiKey::DescribeTransactions, 0, 0),
+    served(ApiKey::ListTransactions, 0, 2),
+    served(ApiKey::ConsumerGroupHeartbeat, 0, 1),
+    served(ApiKey::ConsumerGroupDescribe, 0, 1),
     served(ApiKey::ListConfigResources, 0, 1),
+    served(ApiKey::DescribeTopicPartitions, 0, 0),
 ];
 
 /// The row of an API in [`SERVED`].
@@ -89,7 +98,7 @@ pub fn find_served(key: ApiKey) -> Option<&'static Served> {
 
 /// The ApiVersions answer with everything that is served; features are left to the broker.
 pub fn api_versions_response() -> ApiVersionsResponse {
-    let api_keys = SERVED.iter().filter_map(advertise).collect();
+    let api_keys = SERVED.iter().map(advertise).collect();
     ApiVersionsResponse { api_keys, ..Default::default() }
 }
 
@@ -99,16 +108,16 @@ pub fn api_versions_response() -> ApiVersionsResponse {
 pub fn unsupported_api_versions(correlation_id: i32) -> Result<Chunks, EncodeError> {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UnsupportedVersion.code(),
-        api_keys: find_served(ApiKey::ApiVersions).and_then(advertise).into_iter().collect(),
+        api_keys: find_served(ApiKey::ApiVersions).map(advertise).into_iter().collect(),
         ..Default::default()
     };
     encode_response(correlation_id, &response, 0)
 }
 
-fn advertise(served: &Served) -> Option<ApiVersion> {
-    served.advertised_min.map(|min_version| ApiVersion {
+fn advertise(served: &Served) -> ApiVersion {
+    ApiVersion {
         api_key: served.key.code(),
-        min_version,
+        min_version: served.advertised_min,
         max_version: served.max,
-    })
+    }
 }

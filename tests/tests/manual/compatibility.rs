@@ -20,16 +20,9 @@ fn the_compatibility_reference_is_current() {
 fn row(api: &Served) -> [String; 4] {
     let Served { key, min, max, advertised_min } = *api;
     let versions = if min == max { min.to_string() } else { format!("{min}-{max}") };
-    let note = match (key, advertised_min) {
-        (_, None) => "Only between brokers; not advertised".into(),
-        (_, Some(from)) if from < min => {
-            format!("Advertised from version {from}, for older clients")
-        }
-        (ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls, _) => {
-            "Returns `SECURITY_DISABLED`".into()
-        }
-        (ApiKey::InitProducerId, _) => "Only without a transactional id".into(),
-        _ => String::new(),
+    let note = match advertised_min < min {
+        true => format!("Advertised from version {advertised_min}, for older clients"),
+        false => String::new(),
     };
     [key.code().to_string(), key.name().into(), versions, note]
 }

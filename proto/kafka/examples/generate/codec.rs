@@ -158,7 +158,8 @@ impl Context<'_> {
     }
 
     fn encode_tags(&self, out: &mut String, each: &Struct) {
-        let tagged: Vec<_> = each.fields.iter().filter(|field| field.tag.is_some()).collect();
+        let mut tagged: Vec<_> = each.fields.iter().filter(|field| field.tag.is_some()).collect();
+        tagged.sort_by_key(|field| field.tag);
         for field in &tagged {
             // A tagged field that the version lacks is refused like any other.
             if let Condition::If { no, .. } = self.field_condition(field)
@@ -210,7 +211,16 @@ impl Context<'_> {
         (!field.ignorable).then(|| format!("if {value} {{ {} }}", refuse(each, field)))
     }
 
+    /// The type of a field that is a tagged, nullable struct. Such a field marks null with 0 instead of -1.
+    fn tagged_nullable_struct(&self, field: &Field) -> Option<String> {
+        let Type::Struct(name) = &field.kind else { return None };
+        (field.tag.is_some() && self.is_optional(field)).then(|| self.rust_name(name))
+    }
+
     fn read(&self, field: &Field) -> String {
+        if let Some(name) = self.tagged_nullable_struct(field) {
+            return format!("if d.bool()? {{ Some({name}::decode(d, version)?) }} else {{ None }}");
+        }
         let versions = field.versions.intersect(self.known);
         match self.nullability(field, versions) {
             Condition::Always => self.read_value(&field.kind, true, false, versions),
@@ -264,6 +274,12 @@ impl Context<'_> {
     fn write(&self, each: &Struct, field: &Field) -> String {
         let versions = field.versions.intersect(self.known);
         let place = format!("self.{}", rust_field(&field.name));
+        if self.tagged_nullable_struct(field).is_some() {
+            return format!(
+                "e.bool({place}.is_some());
+                if let Some(value) = &{place} {{ value.encode(e, version)?; }}"
+            );
+        }
         let path = field_path(each, field);
         let required = format!("required(&{place}, \"{path}\", version)?");
         match self.nullability(field, versions) {

@@ -224,6 +224,8 @@ impl Context<'_> {
         if self.is_optional(field) {
             return if default_is_null(field) {
                 format!("{place}.is_some()")
+            } else if matches!(field.kind, Type::Struct(_)) {
+                format!("{place} != {}", self.default(field))
             } else {
                 format!("{place}.as_ref().is_none_or(|value| !value.is_empty())")
             };

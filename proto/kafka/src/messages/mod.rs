@@ -12,8 +12,15 @@ pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod alter_user_scram_credentials;
 pub mod api_versions;
+pub mod consumer_group_current_member_assignment;
 pub mod consumer_group_describe;
 pub mod consumer_group_heartbeat;
+pub mod consumer_group_member_metadata;
+pub mod consumer_group_metadata;
+pub mod consumer_group_partition_metadata;
+pub mod consumer_group_regular_expression;
+pub mod consumer_group_target_assignment_member;
+pub mod consumer_group_target_assignment_metadata;
 pub mod consumer_offsets;
 pub mod consumer_protocol_assignment;
 pub mod consumer_protocol_subscription;
@@ -64,6 +71,7 @@ pub mod renew_delegation_token;
 pub mod sasl_authenticate;
 pub mod sasl_handshake;
 pub mod sync_group;
+pub mod transaction_log;
 pub mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;
@@ -80,8 +88,27 @@ pub use alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse,
 };
 pub use api_versions::{ApiVersionsRequest, ApiVersionsResponse};
+pub use consumer_group_current_member_assignment::{
+    ConsumerGroupCurrentMemberAssignmentKey, ConsumerGroupCurrentMemberAssignmentValue,
+};
 pub use consumer_group_describe::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
 pub use consumer_group_heartbeat::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+pub use consumer_group_member_metadata::{
+    ConsumerGroupMemberMetadataKey, ConsumerGroupMemberMetadataValue,
+};
+pub use consumer_group_metadata::{ConsumerGroupMetadataKey, ConsumerGroupMetadataValue};
+pub use consumer_group_partition_metadata::{
+    ConsumerGroupPartitionMetadataKey, ConsumerGroupPartitionMetadataValue,
+};
+pub use consumer_group_regular_expression::{
+    ConsumerGroupRegularExpressionKey, ConsumerGroupRegularExpressionValue,
+};
+pub use consumer_group_target_assignment_member::{
+    ConsumerGroupTargetAssignmentMemberKey, ConsumerGroupTargetAssignmentMemberValue,
+};
+pub use consumer_group_target_assignment_metadata::{
+    ConsumerGroupTargetAssignmentMetadataKey, ConsumerGroupTargetAssignmentMetadataValue,
+};
 pub use consumer_offsets::{
     GroupMetadataKey, GroupMetadataValue, LegacyOffsetCommitKey, LegacyOffsetCommitValue,
     OffsetCommitKey, OffsetCommitValue,
@@ -147,6 +174,7 @@ pub use renew_delegation_token::{RenewDelegationTokenRequest, RenewDelegationTok
 pub use sasl_authenticate::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 pub use sasl_handshake::{SaslHandshakeRequest, SaslHandshakeResponse};
 pub use sync_group::{SyncGroupRequest, SyncGroupResponse};
+pub use transaction_log::{TransactionLogKey, TransactionLogValue};
 pub use txn_offset_commit::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 pub use unregister_broker::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 pub use update_features::{UpdateFeaturesRequest, UpdateFeaturesResponse};

@@ -54,14 +54,23 @@ pub(crate) fn all() -> Vec<Codec> {
     }
     kafka::with_every_api!(apis);
 
-    codecs.push(data::<ConsumerProtocolSubscription>(take("ConsumerProtocolSubscription")));
-    codecs.push(data::<ConsumerProtocolAssignment>(take("ConsumerProtocolAssignment")));
-    codecs.push(data::<LegacyOffsetCommitKey>(take("LegacyOffsetCommitKey")));
-    codecs.push(data::<LegacyOffsetCommitValue>(take("LegacyOffsetCommitValue")));
-    codecs.push(data::<OffsetCommitKey>(take("OffsetCommitKey")));
-    codecs.push(data::<OffsetCommitValue>(take("OffsetCommitValue")));
-    codecs.push(data::<GroupMetadataKey>(take("GroupMetadataKey")));
-    codecs.push(data::<GroupMetadataValue>(take("GroupMetadataValue")));
+    macro_rules! data {
+        ($($name:ident)*) => { $(codecs.push(data::<$name>(take(stringify!($name))));)* };
+    }
+    data! {
+        ConsumerProtocolSubscription ConsumerProtocolAssignment
+        LegacyOffsetCommitKey LegacyOffsetCommitValue
+        OffsetCommitKey OffsetCommitValue
+        GroupMetadataKey GroupMetadataValue
+        ConsumerGroupMetadataKey ConsumerGroupMetadataValue
+        ConsumerGroupPartitionMetadataKey ConsumerGroupPartitionMetadataValue
+        ConsumerGroupMemberMetadataKey ConsumerGroupMemberMetadataValue
+        ConsumerGroupTargetAssignmentMetadataKey ConsumerGroupTargetAssignmentMetadataValue
+        ConsumerGroupTargetAssignmentMemberKey ConsumerGroupTargetAssignmentMemberValue
+        ConsumerGroupCurrentMemberAssignmentKey ConsumerGroupCurrentMemberAssignmentValue
+        ConsumerGroupRegularExpressionKey ConsumerGroupRegularExpressionValue
+        TransactionLogKey TransactionLogValue
+    }
     assert!(schemas.is_empty(), "schemas without a codec here: {schemas:?}");
     codecs
 }

@@ -110,7 +110,8 @@ impl Writer<'_> {
         match &field.kind {
             Type::Struct(name) => {
                 if field.nullable.contains(self.version) {
-                    self.bytes.push(if null { 0xff } else { 1 });
+                    let absent = if field.tag.is_some() { 0 } else { 0xff };
+                    self.bytes.push(if null { absent } else { 1 });
                 }
                 if null { self } else { self.structure(name) }
             }
@@ -193,6 +194,9 @@ impl Writer<'_> {
                 let untagged = present.filter(|f| f.tag.is_none());
                 let mut bytes: Vec<u8> = untagged.flat_map(|f| self.default_bytes(f)).collect();
                 bytes.push(0);
+                if field.nullable.contains(self.version) {
+                    bytes.insert(0, 1);
+                }
                 bytes
             }
             Type::String | Type::Bytes | Type::Records | Type::Array(_) => {

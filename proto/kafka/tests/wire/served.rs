@@ -37,10 +37,9 @@ fn api_versions_names_what_is_served() {
     assert_eq!(row(ApiKey::Produce), Some((0, 13)));
     assert!(!find_served(ApiKey::Produce).unwrap().has(2));
     assert_eq!(row(ApiKey::Fetch), Some((4, 18)));
-    assert_eq!(row(ApiKey::SaslHandshake), None);
-    assert!(find_served(ApiKey::SaslHandshake).is_some());
-    let shown = SERVED.iter().filter(|served| served.advertised_min.is_some()).count();
-    assert_eq!(api_versions_response().api_keys.len(), shown);
+    assert_eq!(row(ApiKey::SaslHandshake), Some((0, 1)));
+    assert_eq!(row(ApiKey::ShareGroupHeartbeat), None);
+    assert_eq!(api_versions_response().api_keys.len(), SERVED.len());
 }
 
 #[test]
