@@ -65,6 +65,8 @@ pub enum Reply {
     Now(Chunks),
     /// `None`: there is no answer that the client could read, so the connection ends.
     Later(Pin<Box<dyn Future<Output = Option<Chunks>> + Send>>),
+    /// The request is not handled yet. The connection dispatches no other until this resolves.
+    Deferred(Pin<Box<dyn Future<Output = Reply> + Send>>),
     /// Nothing is sent (acks=0).
     Nothing,
     /// The caller broke the protocol: the connection ends, after what was asked before is answered.

@@ -42,6 +42,8 @@ pub(super) struct Connection {
     claim: Claim,
     /// When to look whether the next request goes on coming, and how much of it was there before.
     watched: Option<(Instant, usize)>,
+    /// A request that blocks the dispatch of later ones.
+    deferred: Option<Asked>,
     answering: VecDeque<Asked>,
     unsent: VecDeque<Bytes>,
     unsent_bytes: usize,
@@ -63,6 +65,7 @@ impl Connection {
             frames: Frames::new(frame_bytes_max),
             claim: Claim::default(),
             watched: None,
+            deferred: None,
             answering: VecDeque::new(),
             unsent: VecDeque::new(),
             unsent_bytes: 0,
@@ -90,7 +93,7 @@ impl Connection {
 
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         for _ in 0..ROUNDS_PER_TURN {
-            let answered = self.poll_answers(context);
+            let answered = self.poll_deferred(context) | self.poll_answers(context);
             let written = self.poll_write(context)?;
             if self.closing && self.answering.is_empty() && self.unsent.is_empty() {
                 return Poll::Ready(Ok(()));
@@ -108,6 +111,29 @@ impl Connection {
         Poll::Pending
     }
 
+    fn poll_deferred(&mut self, context: &mut Context<'_>) -> bool {
+        let Some(Asked { reply: Reply::Deferred(handler), .. }) = &mut self.deferred else {
+            return false;
+        };
+        let Poll::Ready(reply) = handler.as_mut().poll(context) else { return false };
+        if let Some(request) = self.deferred.take() {
+            self.enqueue(Asked { reply, ..request });
+        }
+        true
+    }
+
+    fn enqueue(&mut self, request: Asked) {
+        match &request.reply {
+            Reply::Close(reason) => {
+                tracing::warn!("closing connection from {}: {reason}", self.caller.address);
+                self.closing = true;
+            }
+            Reply::Nothing => self.broker.metrics.requests.answered(request.arrival),
+            Reply::Deferred(_) => self.deferred = Some(request),
+            Reply::Now(_) | Reply::Later(_) => self.answering.push_back(request),
+        }
+    }
+
     /// Moves finished answers, oldest first, to what is to be sent.
     fn poll_answers(&mut self, context: &mut Context<'_>) -> bool {
         let mut moved = false;
@@ -123,7 +149,7 @@ impl Connection {
                     }
                 },
                 Some(Reply::Now(answer)) => Some(std::mem::take(answer)),
-                Some(Reply::Nothing | Reply::Close(_)) => None,
+                Some(Reply::Nothing | Reply::Close(_) | Reply::Deferred(_)) => None,
             };
             let arrival = self.answering.pop_front().and_then(|asked| asked.arrival);
             self.broker.metrics.requests.answered(arrival);
@@ -171,7 +197,10 @@ impl Connection {
     }
 
     fn accepts_requests(&self) -> bool {
-        !self.closing && self.answering.len() < REQUESTS_PER_CONNECTION && self.may_leave_unread()
+        !self.closing
+            && self.deferred.is_none()
+            && self.answering.len() < REQUESTS_PER_CONNECTION
+            && self.may_leave_unread()
     }
 
     fn dispatch(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
@@ -198,14 +227,8 @@ impl Connection {
             }
             let requests = &self.broker.metrics.requests;
             let arrival = requests.arrived(&frame, self.caller.broker().is_some());
-            match api::dispatch(&self.broker, &self.caller, frame) {
-                Reply::Close(reason) => {
-                    tracing::warn!("closing connection from {}: {reason}", self.caller.address);
-                    self.closing = true;
-                }
-                Reply::Nothing => self.broker.metrics.requests.answered(arrival),
-                reply => self.answering.push_back(Asked { arrival, reply, _memory: memory }),
-            }
+            let reply = api::dispatch(&self.broker, &self.caller, frame);
+            self.enqueue(Asked { arrival, reply, _memory: memory });
         }
         if self.watched.is_none() && self.claim.holds() {
             self.watched = Some((Instant::now() + SLOW_REQUEST_TIME, self.frames.arrived()));
@@ -242,7 +265,8 @@ impl Connection {
                 self.watched = Some((now + SLOW_REQUEST_TIME, self.frames.arrived()));
             }
             let due = self.last_active + self.max_idle;
-            if due <= now && (self.answering.is_empty() || !self.unsent.is_empty()) {
+            let is_waiting = !self.answering.is_empty() || self.deferred.is_some();
+            if due <= now && (!is_waiting || !self.unsent.is_empty()) {
                 return Poll::Ready(Ok(()));
             }
             self.idle.as_mut().reset(due.max(now + Duration::from_millis(100)));
