@@ -9,6 +9,7 @@ use grpc::auth::Guard;
 use metadata::features::Build;
 use metadata::{BrokerId, ClusterImage, Partition};
 use mutants::Mutant;
+use security::Authorizer;
 
 use crate::clock::monotonic_ms;
 use crate::control::Membership;
@@ -41,6 +42,8 @@ pub struct Options {
     pub auto_create_topics: bool,
     /// `janus.self.fencing`: a broker that cannot prove to be alive acknowledges nothing on its own word.
     pub self_fencing: bool,
+    /// `None` if ACLs are disabled.
+    pub authorizer: Option<Authorizer>,
 }
 
 impl Options {
@@ -61,6 +64,7 @@ impl Options {
             fetch_bytes_max: settings.i32("fetch.max.bytes").max(0) as usize,
             auto_create_topics: settings.bool("auto.create.topics.enable"),
             self_fencing: settings.bool("janus.self.fencing"),
+            authorizer: settings.authorizer(),
         }
     }
 }

@@ -12,21 +12,25 @@
 //!
 //! Read `key`, `keys`, `settings`, `loader`, `server`, `topic`, `dynamic`, in this order.
 
+mod authorizer;
 mod describe;
 pub mod directory;
 mod dynamic;
 mod error;
+pub mod initial_users;
 mod key;
 mod keys;
 mod listeners;
 mod loader;
 pub mod pinned_features;
+pub mod private_file;
 mod properties;
 mod server;
 mod settings;
 mod suggestion;
 mod topic;
 
+pub use authorizer::STANDARD_AUTHORIZER;
 pub use describe::Described;
 pub use dynamic::{
     validate_broker_config, validate_client_metrics_config, validate_group_config,

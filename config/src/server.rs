@@ -30,6 +30,7 @@ impl Server {
     ) -> Result<Self, ConfigErrors> {
         let mut loader = Loader::read(path, overrides, environment)?;
         loader.check_role(role);
+        loader.check_authorizer();
         match role {
             Role::Broker => loader.check_broker(),
             Role::Controller => loader.check_controller(),

@@ -183,7 +183,9 @@ mistakes! {
         "head -c 32 /dev/urandom"
     // What Kafka has and Janus has not.
     "protection that Janus does not give": Broker 5 "authorizer.class.name=a.b.StandardAuthorizer"
-        => 5 "'authorizer.class.name' enables a feature that Janus does not support"; "remove the setting"
+        => 5 "cannot load the Java class a.b.StandardAuthorizer"; "set authorizer.class.name=org.apache"
+    "an authorizer without a cluster secret": Broker 5 "authorizer.class.name=kafka.security.authorizer.AclAuthorizer"
+        => 5 "authorizer.class.name requires a cluster secret"; "set janus.cluster.secret.file"
     // What does not fit together.
     "a session that is too short": Controller 5 "broker.session.timeout.ms=2000"
         => 5 "broker.session.timeout.ms (2000) must be greater than broker.heartbeat.interval.ms";

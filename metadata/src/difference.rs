@@ -11,8 +11,8 @@ use imbl::ordmap::DiffItem;
 use sha2::{Digest, Sha256};
 
 use crate::{
-    Broker, Cluster, ClusterImage, Config, ConfigResource, Controller, Feature, Mode, ProducerIds,
-    Record, Topic, codec,
+    Broker, ClientQuota, Cluster, ClusterImage, Config, ConfigResource, Controller, Feature, Mode,
+    ProducerIds, Record, ResourceAcls, Topic, UserCredential, codec,
 };
 
 impl ClusterImage {
@@ -26,6 +26,10 @@ impl ClusterImage {
             partitions,
             topics,
             tombstones,
+            // `security_delta` has these.
+            acls: _,
+            credentials: _,
+            quotas: _,
             // `singletons` has these.
             cluster_id: _,
             feature_levels: _,
@@ -42,6 +46,7 @@ impl ClusterImage {
             fingerprint: _,
         } = self;
         let mut records: Vec<Record> = self.singletons().collect();
+        records.extend(Self::default().security_delta(self));
         records.extend(features.values().map(|it| Record::Feature(Feature::clone(it))));
         records.extend(controllers.values().map(|it| Record::Controller(Controller::clone(it))));
         records.extend(brokers.values().map(|it| Record::Broker(Broker::clone(it))));
@@ -64,6 +69,10 @@ impl ClusterImage {
             partitions,
             topics,
             tombstones,
+            // `security_delta` has these.
+            acls: _,
+            credentials: _,
+            quotas: _,
             // `singletons` has these.
             cluster_id: _,
             feature_levels: _,
@@ -85,6 +94,7 @@ impl ClusterImage {
 
         let singletons = next.singletons().filter(|it| !self.singletons().any(|old| old == *it));
         records.extend(singletons);
+        records.extend(self.security_delta(next));
         records.extend(
             upserts(&self.features, features).map(|(_, it)| Record::Feature(Feature::clone(it))),
         );
@@ -135,6 +145,22 @@ impl ClusterImage {
             removals(&self.controllers, controllers).map(|id| Record::ControllerRemoved(*id)),
         );
         records
+    }
+
+    /// The part of [`Self::delta`] that changes ACLs, credentials and quotas.
+    pub fn security_delta(&self, next: &Self) -> Vec<Record> {
+        let acls = self.acls.changed(&next.acls).into_iter().map(|pattern| {
+            Record::Acls(ResourceAcls { entries: next.acls.get(&pattern).to_vec(), pattern })
+        });
+        let credentials = changes(&self.credentials, &next.credentials).map(|(key, value)| {
+            let (user, mechanism) = key.clone();
+            Record::UserCredential(UserCredential { user, mechanism, credential: value.cloned() })
+        });
+        let quotas = changes(&self.quotas, &next.quotas).map(|(entity, values)| {
+            let values = values.map(|it| (**it).clone()).unwrap_or_default();
+            Record::ClientQuota(ClientQuota { entity: entity.clone(), values })
+        });
+        acls.chain(credentials).chain(quotas).collect()
     }
 
     /// A hash of everything but the lineage and the records of a switch, as 64 hexadecimal digits. Images that hold the
@@ -196,16 +222,24 @@ fn config(resource: &ConfigResource, values: &BTreeMap<String, String>) -> Recor
     Record::Config(Config { resource: resource.clone(), values: values.clone() })
 }
 
+/// The keys that differ, with their values in `after`.
+fn changes<'a, K: Ord, V: PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>)> {
+    before.diff(after).map(|item| match item {
+        DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => {
+            (key, Some(value))
+        }
+        DiffItem::Remove(key, _) => (key, None),
+    })
+}
+
 fn upserts<'a, K: Ord, V: PartialEq>(
     before: &'a OrdMap<K, V>,
     after: &'a OrdMap<K, V>,
 ) -> impl Iterator<Item = (&'a K, &'a V)> {
-    before.diff(after).filter_map(|item| match item {
-        DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => {
-            Some((key, value))
-        }
-        DiffItem::Remove(..) => None,
-    })
+    changes(before, after).filter_map(|(key, value)| Some((key, value?)))
 }
 
 fn removals<'a, K: Ord, V: PartialEq>(

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
+use security::{AclEntry, Acls, ResourcePattern};
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 
@@ -67,6 +68,22 @@ impl Fingerprint {
         self.add(kind, &(), &*value);
         if let Some(before) = slot.replace(value) {
             self.subtract(kind, &(), &*before);
+        }
+    }
+
+    /// Replaces the ACLs of a pattern. The hash is of the sorted entries.
+    pub(crate) fn set_acls(
+        &mut self,
+        acls: &mut Acls,
+        pattern: &ResourcePattern,
+        entries: Vec<AclEntry>,
+    ) {
+        if let before @ [_, ..] = acls.get(pattern) {
+            self.subtract("acls", pattern, before);
+        }
+        acls.set(pattern, entries);
+        if let after @ [_, ..] = acls.get(pattern) {
+            self.add("acls", pattern, after);
         }
     }
 

@@ -5,9 +5,11 @@
 //! partitions.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
+use security::{Acls, QuotaEntity, QuotaKey, Quotas, ScramCredential, ScramMechanism};
 use uuid::Uuid;
 
 use crate::features::{FeatureLevels, INITIAL, JANUS_VERSION, Level};
@@ -39,6 +41,9 @@ pub struct ClusterImage {
     pub lineage: Option<Arc<Lineage>>,
     /// By sequence number.
     pub tombstones: OrdMap<u64, Arc<Tombstone>>,
+    pub acls: Acls,
+    pub credentials: OrdMap<(Arc<str>, ScramMechanism), Arc<ScramCredential>>,
+    pub quotas: Quotas,
     /// `None`: the cluster never switched.
     pub mode: Option<Arc<Mode>>,
     /// Of a store that is prepared, or was once.
@@ -109,6 +114,20 @@ impl ClusterImage {
             }
             Record::TombstoneRemoved(sequence) => {
                 sum.take(&mut self.tombstones, "tombstone", sequence);
+            }
+            Record::Acls(it) => sum.set_acls(&mut self.acls, &it.pattern, it.entries.clone()),
+            Record::UserCredential(it) => {
+                let key = (it.user.clone(), it.mechanism);
+                match it.credential.clone() {
+                    Some(value) => sum.put(&mut self.credentials, "credential", key, value),
+                    None => sum.take(&mut self.credentials, "credential", &key),
+                };
+            }
+            Record::ClientQuota(it) if it.values.is_empty() => {
+                sum.take(&mut self.quotas, "quota", &it.entity);
+            }
+            Record::ClientQuota(it) => {
+                sum.put(&mut self.quotas, "quota", it.entity.clone(), Arc::new(it.values.clone()));
             }
             Record::FeatureLevels(it) => {
                 sum.set(&mut self.feature_levels, "feature-levels", Arc::new(it.clone()));
@@ -195,6 +214,25 @@ impl ClusterImage {
 
     pub fn partition(&self, topic: &Arc<str>, partition: i32) -> Option<&Arc<Partition>> {
         self.partitions.get(&TopicPartition { topic: topic.clone(), partition })
+    }
+
+    pub fn scram_credential(
+        &self,
+        user: &str,
+        mechanism: ScramMechanism,
+    ) -> Option<&ScramCredential> {
+        self.credentials.get(&(Arc::from(user), mechanism)).map(|it| &**it)
+    }
+
+    /// The connections per second that an address may open, if a quota limits them.
+    pub fn connection_creation_rate(&self, ip: IpAddr) -> Option<f64> {
+        let default = QuotaEntity::Ip(None);
+        // An IPv6 address has several spellings, so the names are parsed.
+        let own = self.quotas.range(default.clone()..).find(|(entity, _)| {
+            matches!(entity, QuotaEntity::Ip(Some(name)) if name.parse() == Ok(ip.to_canonical()))
+        });
+        let values = own.map(|(_, values)| values).or_else(|| self.quotas.get(&default))?;
+        Some(values.get(&QuotaKey::ConnectionCreationRate)?.get())
     }
 
     /// Registered, not fenced, not leaving: may lead and join an ISR.

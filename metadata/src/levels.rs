@@ -3,7 +3,7 @@
 //! Every match is exhaustive, nested enums included, so a new variant does not compile until it has a level.
 
 use crate::control::{ConfigOperation, Election, TopicSelector};
-use crate::features::{DATA_SAFETY, INITIAL, JANUS_VERSION, Level};
+use crate::features::{DATA_SAFETY, INITIAL, JANUS_VERSION, Level, SECURITY};
 use crate::recovery::Step;
 use crate::{Command, ConfigResource, ControlError, Mode, Record, Store, TombstoneCause};
 
@@ -28,6 +28,7 @@ impl Record {
             // A server that does not support the finalized level must fail to read this record.
             Self::FeatureLevels(it) => it.level(JANUS_VERSION).max(DATA_SAFETY),
             Self::Lineage(_) | Self::TombstoneRemoved(_) => DATA_SAFETY,
+            Self::Acls(_) | Self::UserCredential(_) | Self::ClientQuota(_) => SECURITY,
             Self::Tombstone(it) => match it.cause {
                 TombstoneCause::TopicDeleted
                 | TombstoneCause::Reassigned { .. }
@@ -66,6 +67,10 @@ impl Command {
             Self::UpdateFeatures(_)
             | Self::Recover(Step::Elect { .. } | Step::ClearIsr { .. } | Step::Restore(_))
             | Self::ElectReplica { .. } => DATA_SAFETY,
+            Self::CreateAcls(_)
+            | Self::DeleteAcls(_)
+            | Self::AlterUserCredential(_)
+            | Self::AlterClientQuota(_) => SECURITY,
         }
     }
 }
@@ -97,6 +102,7 @@ impl ControlError {
             | Self::UnsupportedVersion(_)
             | Self::NoReassignmentInProgress(_) => INITIAL,
             Self::InvalidFeatureUpdate(_) => DATA_SAFETY,
+            Self::AuthorizationFailed(_) | Self::ThrottlingQuotaExceeded => SECURITY,
         }
     }
 }

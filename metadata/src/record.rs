@@ -11,6 +11,9 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use security::{
+    AclEntry, QuotaEntity, QuotaValues, ResourcePattern, ScramCredential, ScramMechanism,
+};
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 pub use uuid::Uuid;
@@ -58,6 +61,9 @@ pub enum Record {
     Tombstone(Tombstone),
     /// Drops the tombstone with this sequence number.
     TombstoneRemoved(u64),
+    Acls(ResourceAcls),
+    UserCredential(UserCredential),
+    ClientQuota(ClientQuota),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -197,6 +203,28 @@ pub enum TombstoneCause {
         partition: i32,
         leader_epoch: i32,
     },
+}
+
+/// All ACLs of one resource pattern. An empty list removes the entity.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ResourceAcls {
+    pub pattern: ResourcePattern,
+    pub entries: Vec<AclEntry>,
+}
+
+/// The SCRAM credential of a user for one mechanism. `None` removes the entity.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct UserCredential {
+    pub user: Arc<str>,
+    pub mechanism: ScramMechanism,
+    pub credential: Option<Arc<ScramCredential>>,
+}
+
+/// All quotas of one entity. An empty map removes the entity.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct ClientQuota {
+    pub entity: QuotaEntity,
+    pub values: QuotaValues,
 }
 
 impl From<Partition> for Record {

@@ -1,1 +1,30 @@
 //! Principals, ACLs, stored credentials and quotas.
+//!
+//! Nothing here uses a clock, a socket or a file. Brokers and controllers share these decisions, and the metadata
+//! stores these types, so the order of their fields and variants is fixed.
+
+mod acl;
+mod acl_index;
+mod audit;
+mod authorizer;
+mod principal;
+mod quota;
+mod scram;
+mod token_bucket;
+
+pub use acl::{
+    AclBinding, AclEntry, AclError, AclFilter, CLUSTER_NAME, Operation, PatternFilter, PatternType,
+    Permission, ResourcePattern, ResourceType, WILDCARD,
+};
+pub use acl_index::Acls;
+pub use audit::{AUDIT_TARGET, AuditLog};
+pub use authorizer::{Action, Authorizer, Client, Decision};
+pub use principal::{InvalidPrincipal, Principal};
+pub use quota::{
+    EntityName, QuotaEntity, QuotaError, QuotaKey, QuotaValues, Quotas, Rate, resolve_quota,
+};
+pub use scram::{CredentialError, ScramCredential, ScramMechanism};
+pub use token_bucket::{Limit, TokenBuckets};
+
+/// The longest string that every version of the Kafka protocol can carry.
+const NAME_BYTES_MAX: usize = i16::MAX as usize;

@@ -9,7 +9,7 @@ use std::process::Command;
 const MAY_USE_ALL: [&str; 3] = ["tests", "simulation", "mutant-servers"];
 
 /// Leaf crates that any other may use.
-const USABLE_BY_ALL: [&str; 3] = ["mutants", "procinfo", "resolver"];
+const USABLE_BY_ALL: [&str; 4] = ["mutants", "procinfo", "resolver", "security"];
 
 /// What each other crate may use of the others.
 ///
@@ -27,6 +27,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("resolver", &[]),
     ("config", &[]),
     ("mutants", &[]),
+    ("security", &[]),
     ("disk-faults", &[]),
     ("procinfo", &[]),
     ("telemetry", &[]),

@@ -33,6 +33,16 @@ macro_rules! open_to_everybody {
 }
 
 open_to_everybody! {
+    AddOffsetsToTxnRequest
+    AddPartitionsToTxnRequest
+    ConsumerGroupDescribeRequest
+    ConsumerGroupHeartbeatRequest
+    DescribeTopicPartitionsRequest
+    DescribeTransactionsRequest
+    EndTxnRequest
+    ListTransactionsRequest
+    TxnOffsetCommitRequest
+    WriteTxnMarkersRequest
     AlterConfigsRequest
     AlterPartitionReassignmentsRequest
     ApiVersionsRequest

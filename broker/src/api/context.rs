@@ -1,101 +1,93 @@
 //! What every handler is given besides the body of the request.
 
-use std::fmt;
-use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
+use std::time::Duration;
 
-use kafka::Str;
-use metadata::BrokerId;
-use tokio::sync::Notify;
+use kafka::{ApiKey, Str};
+use metadata::ClusterImage;
+use security::{Action, Authorizer, Client, Decision, Operation, ResourceType};
 
+use super::caller::Caller;
 use crate::broker::Broker;
+use crate::clock::monotonic_ms;
 use crate::control::Requester;
-
-/// Longest client id that is kept; longer ones are valid and cut.
-const CLIENT_ID_BYTES_MAX: usize = 128;
 
 /// One request: at which broker, from whom, in which version.
 #[derive(Clone)]
 pub(super) struct Context {
     pub(super) broker: Arc<Broker>,
     pub(super) caller: Arc<Caller>,
+    pub(super) api: ApiKey,
     pub(super) version: i16,
-    /// What the client calls itself.
     pub(super) client_id: Str,
 }
 
 impl Context {
-    /// For the log of the controller, which shall decide something for this client.
+    /// The client, for the controller to authorize, throttle and log.
     pub(super) fn requester(&self) -> Requester {
+        let Client { principal, address, id } = self.client();
+        let forwarded = grpc::ForwardedClient {
+            principal: principal.to_string(),
+            address: address.to_string(),
+            client_id: id.to_owned(),
+            // The versions that know THROTTLING_QUOTA_EXCEEDED (KIP-599).
+            strict_quota: matches!(
+                (self.api, self.version),
+                (ApiKey::CreateTopics, 6..)
+                    | (ApiKey::DeleteTopics, 5..)
+                    | (ApiKey::CreatePartitions, 3..)
+            ),
+        };
         Requester {
-            principal: self.caller.principal().to_string(),
-            // The client may call itself anything, and a log entry is one line.
-            client: format!("{} at {}", self.client_id.escape_debug(), self.caller.address.ip()),
-        }
-    }
-}
-
-/// Whoever is at the other end of a connection: its requests share this.
-#[derive(Debug)]
-pub struct Caller {
-    /// The listener that the connection came in on. Answers name endpoints of the same one.
-    pub listener: Arc<str>,
-    pub address: SocketAddr,
-    /// Rung when a broker has sent its next request: a long poll answers at once.
-    pub hurry: Notify,
-    /// What the client calls itself, as its first request said.
-    client_id: OnceLock<Str>,
-    /// Set once it has proved who it is.
-    proven: OnceLock<Principal>,
-}
-
-/// On whose behalf requests come, as Kafka writes it: a type and a name.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Principal {
-    /// Kafka's name for a client that did not log in.
-    Anonymous,
-    /// Another broker of the cluster, proved by the cluster's secret.
-    Broker(BrokerId),
-}
-
-impl fmt::Display for Principal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Anonymous => f.write_str("User:ANONYMOUS"),
-            Self::Broker(id) => write!(f, "Broker:{id}"),
-        }
-    }
-}
-
-impl Caller {
-    pub fn new(listener: Arc<str>, address: SocketAddr) -> Self {
-        let (client_id, proven) = (OnceLock::new(), OnceLock::new());
-        Self { listener, address, hurry: Notify::new(), client_id, proven }
-    }
-
-    /// The client id of a request as a text of its own: a slice of the frame would keep all of it in memory.
-    /// Clients have one id for all their requests, so it is copied once.
-    pub(super) fn client_id(&self, said: &str) -> Str {
-        let end = said.floor_char_boundary(CLIENT_ID_BYTES_MAX);
-        let said = &said[..end];
-        let first = self.client_id.get_or_init(|| Str::from(said));
-        if **first == *said { first.clone() } else { Str::from(said) }
-    }
-
-    pub fn principal(&self) -> &Principal {
-        self.proven.get().unwrap_or(&Principal::Anonymous)
-    }
-
-    /// The broker at the other end, if there is one.
-    pub fn broker(&self) -> Option<BrokerId> {
-        match self.principal() {
-            Principal::Broker(id) => Some(*id),
-            Principal::Anonymous => None,
+            principal: principal.as_str().escape_debug().to_string(),
+            client: format!("{} at {address}", id.escape_debug()),
+            forwarded: self.caller.broker().is_none().then_some(forwarded),
+            throttle: self.caller.throttle.clone(),
         }
     }
 
-    /// False: it has proved before who it is, and stays that.
-    pub(super) fn prove(&self, principal: Principal) -> bool {
-        self.proven.set(principal).is_ok()
+    pub(super) fn client(&self) -> Client<'_> {
+        Client {
+            principal: self.caller.principal(),
+            address: self.caller.address.ip(),
+            id: &self.client_id,
+        }
+    }
+
+    /// `None` if no ACLs apply to the caller.
+    pub(super) fn authorizer(&self) -> Option<&Authorizer> {
+        self.broker.options.authorizer.as_ref().filter(|_| self.caller.broker().is_none())
+    }
+
+    /// Authorizes an action that the client asked for, and records the decision in the audit log.
+    pub(super) fn authorize(&self, image: &ClusterImage, action: Action<'_>) -> bool {
+        let Some(authorizer) = self.authorizer() else { return true };
+        let decision = authorizer.decide(&image.acls, self.client(), action);
+        let now = || Duration::from_millis(monotonic_ms().unsigned_abs());
+        let audit_only = authorizer.audit_only;
+        self.broker.metrics.audit.record(
+            self.api.name(),
+            self.client(),
+            action,
+            &decision,
+            audit_only,
+            now,
+        );
+        audit_only || decision == Decision::Allowed
+    }
+
+    /// Whether the ACLs allow an action, even if they are not enforced. Nothing is logged.
+    pub(super) fn is_granted(&self, image: &ClusterImage, action: Action<'_>) -> bool {
+        self.authorizer()
+            .is_none_or(|it| it.decide(&image.acls, self.client(), action) == Decision::Allowed)
+    }
+
+    /// Like [`Self::authorize`], but logs nothing. For filtering lists.
+    pub(super) fn can(&self, image: &ClusterImage, action: Action<'_>) -> bool {
+        self.authorizer().is_none_or(|it| it.audit_only) || self.is_granted(image, action)
+    }
+
+    pub(super) fn can_describe_topic(&self, image: &ClusterImage, name: &str) -> bool {
+        self.can(image, Operation::Describe.on(ResourceType::Topic, name))
     }
 }

@@ -15,6 +15,7 @@ mod acls;
 mod alter_configs;
 mod alter_partition_reassignments;
 mod api_versions;
+mod caller;
 mod config_resource;
 mod context;
 mod create_partitions;
@@ -56,7 +57,7 @@ use kafka::messages::ProduceRequest;
 use kafka::{ApiKey, Chunks, Decoder, Message, RequestHeader};
 
 use self::access::Access;
-pub use self::context::Caller;
+pub use self::caller::Caller;
 use self::context::Context;
 use crate::broker::Broker;
 
@@ -98,6 +99,7 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
     let context = Context {
         broker: broker.clone(),
         caller: caller.clone(),
+        api: key,
         version,
         client_id: caller.client_id(&client_id.unwrap_or_default()),
     };

@@ -3,6 +3,7 @@
 
 use kafka::{ErrorCode, Str};
 use metadata::ControlError;
+use security::ResourceType;
 
 use crate::control::SubmitError;
 use crate::replica::ReplicaError;
@@ -37,6 +38,19 @@ pub(super) fn error_fields<T>(outcome: &Result<T, Refusal>) -> (i16, Option<Str>
     }
 }
 
+/// The error for a denied operation on a resource of this type.
+pub(super) fn authorization_error(resource_type: ResourceType) -> ErrorCode {
+    match resource_type {
+        ResourceType::Topic => ErrorCode::TopicAuthorizationFailed,
+        ResourceType::Group => ErrorCode::GroupAuthorizationFailed,
+        ResourceType::Cluster => ErrorCode::ClusterAuthorizationFailed,
+        ResourceType::TransactionalId => ErrorCode::TransactionalIdAuthorizationFailed,
+        ResourceType::DelegationToken | ResourceType::User => {
+            ErrorCode::DelegationTokenAuthorizationFailed
+        }
+    }
+}
+
 impl From<ErrorCode> for Refusal {
     fn from(code: ErrorCode) -> Self {
         Self::new(code, code.message())
@@ -68,6 +82,8 @@ impl From<ControlError> for Refusal {
             ControlError::FencedLeaderEpoch { .. } => ErrorCode::FencedLeaderEpoch,
             ControlError::InvalidUpdateVersion { .. } => ErrorCode::InvalidUpdateVersion,
             ControlError::InvalidFeatureUpdate(_) => ErrorCode::InvalidUpdateVersion,
+            ControlError::AuthorizationFailed(resource_type) => authorization_error(*resource_type),
+            ControlError::ThrottlingQuotaExceeded => ErrorCode::ThrottlingQuotaExceeded,
             ControlError::NotController => ErrorCode::NotController,
             ControlError::IneligibleReplica(_) => ErrorCode::IneligibleReplica,
             ControlError::PreferredLeaderNotAvailable => ErrorCode::PreferredLeaderNotAvailable,

@@ -7,7 +7,6 @@ use kafka::messages::{
 use kafka::{ErrorCode, Str};
 
 use super::Context;
-use super::context::Principal;
 use crate::peer::MECHANISM;
 
 pub(super) async fn handshake(
@@ -31,7 +30,7 @@ pub(super) async fn authenticate(
     // Replicas connect on the inter-broker listener only, whatever a client has got hold of.
     let expected_listener = *caller.listener == *broker.options.inter_broker_listener;
     match proven.filter(|_| expected_listener) {
-        Some(id) if caller.prove(Principal::Broker(id)) => {
+        Some(id) if caller.authenticate_broker(id) => {
             broker.membership.images.connected(id);
             SaslAuthenticateResponse::default()
         }

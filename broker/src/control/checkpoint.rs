@@ -144,7 +144,7 @@ impl Journal {
 
     fn replace(&mut self, newest: &Published) -> io::Result<()> {
         let temporary = self.path().with_extension("tmp");
-        let mut file = File::create(&temporary)?;
+        let mut file = config::private_file::create(&temporary)?;
         let snapshot = entry(newest, newest.image.records());
         if let Err(error) = file.write_all(&snapshot).and_then(|()| file.sync_all()) {
             // The disk may be full.

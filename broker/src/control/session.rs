@@ -380,6 +380,7 @@ impl Session {
             commands: vec![codec::encode_command(&command).into()],
             principal: format!("broker {}", registration.id),
             client: String::new(),
+            forwarded: None,
             build: Some(super::submit::to_wire(&registration.build)),
         });
         request.set_timeout(CALL_TIMEOUT);

@@ -12,6 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
 use super::{Images, epoch};
+use crate::throttle::Throttle;
 
 /// How many commands one call to the controller carries at most: as many as the controller decides at once.
 pub const COMMANDS_PER_CALL: usize = 1000;
@@ -27,12 +28,16 @@ pub struct Requester {
     pub principal: String,
     /// The client's own name and where it is; empty if no client asked.
     pub client: String,
+    /// The client that the controller authorizes. `None` is the broker itself.
+    pub forwarded: Option<grpc::ForwardedClient>,
+    /// Receives the throttle time of the controller mutation quota.
+    pub throttle: Throttle,
 }
 
 impl Requester {
     /// The broker itself.
     pub fn broker() -> Self {
-        Self { principal: "broker".into(), client: String::new() }
+        Self { principal: "broker".into(), ..Self::default() }
     }
 }
 
@@ -197,6 +202,7 @@ impl Controller {
                 commands: commands.clone(),
                 principal: requester.principal.clone(),
                 client: requester.client.clone(),
+                forwarded: requester.forwarded.clone(),
                 build: Some(self.build.clone()),
             });
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
@@ -207,6 +213,7 @@ impl Controller {
             };
             match answered.map(tonic::Response::into_inner) {
                 Ok(reply) if reply.not_active.is_none() => {
+                    requester.throttle.extend(Duration::from_millis(reply.throttle_time_ms.into()));
                     let epoch = epoch::from_wire(reply.epoch);
                     let outcomes = reply
                         .outcomes

@@ -8,6 +8,7 @@ mod traffic;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use security::AuditLog;
 use telemetry::Counter;
 
 pub use requests::{Arrival, Requests};
@@ -18,6 +19,7 @@ pub use traffic::{Topics, Traffic};
 pub struct Metrics {
     pub requests: Requests,
     pub topics: Topics,
+    pub audit: AuditLog,
     /// Changes of the ISR of partitions that this broker leads.
     pub isr_shrinks: Counter,
     pub isr_expands: Counter,

@@ -266,6 +266,7 @@ pub(super) async fn submit(
     command: &Command,
 ) -> Result<Vec<Record>> {
     let mut request = tonic::Request::new(SubmitRequest {
+        forwarded: None,
         build: Some(grpc::Build {
             id: String::new(),
             max_level: metadata::features::LATEST.into(),

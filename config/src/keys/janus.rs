@@ -11,8 +11,8 @@ table! {
     "janus.peer.address.map": list = "", each("=", "ID=HOST:PORT"), both;
     /// Overrides the addresses used to connect to the servers in the ZooKeeper connection string.
     "janus.zookeeper.address.map": list = "", address_map, both;
-    /// Kinds of Kafka metadata in ZooKeeper that Janus does not support and may ignore. A controller
-    /// rejects an ensemble that contains any other kind. Ignored ACLs are not enforced.
+    /// Kinds of Kafka metadata in ZooKeeper that a controller may ignore instead of rejecting the
+    /// ensemble. ACLs, SCRAM credentials and quotas are ignored only below janus.version 3.
     "janus.zookeeper.ignored.metadata": list = "",
         one_of(&[
             "acls", "scram-credentials", "quotas", "delegation-tokens", "topic-deletions",

@@ -3,6 +3,7 @@
 //! Names, types, defaults and checks are those of Kafka 4.3, the ZooKeeper keys those of 3.9.
 
 mod absent;
+mod authorization;
 mod controller;
 mod group;
 mod janus;
@@ -29,6 +30,7 @@ pub const SERVER: &[(&str, &[Key])] = &[
     ("Janus", janus::KEYS),
     ("Transactions", transaction::KEYS),
     ("Security", security::KEYS),
+    ("Authorization", authorization::KEYS),
     ("Tiered storage and share groups", absent::KEYS),
     ("Removed keys", retired::KEYS),
 ];

@@ -71,12 +71,12 @@ table! {
     "share.fetch.purgatory.purge.interval.requests": int = "1000", broker, unused;
     /// Class that computes client quotas.
     "client.quota.callback.class": class, broker, refused;
-    /// Number of samples retained for client quotas.
-    "quota.window.num": int = "11", at_least(1), broker, unused;
-    /// Duration of each sample for client quotas.
-    "quota.window.size.seconds": int = "1", at_least(1), broker, unused;
-    /// Number of samples retained for controller mutation quotas.
-    "controller.quota.window.num": int = "11", at_least(1), broker, unused;
-    /// Duration of each sample for controller mutation quotas.
-    "controller.quota.window.size.seconds": int = "1", at_least(1), broker, unused;
+    /// Number of quota windows for which request time above the quota is remembered.
+    "quota.window.num": int = "11", at_least(1), broker;
+    /// Length of a quota window. An idle client can use one window of its quota at once.
+    "quota.window.size.seconds": int = "1", at_least(1), broker;
+    /// Number of windows of its controller mutation quota that an idle client can use at once.
+    "controller.quota.window.num": int = "11", at_least(1), both;
+    /// Length of a window for controller mutation quotas.
+    "controller.quota.window.size.seconds": int = "1", at_least(1), both;
 }

@@ -3,12 +3,6 @@
 use crate::key::table;
 
 table! {
-    /// Class that authorizes requests.
-    "authorizer.class.name": string = "", both, refused;
-    /// Principals that are authorized for all operations.
-    "super.users": string = "", both, unused;
-    /// Whether to allow access to resources that have no ACLs.
-    "allow.everyone.if.no.acl.found": boolean = "false", both, unused;
     /// Class that builds the principal for a connection.
     "principal.builder.class": class =
         "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",

@@ -88,6 +88,7 @@ impl Standby {
             commands: vec![codec::encode_command(&command).into()],
             principal: format!("controller {}", self.me.id),
             client: String::new(),
+            forwarded: None,
             build: Some(features::to_wire(&self.build)),
         });
         request.set_timeout(SUBMIT_DEADLINE);

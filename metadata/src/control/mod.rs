@@ -4,6 +4,7 @@
 //! partition, and `election::change` settles ISR, eligible leaders, leader and epochs by one set of
 //! rules. Read it first, then `broker` and `partition`.
 
+mod access;
 mod balance;
 mod broker;
 mod configs;
@@ -22,9 +23,11 @@ mod topic;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use security::{AclBinding, ResourceType};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+pub use self::access::AlterClientQuota;
 pub use self::features::{Report, Server, UpdateFeatures, admit, confine};
 pub use self::state::Defaults;
 use self::state::State;
@@ -33,7 +36,7 @@ use crate::features::DATA_SAFETY;
 use crate::tombstone::{self, Assignments};
 use crate::{
     BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, Mode, Record,
-    TopicPartition,
+    TopicPartition, UserCredential,
 };
 
 /// Everything that can ask the controller for a change. Commands cross gRPC: like records, variants
@@ -117,6 +120,11 @@ pub enum Command {
         broker: BrokerId,
         log_epoch: i32,
     },
+    CreateAcls(Vec<AclBinding>),
+    /// The broker resolves filters, so that a resent command removes nothing else.
+    DeleteAcls(Vec<AclBinding>),
+    AlterUserCredential(UserCredential),
+    AlterClientQuota(AlterClientQuota),
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -248,6 +256,10 @@ fn decide_changes(defaults: &Defaults, image: &ClusterImage, command: &Command) 
         Command::ChangeMode(wanted) => mode::change(state, wanted),
         Command::RemoveController { id } => Ok(broker::remove_controller(state, *id)),
         Command::UpdateFeatures(it) => features::update(image, it),
+        Command::CreateAcls(it) => access::create_acls(image, it),
+        Command::DeleteAcls(it) => Ok(access::delete_acls(image, it)),
+        Command::AlterUserCredential(it) => access::alter_credential(image, it),
+        Command::AlterClientQuota(it) => access::alter_quota(image, it),
     }
 }
 
@@ -302,6 +314,10 @@ pub enum ControlError {
     NoReassignmentInProgress(String),
     #[error("{0}")]
     InvalidFeatureUpdate(String),
+    #[error("{0} authorization failed at the controller")]
+    AuthorizationFailed(ResourceType),
+    #[error("the controller mutation quota is exceeded; retry after the throttle time")]
+    ThrottlingQuotaExceeded,
 }
 
 fn quoted(name: Option<&str>) -> String {

@@ -1,11 +1,13 @@
 //! `janus metadata diff`: what two clusters know differently, or one cluster at two times.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, RandomState};
 use std::path::PathBuf;
+use std::sync::LazyLock;
 
 use anyhow::Result;
 use clap::Args;
-use metadata::{ClusterImage, Record};
+use metadata::{ClientQuota, ClusterImage, Record, ResourceAcls, UserCredential};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -128,6 +130,9 @@ fn subject(record: &Record) -> (&'static str, String) {
         Record::Mode(_) => ("mode", String::new()),
         Record::LastBrokerEpoch(_) => ("last broker epoch", String::new()),
         Record::Copied(_) => ("copied", String::new()),
+        Record::Acls(it) => ("acls", it.pattern.to_string()),
+        Record::UserCredential(it) => ("credential", format!("{} {}", it.user, it.mechanism)),
+        Record::ClientQuota(it) => ("quota", it.entity.to_string()),
     }
 }
 
@@ -140,6 +145,16 @@ fn value(record: &Record) -> Value {
         | Record::TombstoneRemoved(_) => Value::Null,
         Record::Config(it) if it.values.is_empty() => Value::Null,
         Record::Config(it) => json!(it.values),
+        Record::Acls(it) if it.entries.is_empty() => Value::Null,
+        Record::Acls(it) => json!(it.entries),
+        Record::ClientQuota(it) if it.values.is_empty() => Value::Null,
+        Record::ClientQuota(it) => json!(it.values),
+        Record::UserCredential(it) => it.credential.as_ref().map_or(Value::Null, |credential| {
+            // A hash with a key of this process shows a change, and is useless for guessing the password.
+            static KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+            let keys = format!("[hidden {:016x}]", KEY.hash_one(credential.encode()));
+            json!({ "iterations": credential.iterations, "keys": keys })
+        }),
         record => match serde_json::to_value(record) {
             // The name of the variant says nothing that the subject does not.
             Ok(Value::Object(variant)) => {
@@ -183,6 +198,18 @@ fn known(image: &ClusterImage, record: &Record) -> Option<Record> {
         Record::Tombstone(metadata::Tombstone { sequence, .. })
         | Record::TombstoneRemoved(sequence) => {
             image.tombstones.get(sequence).map(|it| Record::Tombstone(**it))
+        }
+        Record::Acls(ResourceAcls { pattern, .. }) => {
+            let entries = image.acls.get(pattern).to_vec();
+            Some(Record::Acls(ResourceAcls { pattern: pattern.clone(), entries }))
+        }
+        Record::UserCredential(it) => {
+            let credential = image.credentials.get(&(it.user.clone(), it.mechanism)).cloned();
+            Some(Record::UserCredential(UserCredential { credential, ..it.clone() }))
+        }
+        Record::ClientQuota(ClientQuota { entity, .. }) => {
+            let values = (**image.quotas.get(entity)?).clone();
+            Some(Record::ClientQuota(ClientQuota { entity: entity.clone(), values }))
         }
         Record::Cluster(_) => None,
     }

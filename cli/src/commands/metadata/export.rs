@@ -62,9 +62,7 @@ impl MetadataExportCommand {
         };
         let text = render(&header, &known.image);
         let Some(path) = self.file else { return Ok(print(&text)?) };
-        // A reader finds the file as it was, or whole.
-        let draft = path.with_added_extension("new");
-        let written = fs::write(&draft, &text).and_then(|()| fs::rename(&draft, &path));
+        let written = config::private_file::write(&path, text.as_bytes());
         written.with_context(|| format!("write {}", path.display()))?;
         let (file, topics) = (path.display().to_string(), known.image.topics.len());
         let document = json!({ "file": file, "hash": header.hash, "topics": topics });

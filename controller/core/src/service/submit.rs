@@ -73,6 +73,7 @@ impl ControllerService {
         }
         Ok(SubmitReply {
             not_active: None,
+            throttle_time_ms: 0,
             epoch: Some(epoch::to_wire(epoch)),
             offset,
             outcomes: outcomes.into_iter().map(|it| brief(it, build.max_level)).collect(),

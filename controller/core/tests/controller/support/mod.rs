@@ -417,6 +417,7 @@ pub async fn submit(
         commands: commands.iter().map(|it| codec::encode_command(it).into()).collect(),
         principal: "User:test".into(),
         client: String::new(),
+        forwarded: None,
         build: Some(grpc::Build { id: "test".into(), max_level: LATEST.into() }),
     };
     Ok(client.submit(request).await?.into_inner())

@@ -1,0 +1,78 @@
+//! The client or broker at the other end of a connection.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock, OnceLock};
+
+use kafka::Str;
+use metadata::BrokerId;
+use security::Principal;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use crate::throttle::Throttle;
+
+/// Longer client ids are valid, and are truncated.
+const CLIENT_ID_BYTES_MAX: usize = 512;
+
+static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
+
+/// The state that the requests of one connection share.
+#[derive(Debug)]
+pub struct Caller {
+    /// The listener that accepted the connection. Responses name endpoints of the same one.
+    pub listener: Arc<str>,
+    pub address: SocketAddr,
+    /// Notified when a broker has sent its next request, which ends a long poll.
+    pub hurry: Notify,
+    pub(super) throttle: Throttle,
+    /// From the first request.
+    client_id: OnceLock<Str>,
+    principal: OnceLock<Principal>,
+    broker: OnceLock<BrokerId>,
+}
+
+impl Caller {
+    pub fn new(listener: Arc<str>, address: SocketAddr) -> Self {
+        Self {
+            listener,
+            address,
+            hurry: Notify::new(),
+            throttle: Throttle::default(),
+            client_id: OnceLock::new(),
+            principal: OnceLock::new(),
+            broker: OnceLock::new(),
+        }
+    }
+
+    /// Copies the client id of a request, because a slice would keep the whole frame in memory. Clients use one id for
+    /// all requests, so the first copy is reused.
+    pub(super) fn client_id(&self, sent: &str) -> Str {
+        let sent = &sent[..sent.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
+        let first = self.client_id.get_or_init(|| Str::from(sent));
+        if **first == *sent { first.clone() } else { Str::from(sent) }
+    }
+
+    pub fn principal(&self) -> &Principal {
+        self.principal.get().unwrap_or_else(|| &ANONYMOUS)
+    }
+
+    /// Returns false if the connection already has a different principal.
+    pub fn authenticate(&self, principal: Principal) -> bool {
+        *self.principal.get_or_init(|| principal.clone()) == principal
+    }
+
+    /// The broker that has authenticated with the cluster secret. ACLs and quotas do not apply to it.
+    pub fn broker(&self) -> Option<BrokerId> {
+        self.broker.get().copied()
+    }
+
+    /// Returns false if a broker has already authenticated on this connection.
+    pub fn authenticate_broker(&self, id: BrokerId) -> bool {
+        self.broker.set(id).is_ok()
+    }
+
+    /// Until when a quota keeps further requests from being dispatched.
+    pub fn muted_until(&self) -> Option<Instant> {
+        self.throttle.remaining().map(|remaining| Instant::now() + remaining)
+    }
+}

@@ -1,0 +1,74 @@
+//! The authorizer that a configuration asks for.
+
+use security::{Authorizer, InvalidPrincipal, Principal};
+
+use crate::Settings;
+use crate::loader::Loader;
+
+const CLASS: &str = "authorizer.class.name";
+const SUPER_USERS: &str = "super.users";
+const AUDIT_ONLY: &str = "janus.authorizer.audit.only";
+const SECRET: &str = "janus.cluster.secret.file";
+
+/// The value of `authorizer.class.name` that enables ACLs.
+pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+/// Its equivalent in Kafka's ZooKeeper mode.
+const ACL_AUTHORIZER: &str = "kafka.security.authorizer.AclAuthorizer";
+
+impl Settings {
+    /// `None` if ACLs are disabled.
+    pub fn authorizer(&self) -> Option<Authorizer> {
+        (!self.str(CLASS).trim().is_empty()).then(|| Authorizer {
+            super_users: self.super_users().flatten().collect(),
+            allow_if_no_acl: self.bool("allow.everyone.if.no.acl.found"),
+            audit_only: self.bool(AUDIT_ONLY),
+        })
+    }
+
+    fn super_users(&self) -> impl Iterator<Item = Result<Principal, InvalidPrincipal>> {
+        self.str(SUPER_USERS).split(';').map(str::trim).filter(|it| !it.is_empty()).map(str::parse)
+    }
+}
+
+impl Loader {
+    pub(crate) fn check_authorizer(&mut self) {
+        let enable = format!("set {CLASS}={STANDARD_AUTHORIZER}");
+        match self.settings.str(CLASS).trim() {
+            "" => {
+                for key in [SUPER_USERS, "allow.everyone.if.no.acl.found", AUDIT_ONLY] {
+                    if self.settings.is_set(key) {
+                        let place = self.settings.place(key);
+                        self.warn(
+                            &place,
+                            format!("{key} has no effect without an authorizer; {enable}"),
+                        );
+                    }
+                }
+                return;
+            }
+            STANDARD_AUTHORIZER | ACL_AUTHORIZER => {}
+            other => {
+                let reason = format!("{CLASS}: Janus cannot load the Java class {other}");
+                return self.fail_at(CLASS, reason, enable);
+            }
+        }
+        let invalid = self.settings.super_users().find_map(Result::err);
+        if let Some(error) = invalid {
+            self.fail_at(
+                SUPER_USERS,
+                format!("{SUPER_USERS}: {error}"),
+                "write User:alice;User:bob",
+            );
+        }
+        if self.settings.string(SECRET).is_none_or(str::is_empty) {
+            let reason = format!(
+                "{CLASS} requires a cluster secret: without one, any client can claim to be a broker and bypass the ACLs"
+            );
+            self.fail_at(CLASS, reason, format!("set {SECRET} on every server"));
+        }
+        if self.settings.bool(AUDIT_ONLY) {
+            let place = self.settings.place(AUDIT_ONLY);
+            self.warn(&place, format!("{AUDIT_ONLY} is set, so ACLs are not enforced"));
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! All ACLs of a cluster, indexed so that a lookup takes logarithmic time and allocates nothing.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+
+use crate::acl::{
+    AclBinding, AclEntry, AclFilter, PatternFilter, PatternType, ResourcePattern, ResourceType,
+    WILDCARD,
+};
+
+type ByName = OrdMap<Arc<str>, Arc<[AclEntry]>>;
+type Named<'a> = (&'a Arc<str>, &'a Arc<[AclEntry]>);
+
+/// A persistent map from resource patterns to their sorted entries. Cloning it is cheap.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Acls(OrdMap<(ResourceType, PatternType), ByName>);
+
+impl Acls {
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether `other` is an unmodified clone.
+    pub fn ptr_eq(&self, other: &Self) -> bool {
+        (self.is_empty() && other.is_empty()) || self.0.ptr_eq(&other.0)
+    }
+
+    pub fn get(&self, pattern: &ResourcePattern) -> &[AclEntry] {
+        let names = self.0.get(&(pattern.resource_type, pattern.pattern_type));
+        names.and_then(|it| it.get(&pattern.name)).map_or(&[], |entries| entries)
+    }
+
+    /// Replaces the entries of a pattern. An empty list removes it.
+    pub fn set(&mut self, pattern: &ResourcePattern, mut entries: Vec<AclEntry>) {
+        entries.sort();
+        entries.dedup();
+        let kind = (pattern.resource_type, pattern.pattern_type);
+        let names = self.0.entry(kind).or_default();
+        match entries.is_empty() {
+            true => names.remove(&pattern.name),
+            false => names.insert(pattern.name.clone(), entries.into()),
+        };
+        if names.is_empty() {
+            self.0.remove(&kind);
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (ResourcePattern, &[AclEntry])> {
+        self.0.iter().flat_map(|(kind, names)| {
+            names.iter().map(|(name, entries)| (pattern(*kind, name), &**entries))
+        })
+    }
+
+    /// The patterns that have other entries in `next`. The cost follows what changed.
+    pub fn changed(&self, next: &Self) -> Vec<ResourcePattern> {
+        let (mut changed, empty) = (Vec::new(), ByName::new());
+        let added = next.0.keys().filter(|kind| !self.0.contains_key(*kind));
+        for kind in self.0.keys().chain(added) {
+            let (before, after) =
+                (self.0.get(kind).unwrap_or(&empty), next.0.get(kind).unwrap_or(&empty));
+            for DiffItem::Add(name, _)
+            | DiffItem::Remove(name, _)
+            | DiffItem::Update { new: (name, _), .. } in before.diff(after)
+            {
+                changed.push(pattern(*kind, name));
+            }
+        }
+        changed
+    }
+
+    /// The ACLs that match a filter. Those of one pattern are adjacent.
+    pub fn find(&self, filter: &AclFilter) -> Vec<AclBinding> {
+        let mut found = Vec::new();
+        for (&kind, names) in &self.0 {
+            if filter.resource_type.is_some_and(|it| it != kind.0)
+                || matches!(filter.pattern_type, PatternFilter::Only(it) if it != kind.1)
+            {
+                continue;
+            }
+            let add = |(name, entries): Named<'_>| {
+                for entry in entries.iter().filter(|it| filter.matches_entry(it)) {
+                    found.push(AclBinding { pattern: pattern(kind, name), entry: entry.clone() });
+                }
+            };
+            match (filter.name.as_deref(), filter.pattern_type, kind.1) {
+                (None, ..) => names.iter().for_each(add),
+                (Some(name), PatternFilter::Match, PatternType::Literal) => {
+                    literals(names, name).for_each(add)
+                }
+                (Some(name), PatternFilter::Match, PatternType::Prefixed) => {
+                    prefixes(names, name).for_each(add)
+                }
+                (Some(name), ..) => names.get_key_value(name).into_iter().for_each(add),
+            }
+        }
+        found
+    }
+
+    /// The patterns that apply to a resource: their type, name and entries.
+    pub(crate) fn covering<'a>(
+        &'a self,
+        resource_type: ResourceType,
+        name: &'a str,
+    ) -> impl Iterator<Item = (PatternType, Named<'a>)> {
+        let of = |pattern_type| self.0.get(&(resource_type, pattern_type)).into_iter();
+        let literal = of(PatternType::Literal).flat_map(move |names| literals(names, name));
+        let prefixed = of(PatternType::Prefixed).flat_map(move |names| prefixes(names, name));
+        literal
+            .map(|it| (PatternType::Literal, it))
+            .chain(prefixed.map(|it| (PatternType::Prefixed, it)))
+    }
+}
+
+fn pattern(
+    (resource_type, pattern_type): (ResourceType, PatternType),
+    name: &Arc<str>,
+) -> ResourcePattern {
+    ResourcePattern { resource_type, pattern_type, name: name.clone() }
+}
+
+fn literals<'a>(names: &'a ByName, name: &str) -> impl Iterator<Item = Named<'a>> {
+    let wildcard = names.get_key_value(WILDCARD).filter(|_| name != WILDCARD);
+    names.get_key_value(name).into_iter().chain(wildcard)
+}
+
+/// The keys that are prefixes of `name`, longest first. If the closest key below `name` is not one, then every
+/// remaining one is a prefix of what the two have in common.
+fn prefixes<'a>(names: &'a ByName, name: &'a str) -> impl Iterator<Item = Named<'a>> {
+    let mut bound = Some(name.len());
+    std::iter::from_fn(move || {
+        loop {
+            let (key, entries) = names.get_prev(&name[..name.floor_char_boundary(bound?)])?;
+            let common = key.bytes().zip(name.bytes()).take_while(|(a, b)| a == b).count();
+            if common == key.len() {
+                bound = common.checked_sub(1);
+                return Some((key, entries));
+            }
+            bound = Some(common);
+        }
+    })
+}

@@ -1,0 +1,127 @@
+//! Token buckets that can go into debt: work is admitted first, and the client then waits until it is paid for.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+/// Clients choose their ids, so further keys share one bucket.
+const BUCKETS_MAX: usize = 100_000;
+const EVICTION_INTERVAL: Duration = Duration::from_secs(10);
+/// The longest throttle time that the protocol can carry.
+const DEBT_MAX: Duration = Duration::from_millis(i32::MAX as u64);
+
+#[derive(Clone, Copy, Debug)]
+pub struct Limit {
+    pub per_second: f64,
+    /// An idle client saves up tokens for at most this time.
+    pub burst: Duration,
+    /// Debt that would take longer to repay is dropped.
+    pub debt_max: Duration,
+}
+
+impl Limit {
+    pub const fn new(per_second: f64, burst: Duration) -> Self {
+        // Kafka's znodes may contain a rate of 0, and the arithmetic needs a finite, positive one.
+        Self { per_second: per_second.clamp(1e-6, 1e18), burst, debt_max: DEBT_MAX }
+    }
+
+    /// The tokens in a full bucket.
+    pub fn capacity(&self) -> f64 {
+        self.per_second * self.burst.as_secs_f64()
+    }
+}
+
+#[derive(Debug)]
+struct Bucket {
+    limit: Limit,
+    /// The tokens that are missing from a full bucket.
+    used: f64,
+    updated: Duration,
+}
+
+impl Bucket {
+    fn refill(&mut self, now: Duration) {
+        let elapsed = now.saturating_sub(self.updated);
+        self.used = (self.used - elapsed.as_secs_f64() * self.limit.per_second).max(0.0);
+        self.updated += elapsed;
+    }
+
+    /// Returns the time until the debt is repaid.
+    fn charge(&mut self, amount: f64) -> Duration {
+        let Limit { per_second, burst, debt_max } = self.limit;
+        self.used = (self.used + amount).min(per_second * (burst + debt_max).as_secs_f64());
+        Duration::from_secs_f64(self.used / per_second).saturating_sub(burst)
+    }
+}
+
+/// One bucket per key. `now` is always the reading of one monotonic clock.
+#[derive(Debug)]
+pub struct TokenBuckets<K>(Mutex<State<K>>);
+
+#[derive(Debug)]
+struct State<K> {
+    buckets: BTreeMap<K, Bucket>,
+    overflow: Option<Bucket>,
+    next_eviction: Duration,
+}
+
+impl<K> Default for TokenBuckets<K> {
+    fn default() -> Self {
+        Self(Mutex::new(State {
+            buckets: BTreeMap::new(),
+            overflow: None,
+            next_eviction: Duration::ZERO,
+        }))
+    }
+}
+
+impl<K: Ord + Clone> TokenBuckets<K> {
+    /// Takes tokens and returns the throttle time.
+    pub fn charge(&self, key: &K, limit: Limit, amount: f64, now: Duration) -> Duration {
+        self.update(key, limit, now, |bucket| bucket.charge(amount))
+    }
+
+    /// Takes tokens unless the bucket is in debt. The error is the throttle time.
+    pub fn try_charge(
+        &self,
+        key: &K,
+        limit: Limit,
+        amount: f64,
+        now: Duration,
+    ) -> Result<(), Duration> {
+        self.update(key, limit, now, |bucket| match bucket.charge(0.0) {
+            Duration::ZERO => {
+                bucket.charge(amount);
+                Ok(())
+            }
+            debt => Err(debt),
+        })
+    }
+
+    fn update<T>(
+        &self,
+        key: &K,
+        limit: Limit,
+        now: Duration,
+        update: impl FnOnce(&mut Bucket) -> T,
+    ) -> T {
+        let state = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if now >= state.next_eviction {
+            state.next_eviction = now + EVICTION_INTERVAL;
+            state.buckets.retain(|_, bucket| {
+                bucket.refill(now);
+                bucket.used > 0.0
+            });
+        }
+        let full = Bucket { limit, used: 0.0, updated: now };
+        let bucket = match state.buckets.len() < BUCKETS_MAX || state.buckets.contains_key(key) {
+            true => state.buckets.entry(key.clone()).or_insert(full),
+            false => state.overflow.get_or_insert(full),
+        };
+        bucket.refill(now);
+        // What was within a higher quota does not become debt under a lower one.
+        bucket.used *= (limit.per_second / bucket.limit.per_second).min(1.0);
+        bucket.limit = limit;
+        update(bucket)
+    }
+}
