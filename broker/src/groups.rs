@@ -23,16 +23,13 @@ pub struct Groups {
 impl Groups {
     /// `damaged` hears of partitions whose logs cannot be read here.
     pub fn new(config: Config, images: Images, damaged: mpsc::Sender<Arc<Partition>>) -> Self {
-        Self { images: images.clone(), runtime: Runtime::new(config, images, damaged) }
+        let calls = Arc::new(|call: std::convert::Infallible| match call {});
+        Self { images: images.clone(), runtime: Runtime::new(config, images, damaged, calls) }
     }
 
-    /// Follows the leadership of the offsets topic's partitions. Runs until the broker stops.
-    pub async fn run(self: Arc<Self>, mut changes: mpsc::UnboundedReceiver<LeadershipChange>) {
-        while let Some(change) = changes.recv().await {
-            if &*change.id.topic == OFFSETS_TOPIC {
-                self.runtime.follow(change);
-            }
-        }
+    /// Loads or unloads the shard of a partition of the offsets topic.
+    pub fn follow(&self, change: LeadershipChange) {
+        self.runtime.follow(change);
     }
 
     /// Asks the coordinator of a group.
@@ -63,6 +60,11 @@ impl Groups {
     /// The number of partitions of the offsets topic, once it exists.
     pub fn partitions(&self) -> Option<i32> {
         self.images.load().topics.get(OFFSETS_TOPIC).map(|it| it.partitions)
+    }
+
+    /// Topics, configurations or feature levels have changed in the newest image.
+    pub fn metadata_changed(&self) {
+        self.runtime.metadata_changed();
     }
 
     /// The newest image lacks topics that the one before had: their offsets go too.

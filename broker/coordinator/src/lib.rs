@@ -1,64 +1,112 @@
 //! The interface between the broker and its coordinators. A coordinator is a state machine whose state is
-//! stored in an internal topic, such as consumer groups in `__consumer_offsets`.
+//! stored in an internal topic: consumer groups in `__consumer_offsets`, transactions in `__transaction_state`.
 //!
 //! Each partition of that topic has one [`Shard`], on the broker that leads the partition. The broker replays
-//! the partition's log into the shard. Then it tells the shard of requests, finished writes, time and deleted
-//! topics, and carries out the [`Effects`] that the shard returns. So a shard has no clock, no socket, no disk
+//! the partition's log into the shard. Then it passes in requests, finished writes and calls, time and metadata
+//! changes, and carries out the [`Effects`] that the shard returns. So a shard has no clock, no socket, no disk
 //! and no lock, and the same code runs all kinds of coordinators.
 
+mod cluster;
+mod effects;
+
 use bytes::Bytes;
-use uuid::Uuid;
+
+pub use cluster::{Cluster, FixedCluster, Topic};
+pub use effects::{Batch, Effects, Marker, Record, ReplyToken, Write, WriteError, WriteId};
 
 /// One partition's share of a coordinator.
 pub trait Shard: Sized + Send + 'static {
     /// The same for all shards of a broker.
     type Config: Clone + Send + Sync + 'static;
-    /// What a shard is asked.
     type Request: Clone + Send + 'static;
-    /// What it answers.
     type Reply: Send + 'static;
+    /// Work that the broker does for the shard, because it needs the network or takes long.
+    type Call: Send + 'static;
+    /// The result of a call. It says which call it belongs to.
+    type Outcome: Send + 'static;
+    /// Why a record cannot be decoded.
+    type ReplayError: std::error::Error;
+
+    /// Whether the shard may serve only after its whole log is decoded and replicated. Otherwise it skips
+    /// unreadable records that no replica can supply, and waits only briefly for replication.
+    const STRICT_LOAD: bool = false;
 
     /// An empty shard; [`Shard::replay`] fills it.
     fn new(config: Self::Config) -> Self;
 
-    /// Takes the next record of the log. An error says that this one is unreadable; replaying goes on.
-    fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), String>;
+    /// Takes the next record of the log.
+    fn replay(&mut self, record: Replayed<'_>) -> Result<(), Self::ReplayError>;
+
+    /// Takes the next transaction marker of the log, in order with the records.
+    fn replay_marker(&mut self, _producer_id: i64, _commit: bool) {}
 
     /// The whole log is replayed, and counts as replicated. The methods below are called only after this.
-    fn loaded(&mut self, moment: &Moment<'_>) -> Effects<Self::Reply>;
+    fn loaded(&mut self, moment: &Moment<'_>) -> EffectsOf<Self>;
 
-    /// Serves a request. Its answer is among the effects of this call or of a later one; every token
-    /// is answered exactly once, at the latest by [`Shard::unload`].
+    /// Serves a request. Its reply is among the effects of this call or of a later one; every token
+    /// gets exactly one reply, at the latest from [`Shard::unload`].
     fn handle(
         &mut self,
         token: ReplyToken,
         request: Self::Request,
         moment: &Moment<'_>,
-    ) -> Effects<Self::Reply>;
+    ) -> EffectsOf<Self>;
 
-    /// A [`Write`] is replicated, or has failed. Outcomes come in the order of the writes.
+    /// A [`Write`] is replicated, or has failed. Results come in the order of the writes. A failed write is not
+    /// in the log, unless the leadership is lost, in which case all later writes fail too.
     fn written(
         &mut self,
         id: WriteId,
         result: Result<(), WriteError>,
         moment: &Moment<'_>,
-    ) -> Effects<Self::Reply>;
+    ) -> EffectsOf<Self>;
+
+    /// A call has finished. Calls finish in any order, and are cancelled when the shard is unloaded.
+    fn called(&mut self, outcome: Self::Outcome, moment: &Moment<'_>) -> EffectsOf<Self>;
 
     /// Fires what is due. Called at [`Shard::next_timer_ms`], or later.
-    fn tick(&mut self, moment: &Moment<'_>) -> Effects<Self::Reply>;
+    fn tick(&mut self, moment: &Moment<'_>) -> EffectsOf<Self>;
 
     /// When [`Shard::tick`] has something to do next, as [`Moment::monotonic_ms`] counts.
     fn next_timer_ms(&self) -> Option<i64>;
 
     /// Topics were deleted since the last call, or since the log was replayed: those whose ids
-    /// [`Moment::topic_id`] does not know any more.
-    fn topics_deleted(&mut self, moment: &Moment<'_>) -> Effects<Self::Reply>;
+    /// [`Moment::cluster`] does not know any more.
+    fn topics_deleted(&mut self, _moment: &Moment<'_>) -> EffectsOf<Self> {
+        Effects::default()
+    }
 
-    /// Another broker leads the partition: answers all requests that wait.
+    /// Topics, partition counts, configurations or feature levels may have changed. Changes are coalesced.
+    fn metadata_changed(&mut self, _moment: &Moment<'_>) -> EffectsOf<Self> {
+        Effects::default()
+    }
+
+    /// Another broker leads the partition: replies to all requests that wait.
     fn unload(self) -> Vec<(ReplyToken, Self::Reply)>;
 
-    /// The answer to a request that no shard serves.
+    /// The reply to a request that no shard serves.
     fn refuse(request: &Self::Request, refusal: Refusal) -> Self::Reply;
+}
+
+/// The effects of one step of the shard `S`.
+pub type EffectsOf<S> = Effects<<S as Shard>::Reply, <S as Shard>::Call>;
+
+/// A record of the log.
+#[derive(Clone, Copy, Debug)]
+pub struct Replayed<'a> {
+    pub offset: i64,
+    /// The producer whose transaction contains the record; `None` outside a transaction.
+    pub producer_id: Option<i64>,
+    pub key: &'a Bytes,
+    /// `None` is a tombstone.
+    pub value: Option<&'a Bytes>,
+}
+
+impl<'a> Replayed<'a> {
+    /// A record outside a transaction.
+    pub fn plain(offset: i64, key: &'a Bytes, value: Option<&'a Bytes>) -> Self {
+        Self { offset, producer_id: None, key, value }
+    }
 }
 
 /// What a shard is told of the world with every step.
@@ -69,66 +117,9 @@ pub struct Moment<'a> {
     /// Since 1970: for times that are written into records, or compared with those. An administrator may set
     /// this clock to anything.
     pub wall_ms: i64,
-    /// The id of the topic that has a name now; `None`: there is no such topic.
-    pub topic_id: &'a dyn Fn(&str) -> Option<Uuid>,
-}
-
-/// Names a request until it is answered. The caller chooses it, and never uses it again.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ReplyToken(pub u64);
-
-/// Names a write until its outcome is known. The shard chooses it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct WriteId(pub u64);
-
-/// What a step wants done.
-#[derive(Debug, PartialEq)]
-pub struct Effects<R> {
-    /// Answers to send.
-    pub replies: Vec<(ReplyToken, R)>,
-    /// Records to append, in this order.
-    pub writes: Vec<Write>,
-}
-
-impl<R> Default for Effects<R> {
-    fn default() -> Self {
-        Self { replies: Vec::new(), writes: Vec::new() }
-    }
-}
-
-/// Records to append to the shard's partition, all or none.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Write {
-    /// Told to [`Shard::written`].
-    pub id: WriteId,
-    /// The records, in order. Never empty.
-    pub records: Vec<Record>,
-}
-
-/// A record of the internal topic.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Record {
-    /// What it is about.
-    pub key: Bytes,
-    /// What it says; absent to delete.
-    pub value: Option<Bytes>,
-}
-
-/// Why a write did not happen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum WriteError {
-    /// Too few replicas, or no such partition: clients retry.
-    #[error("the write was rejected: not enough in-sync replicas")]
-    NotEnoughReplicas,
-    /// The broker no longer leads the partition, or its disk failed: clients look elsewhere.
-    #[error("this broker is no longer the leader of the partition")]
-    NotLeader,
-    /// The batch exceeds `max.message.bytes` of the internal topic.
-    #[error("the write exceeds the maximum batch size of the topic")]
-    TooLarge,
-    /// Anything else.
-    #[error("the write failed")]
-    Failed,
+    /// The leader epoch of the shard's partition, which Kafka calls the coordinator epoch.
+    pub leader_epoch: i32,
+    pub cluster: &'a dyn Cluster,
 }
 
 /// Why a request does not reach a shard.

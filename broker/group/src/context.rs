@@ -107,7 +107,7 @@ impl Context {
         self.last_write_id = id;
         self.schedule(Timer::Write(id), self.config.offsets_commit_timeout_ms);
         self.writes.insert(id, in_flight);
-        self.effects.writes.push(Write { id, records });
+        self.effects.writes.push(Write { id, batch: ::coordinator::Batch::Plain, records });
         id
     }
 

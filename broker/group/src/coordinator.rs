@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ::coordinator::Refusal;
-use bytes::Bytes;
+use ::coordinator::{Refusal, Replayed};
 use tracing::warn;
 
 use crate::admission;
@@ -43,6 +42,9 @@ impl Shard for Coordinator {
     type Config = Config;
     type Request = Request;
     type Reply = Reply;
+    type Call = std::convert::Infallible;
+    type Outcome = std::convert::Infallible;
+    type ReplayError = records::RecordError;
 
     fn new(config: Config) -> Self {
         let (groups, offsets) = (BTreeMap::new(), Offsets::new());
@@ -50,8 +52,8 @@ impl Shard for Coordinator {
     }
 
     /// Records of other kinds of groups (KIP-848 and later) are skipped.
-    fn replay(&mut self, key: &Bytes, value: Option<&Bytes>) -> Result<(), String> {
-        let entry = records::decode(key, value).map_err(|error| error.to_string())?;
+    fn replay(&mut self, record: Replayed<'_>) -> Result<(), Self::ReplayError> {
+        let entry = records::decode(record.key, record.value)?;
         if let Some(entry) = entry {
             self.restore(entry);
         }
@@ -126,6 +128,10 @@ impl Shard for Coordinator {
         }
         self.settle(write, result.map_err(|error| Unwritten::Refused(error.into())));
         self.context.take_effects()
+    }
+
+    fn called(&mut self, outcome: Self::Outcome, _: &Moment<'_>) -> Effects {
+        match outcome {}
     }
 
     fn tick(&mut self, moment: &Moment<'_>) -> Effects {

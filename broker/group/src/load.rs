@@ -55,7 +55,7 @@ impl Coordinator {
         }
         let interval_ms = context.config.offsets_retention_check_interval_ms;
         context.schedule(Timer::OffsetExpiry, interval_ms);
-        offsets.assign_topic_ids(moment.topic_id);
+        offsets.assign_topic_ids(&|name| moment.cluster.topic(name).map(|it| it.id));
         self.forget_topics(moment);
     }
 }

@@ -40,8 +40,10 @@ impl Coordinator {
         for topic in &commit.topics {
             // It may have been deleted since the request came in, and created again: this offset
             // must not replace one of the new topic.
-            let is_there =
-                (moment.topic_id)(&topic.topic).is_some_and(|id| is_same_topic(id, topic.topic_id));
+            let is_there = moment
+                .cluster
+                .topic(&topic.topic)
+                .is_some_and(|it| is_same_topic(it.id, topic.topic_id));
             results.push(topic.map(|partition| {
                 let result = match is_there && partition.exists {
                     true => self.check_metadata(partition),
@@ -311,7 +313,7 @@ impl Coordinator {
         let group_ids: Vec<Name> = self.offsets.group_ids().cloned().collect();
         for group_id in group_ids {
             let is_gone = |topic: &Name, offset: &CommittedOffset| {
-                !(moment.topic_id)(topic).is_some_and(|id| is_same_topic(id, offset.topic_id))
+                !moment.cluster.topic(topic).is_some_and(|it| is_same_topic(it.id, offset.topic_id))
             };
             let latest = self.offsets.latest_of(&group_id);
             let gone = latest.iter().filter(|((topic, _), offset)| is_gone(topic, offset));

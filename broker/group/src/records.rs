@@ -23,7 +23,7 @@ const GROUP_VALUE_VERSION: i16 = 3;
 
 /// Why a record cannot be replayed: it is damaged, or was written by something newer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum RecordError {
+pub enum RecordError {
     /// The key.
     #[error("cannot decode the key of a __consumer_offsets record: {0}")]
     Key(DecodeError),

@@ -221,7 +221,7 @@ impl From<WriteError> for GroupError {
         match error {
             WriteError::NotEnoughReplicas => Self::CoordinatorNotAvailable,
             WriteError::NotLeader => Self::NotCoordinator,
-            WriteError::TooLarge | WriteError::Failed => Self::UnknownServerError,
+            _ => Self::UnknownServerError,
         }
     }
 }

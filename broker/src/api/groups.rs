@@ -1,23 +1,12 @@
 //! The APIs of classic consumer groups: translated to and from the pure core, asked of its shards.
 
-use std::time::Duration;
-
 use ::metadata::{ClusterImage, Uuid};
 use group::reply::FetchedOffset;
 use group::{GroupError, Name, Reply, Request, TopicPartitions, wire};
-use kafka::messages::find_coordinator::Coordinator;
+use kafka::ErrorCode;
 use kafka::messages::*;
-use kafka::{ErrorCode, Str};
 
 use super::Context;
-use super::lookup::endpoint_of;
-use super::topics_on_demand::create_topics_on_demand;
-use crate::groups::{OFFSETS_TOPIC, coordinator_of};
-
-const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// FindCoordinator's key types.
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
 
 /// Answers of another kind than the question would be a defect of the core.
 macro_rules! expect {
@@ -27,71 +16,6 @@ macro_rules! expect {
             other => unreachable!("{other:?} answers another request"),
         }
     };
-}
-
-pub(super) async fn find_coordinator(
-    context: Context,
-    request: FindCoordinatorRequest,
-) -> FindCoordinatorResponse {
-    // Before version 4 one key is asked for, outside the list.
-    let single = context.version < 4;
-    let keys = if single { vec![request.key] } else { request.coordinator_keys };
-    if request.key_type == GROUP {
-        create_offsets_topic(&context).await;
-    }
-    let image = context.broker.membership.images.settled().await;
-    let mut coordinators: Vec<Coordinator> =
-        keys.into_iter().map(|key| find_one(&context, &image, request.key_type, key)).collect();
-    if !single {
-        return FindCoordinatorResponse { coordinators, ..Default::default() };
-    }
-    let one = coordinators.pop().unwrap_or_default();
-    FindCoordinatorResponse {
-        error_code: one.error_code,
-        error_message: one.error_message,
-        node_id: one.node_id,
-        host: one.host,
-        port: one.port,
-        ..Default::default()
-    }
-}
-
-fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> Coordinator {
-    let refuse = |code: ErrorCode| Coordinator {
-        key: key.clone(),
-        node_id: -1,
-        port: -1,
-        error_code: code.code(),
-        error_message: Some(Str::from_static(code.message())),
-        ..Default::default()
-    };
-    let coordinator = match key_type {
-        GROUP => coordinator_of(image, &key),
-        // This broker says no when it is asked for a producer id (`init_producer_id`): clients stop at
-        // once then, and some would ask for a coordinator again and again.
-        TRANSACTION => Some(context.broker.options.id),
-        _ => return refuse(ErrorCode::InvalidRequest),
-    };
-    let endpoint = coordinator.and_then(|id| endpoint_of(image, id, &context.caller.listener));
-    match endpoint {
-        Some((broker, host, port)) => Coordinator {
-            key,
-            node_id: broker.id,
-            host: Str::from(host),
-            port: i32::from(port),
-            ..Default::default()
-        },
-        None => refuse(ErrorCode::CoordinatorNotAvailable),
-    }
-}
-
-async fn create_offsets_topic(context: &Context) {
-    if !context.broker.image().topics.contains_key(OFFSETS_TOPIC) {
-        let names = [Str::from_static(OFFSETS_TOPIC)];
-        for (name, code) in create_topics_on_demand(context, &names, CREATE_TIMEOUT).await {
-            tracing::warn!("cannot create topic {name}: {}", code.name());
-        }
-    }
 }
 
 pub(super) async fn join_group(context: Context, request: JoinGroupRequest) -> JoinGroupResponse {

@@ -29,6 +29,7 @@ mod describe_producers;
 mod describe_quorum;
 mod elect_leaders;
 mod fetch;
+mod find_coordinator;
 mod forward;
 mod groups;
 mod init_producer_id;
@@ -123,7 +124,7 @@ impl Asked {
             ApiKey::Metadata => self.answer(metadata::metadata),
             ApiKey::OffsetCommit => self.answer(groups::offset_commit),
             ApiKey::OffsetFetch => self.answer(groups::offset_fetch),
-            ApiKey::FindCoordinator => self.answer(groups::find_coordinator),
+            ApiKey::FindCoordinator => self.answer(find_coordinator::find_coordinator),
             ApiKey::JoinGroup => self.answer(groups::join_group),
             ApiKey::Heartbeat => self.answer(groups::heartbeat),
             ApiKey::LeaveGroup => self.answer(groups::leave_group),

@@ -1,17 +1,18 @@
 //! Replays a partition's log into a new shard.
 //!
 //! A replay that fails is tried again after a pause, for as long as this broker leads. Clients are told
-//! meanwhile that the coordinator is loading. A damaged log is reported, so that another replica takes over. Where
-//! there is none, what cannot be read is passed over: groups had better go on with what is left.
+//! meanwhile that the coordinator is loading. A corrupt log is reported, so that another replica takes over. If
+//! there is none, unreadable records are skipped, unless the shard requires a [strict load](Shard::STRICT_LOAD).
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator::Shard;
+use coordinator::{Replayed, Shard};
 use metadata::ClusterImage;
+use mutants::Mutant;
 use partition_log::{Read, ReadError};
-use records::{RecordIter, batches};
+use records::{BatchError, BatchHeader, ControlRecord, RecordIter, batches};
 use tokio::sync::{Semaphore, mpsc};
 
 use crate::clock::monotonic_ms;
@@ -21,8 +22,8 @@ use crate::replica::{Fetch, Partition, Reader, ReplicaError};
 
 const READ_BYTES: usize = 4 << 20;
 /// How long a loaded shard waits until all that it loaded is replicated: before that, another failure could
-/// take back what clients were told. Afterwards it serves all the same. With too few replicas in sync nothing
-/// can be written, but everything can be read.
+/// take back what clients were told. Afterwards it serves anyway, unless it loads strictly. With too few
+/// replicas in sync nothing can be written, but everything can be read.
 const REPLICATION_WAIT: Duration = Duration::from_secs(2);
 /// Before a log that could not be read is tried again; doubled each time.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -55,13 +56,12 @@ impl<S: Shard> Loader<S> {
         loop {
             let started_ms = monotonic_ms();
             // What cannot be read for so long is lost.
-            let pass_over = pause > PASS_OVER_AFTER && partition.leads_alone();
+            let pass_over = !S::STRICT_LOAD && pause > PASS_OVER_AFTER && partition.leads_alone();
             match self.replay(partition, leader_epoch, pass_over).await {
                 Ok((shard, end_offset)) => {
                     let took_ms = monotonic_ms() - started_ms;
                     tracing::debug!("{}: replayed to {end_offset} in {took_ms} ms", partition.id);
-                    let replicated = partition.wait_for_high_watermark(end_offset);
-                    tokio::time::timeout(REPLICATION_WAIT, replicated).await.ok();
+                    Self::wait_for_replication(partition, leader_epoch, end_offset).await;
                     self.wait_for_image(partition, leader_epoch).await;
                     return shard;
                 }
@@ -113,7 +113,10 @@ impl<S: Shard> Loader<S> {
                     let next;
                     (shard, next) =
                         fed.await.map_err(|error| ReplicaError::Storage(error.to_string()))?;
-                    next.map_err(|error| partition.unreadable(at, &error))
+                    next.map_err(|error| match error {
+                        FeedError::Read(error) => partition.unreadable(at, &error),
+                        error => ReplicaError::Corrupt(error.to_string()),
+                    })
                 }
             };
             let next = next.and_then(|next| {
@@ -144,6 +147,19 @@ impl<S: Shard> Loader<S> {
         Ok((shard, at))
     }
 
+    async fn wait_for_replication(partition: &Partition, leader_epoch: i32, end_offset: i64) {
+        let replicated = partition.wait_for_high_watermark(end_offset);
+        if !S::STRICT_LOAD {
+            tokio::time::timeout(REPLICATION_WAIT, replicated).await.ok();
+        } else if !mutants::active(Mutant::ServeUnreplicatedLoad) {
+            replicated.await;
+            // The wait also ends with the leadership. The records may then be truncated, and the load is cancelled.
+            if partition.with_leader_log(leader_epoch, |_, _| ()).is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
     /// Waits for the image that made this broker the leader. Every topic that a record names was known to an
     /// earlier leader, and so to this image or an earlier one: a topic that it lacks was deleted.
     async fn wait_for_image(&self, partition: &Partition, leader_epoch: i32) {
@@ -158,41 +174,66 @@ impl<S: Shard> Loader<S> {
     }
 }
 
+/// Undecodable data with a valid checksum was written like that, and is the same on every replica.
+#[derive(Debug, thiserror::Error)]
+enum FeedError {
+    #[error(transparent)]
+    Read(#[from] ReadError),
+    #[error("cannot decode the batch at offset {0}: {1}")]
+    Batch(i64, BatchError),
+    #[error("offset {0}: {1}")]
+    Record(i64, String),
+}
+
 /// Replays what was read, and returns the offset that follows; `None`: there was nothing.
 fn feed<S: Shard>(
     shard: &mut S,
     read: Read,
     name: &impl std::fmt::Display,
-) -> Result<Option<i64>, ReadError> {
+) -> Result<Option<i64>, FeedError> {
     let mut next = None;
     for chunk in read.execute()? {
         for batch in batches(&chunk) {
             // A damaged batch, or one that was cut off. The next read begins with it, and finds out.
             let Ok((range, header)) = batch else { return Ok(next) };
             next = Some(header.next_offset());
-            if !header.is_control() {
-                feed_batch(shard, chunk.slice(range), name);
-            }
+            let fed = feed_batch(shard, &header, &chunk.slice(range), name);
+            fed.or_else(|error| skip::<S>(error, name))?;
         }
     }
     Ok(next)
 }
 
-/// Skips a batch that cannot be understood. Its checksum is right, so it was written like that, and is the same
-/// on every replica.
-fn feed_batch<S: Shard>(shard: &mut S, batch: Bytes, name: &impl std::fmt::Display) {
-    let records = match RecordIter::new(&batch, DECOMPRESSED_BYTES) {
-        Ok(records) => records,
-        Err(error) => return tracing::error!("{name}: skipping a corrupt batch: {error}"),
-    };
-    for record in records {
-        let record = match record {
-            Ok(record) => record,
-            Err(error) => return tracing::error!("{name}: skipping a corrupt batch: {error}"),
-        };
-        let Some(key) = &record.key else { continue };
-        if let Err(error) = shard.replay(key, record.value.as_ref()) {
-            tracing::warn!("{name}, offset {}: {error}", record.offset);
+fn feed_batch<S: Shard>(
+    shard: &mut S,
+    header: &BatchHeader,
+    batch: &Bytes,
+    name: &impl std::fmt::Display,
+) -> Result<(), FeedError> {
+    let corrupt = |error| FeedError::Batch(header.base_offset, error);
+    let producer_id = header.is_transactional().then_some(header.producer_id);
+    for record in RecordIter::new(batch, DECOMPRESSED_BYTES).map_err(corrupt)? {
+        let record = record.map_err(corrupt)?;
+        if header.is_control() {
+            match ControlRecord::parse(&record).map_err(corrupt)? {
+                ControlRecord::Commit { .. } => shard.replay_marker(header.producer_id, true),
+                ControlRecord::Abort { .. } => shard.replay_marker(header.producer_id, false),
+                ControlRecord::Other(_) => {}
+            }
+        } else if let Some(key) = &record.key {
+            let (offset, value) = (record.offset, record.value.as_ref());
+            if let Err(error) = shard.replay(Replayed { offset, producer_id, key, value }) {
+                skip::<S>(FeedError::Record(offset, error.to_string()), name)?;
+            }
         }
     }
+    Ok(())
+}
+
+fn skip<S: Shard>(error: FeedError, name: &impl std::fmt::Display) -> Result<(), FeedError> {
+    if S::STRICT_LOAD {
+        return Err(error);
+    }
+    tracing::warn!("{name}: {error}; skipping it");
+    Ok(())
 }

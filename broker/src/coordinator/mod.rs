@@ -5,21 +5,21 @@
 //!  leadership ---> load (replay the log, away from the threads that serve clients; again if it fails)
 //!                    |
 //!  requests -----> serve: one event at a time, in order ----> writes ---> the partition's log
-//!  deleted topics -->|                                                         |
-//!  timers ---------->|<------------------ replicated or not -------------------+
+//!  metadata -------->|<------------------ replicated or not -------------------+
+//!  timers ---------->|<--> calls (other brokers, the controller, other threads)
 //! ```
-//!
-//! Consumer groups are the only coordinator so far. Another one needs only its own `Shard`.
 
+mod cluster;
 mod load;
 mod serve;
 #[cfg(test)]
 mod tests;
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 
 use coordinator::{Refusal, Shard};
+use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::control::Images;
@@ -28,31 +28,43 @@ use crate::replica::{LeadershipChange, Partition};
 use load::Loader;
 use serve::Serving;
 
+/// Starts a call of a shard. Dropping the future cancels it.
+pub type Calls<S> =
+    Arc<dyn Fn(<S as Shard>::Call) -> BoxFuture<'static, <S as Shard>::Outcome> + Send + Sync>;
+
 /// The shards that this broker leads, and the way to ask them.
 pub struct Runtime<S: Shard> {
     loader: Loader<S>,
-    topics_deleted: watch::Sender<()>,
-    shards: RwLock<HashMap<i32, Handle<S>>>,
+    calls: Calls<S>,
+    /// Signals every change of the metadata, and counts those that delete topics.
+    metadata: watch::Sender<u64>,
+    shards: RwLock<BTreeMap<i32, Handle<S>>>,
 }
 
 struct Handle<S: Shard> {
     leader_epoch: i32,
-    sender: mpsc::Sender<Asked<S>>,
+    sender: mpsc::Sender<Message<S>>,
 }
 
-/// A request, and where to send its answer.
-struct Asked<S: Shard> {
-    request: S::Request,
-    reply: oneshot::Sender<S::Reply>,
+enum Message<S: Shard> {
+    Request(S::Request, oneshot::Sender<S::Reply>),
+    /// Dropped if the shard is still loading.
+    Inspect(Box<dyn FnOnce(&S) + Send>),
 }
 
 impl<S: Shard> Runtime<S> {
     /// `damaged` hears of partitions whose logs cannot be read here, so that another replica leads.
-    pub fn new(config: S::Config, images: Images, damaged: mpsc::Sender<Arc<Partition>>) -> Self {
+    pub fn new(
+        config: S::Config,
+        images: Images,
+        damaged: mpsc::Sender<Arc<Partition>>,
+        calls: Calls<S>,
+    ) -> Self {
         let loads = Arc::new(Semaphore::new(COORDINATOR_LOADS));
         Self {
             loader: Loader { config, images, damaged, loads },
-            topics_deleted: watch::Sender::new(()),
+            calls,
+            metadata: watch::Sender::new(0),
             shards: RwLock::default(),
         }
     }
@@ -69,17 +81,12 @@ impl<S: Shard> Runtime<S> {
         if shards.get(&index).is_some_and(|it| it.leader_epoch == change.leader_epoch) {
             return;
         }
-        let (sender, asked) = mpsc::channel(COORDINATOR_QUEUE);
+        let (sender, messages) = mpsc::channel(COORDINATOR_QUEUE);
         let leader_epoch = change.leader_epoch;
         shards.insert(index, Handle { leader_epoch, sender });
-        let topics_deleted = self.topics_deleted.subscribe();
-        tokio::spawn(coordinate(
-            self.loader.clone(),
-            partition,
-            leader_epoch,
-            asked,
-            topics_deleted,
-        ));
+        let (loader, calls) = (self.loader.clone(), self.calls.clone());
+        let metadata = self.metadata.subscribe();
+        tokio::spawn(coordinate(loader, calls, partition, leader_epoch, messages, metadata));
     }
 
     /// Asks the shard of a partition.
@@ -88,17 +95,33 @@ impl<S: Shard> Runtime<S> {
             let shards = self.shards.read().expect("no panic under this lock");
             shards.get(&partition).map(|it| it.sender.clone())
         };
-        let refused = S::refuse(&request, Refusal::NotCoordinator);
-        let Some(sender) = sender else { return refused };
-        let (reply, answered) = oneshot::channel();
-        match sender.try_send(Asked { request, reply }) {
-            Ok(()) => answered.await.unwrap_or(refused),
+        let moved = S::refuse(&request, Refusal::NotCoordinator);
+        let Some(sender) = sender else { return moved };
+        let (reply, replied) = oneshot::channel();
+        match sender.try_reserve() {
+            Ok(permit) => permit.send(Message::Request(request, reply)),
             // More than the shard can take: clients back off and retry.
-            Err(mpsc::error::TrySendError::Full(asked)) => {
-                S::refuse(&asked.request, Refusal::NotAvailable)
+            Err(mpsc::error::TrySendError::Full(())) => {
+                return S::refuse(&request, Refusal::NotAvailable);
             }
-            Err(mpsc::error::TrySendError::Closed(_)) => refused,
+            Err(mpsc::error::TrySendError::Closed(())) => return moved,
         }
+        // The shard is unloaded when its last sender is gone, which a waiting request must not delay.
+        drop(sender);
+        replied.await.unwrap_or(moved)
+    }
+
+    /// Reads every loaded shard. One whose queue is full is left out.
+    pub async fn inspect<T: Send + 'static>(&self, read: fn(&S) -> T) -> Vec<T> {
+        let start = |handle: &Handle<S>| {
+            let (sender, value) = oneshot::channel();
+            let inspect = Box::new(move |shard: &S| drop(sender.send(read(shard))));
+            handle.sender.try_send(Message::Inspect(inspect)).ok();
+            value
+        };
+        let values: Vec<_> =
+            self.shards.read().expect("no panic under this lock").values().map(start).collect();
+        futures::future::join_all(values).await.into_iter().flatten().collect()
     }
 
     /// Asks every shard of this broker the same.
@@ -115,30 +138,41 @@ impl<S: Shard> Runtime<S> {
     /// The newest image lacks topics that the one before had. Each shard compares itself with the image when
     /// it gets to it, or when it has loaded. Nothing is queued, so no deletion is missed.
     pub fn topics_deleted(&self) {
-        self.topics_deleted.send_replace(());
+        self.metadata.send_modify(|deletions| *deletions += 1);
+    }
+
+    /// Topics, configurations or feature levels have changed in the newest image.
+    pub fn metadata_changed(&self) {
+        self.metadata.send_modify(|_| ());
     }
 }
 
-/// Loads and serves the shard of one partition, until the sender of `asked` is dropped: the leadership has
+/// Loads and serves the shard of one partition, until the sender of `messages` is dropped: the leadership has
 /// moved away.
 async fn coordinate<S: Shard>(
     loader: Loader<S>,
+    calls: Calls<S>,
     partition: Arc<Partition>,
     leader_epoch: i32,
-    mut asked: mpsc::Receiver<Asked<S>>,
-    topics_deleted: watch::Receiver<()>,
+    mut messages: mpsc::Receiver<Message<S>>,
+    metadata: watch::Receiver<u64>,
 ) {
     let loading = loader.load(&partition, leader_epoch);
     tokio::pin!(loading);
     let shard = loop {
         tokio::select! {
             shard = &mut loading => break shard,
-            asked = asked.recv() => {
-                let Some(Asked { request, reply }) = asked else { return };
-                reply.send(S::refuse(&request, Refusal::Loading)).ok();
-            }
+            message = messages.recv() => match message {
+                None => return,
+                Some(Message::Inspect(_)) => {}
+                Some(Message::Request(request, reply)) => {
+                    reply.send(S::refuse(&request, Refusal::Loading)).ok();
+                }
+            },
         }
     };
     let images = loader.images.clone();
-    Serving::new(shard, images, partition.clone(), leader_epoch).run(asked, topics_deleted).await;
+    Serving::new(shard, images, calls, partition.clone(), leader_epoch)
+        .run(messages, metadata)
+        .await;
 }

@@ -1,34 +1,39 @@
 //! Runs a loaded shard: gives it one event at a time, and carries out the effects.
 
 use std::collections::HashMap;
-use std::pin::Pin;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{Effects, Moment, ReplyToken, Shard, Write, WriteError, WriteId};
+use coordinator::{Batch, EffectsOf, Moment, ReplyToken, Shard, Write, WriteError, WriteId};
 use futures::StreamExt;
-use futures::stream::FuturesOrdered;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesOrdered, FuturesUnordered};
+use kafka::ErrorCode;
 use mutants::Mutant;
 use partition_log::AppendError;
 use records::BatchBuilder;
 use tokio::sync::{mpsc, oneshot, watch};
+use tokio::time::Instant;
 
-use super::Asked;
+use super::cluster::ImageView;
+use super::{Calls, Message};
 use crate::clock::{monotonic_ms, now_ms};
 use crate::control::Images;
 use crate::replica::{Completion, Partition, ReplicaError};
 
 /// How long to sleep where a shard has no timer.
-const SLEEP_MAX: Duration = Duration::from_secs(3_600);
+const SLEEP_MAX_MS: i64 = 3_600_000;
 
-type Written = Pin<Box<dyn Future<Output = (WriteId, Result<(), WriteError>)> + Send>>;
+type Written = BoxFuture<'static, (WriteId, Result<(), WriteError>)>;
 
 /// Everything that can happen to a loaded shard.
 enum Event<S: Shard> {
     /// `None`: the leadership has moved away.
-    Asked(Option<Asked<S>>),
+    Message(Option<Message<S>>),
     Written(WriteId, Result<(), WriteError>),
-    TopicsDeleted,
+    Called(S::Outcome),
+    MetadataChanged,
     Due,
 }
 
@@ -41,49 +46,83 @@ pub(super) struct Serving<S: Shard> {
     next_token: u64,
     /// Writes under way, in the order of the log.
     writes: FuturesOrdered<Written>,
+    start_call: Calls<S>,
+    calls: FuturesUnordered<BoxFuture<'static, S::Outcome>>,
 }
 
 impl<S: Shard> Serving<S> {
     pub(super) fn new(
         shard: S,
         images: Images,
+        start_call: Calls<S>,
         partition: Arc<Partition>,
         leader_epoch: i32,
     ) -> Self {
         let (waiting, writes) = (HashMap::new(), FuturesOrdered::new());
-        Self { shard, images, partition, leader_epoch, waiting, next_token: 0, writes }
+        Self {
+            shard,
+            images,
+            partition,
+            leader_epoch,
+            waiting,
+            next_token: 0,
+            writes,
+            start_call,
+            calls: FuturesUnordered::new(),
+        }
     }
 
     /// Runs until the sender of requests is dropped.
     pub(super) async fn run(
         mut self,
-        mut asked: mpsc::Receiver<Asked<S>>,
-        mut topics_deleted: watch::Receiver<()>,
+        mut messages: mpsc::Receiver<Message<S>>,
+        mut metadata: watch::Receiver<u64>,
     ) {
+        let mut deletions = *metadata.borrow_and_update();
         self.step(|shard, moment| shard.loaded(moment));
+        let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+        let mut timer_set_to_ms = None;
         loop {
-            let due = self.shard.next_timer_ms().map_or(SLEEP_MAX, |due_ms| {
-                Duration::from_millis((due_ms - timer_ms()).max(0) as u64).min(SLEEP_MAX)
-            });
+            // Most events postpone a deadline. Letting the timer fire early is cheaper than moving it each time.
+            let due_ms = self.shard.next_timer_ms().unwrap_or(i64::MAX);
+            if timer_set_to_ms.is_none_or(|set_to_ms| due_ms < set_to_ms) {
+                let sleep_ms = due_ms.saturating_sub(timer_ms()).clamp(0, SLEEP_MAX_MS);
+                timer.as_mut().reset(Instant::now() + Duration::from_millis(sleep_ms as u64));
+                timer_set_to_ms = Some(due_ms);
+            }
             let event = tokio::select! {
-                asked = asked.recv() => Event::Asked(asked),
-                Some((id, outcome)) = self.writes.next() => Event::Written(id, outcome),
-                Ok(()) = topics_deleted.changed() => Event::TopicsDeleted,
-                () = tokio::time::sleep(due) => Event::Due,
+                message = messages.recv() => Event::Message(message),
+                Some((id, result)) = self.writes.next() => Event::Written(id, result),
+                Some(outcome) = self.calls.next() => Event::Called(outcome),
+                Ok(()) = metadata.changed() => Event::MetadataChanged,
+                () = &mut timer => Event::Due,
             };
             match event {
-                Event::Asked(None) => break,
-                Event::Asked(Some(Asked { request, reply })) => {
+                Event::Message(None) => break,
+                Event::Message(Some(Message::Request(request, reply))) => {
                     self.next_token += 1;
                     let token = ReplyToken(self.next_token);
                     self.waiting.insert(token, reply);
                     self.step(|shard, moment| shard.handle(token, request, moment));
                 }
-                Event::Written(id, outcome) => {
-                    self.step(|shard, moment| shard.written(id, outcome, moment));
+                Event::Message(Some(Message::Inspect(read))) => read(&self.shard),
+                Event::Written(id, result) => {
+                    self.step(|shard, moment| shard.written(id, result, moment));
                 }
-                Event::TopicsDeleted => self.step(|shard, moment| shard.topics_deleted(moment)),
-                Event::Due => self.step(|shard, moment| shard.tick(moment)),
+                Event::Called(outcome) => self.step(|shard, moment| shard.called(outcome, moment)),
+                Event::MetadataChanged => {
+                    let latest = *metadata.borrow_and_update();
+                    if std::mem::replace(&mut deletions, latest) != latest {
+                        self.step(|shard, moment| shard.topics_deleted(moment));
+                    }
+                    self.step(|shard, moment| shard.metadata_changed(moment));
+                }
+                Event::Due => {
+                    timer_set_to_ms = None;
+                    if due_ms <= timer_ms() {
+                        self.step(|shard, moment| shard.tick(moment));
+                    }
+                }
             }
         }
         for (token, reply) in self.shard.unload() {
@@ -94,10 +133,14 @@ impl<S: Shard> Serving<S> {
     }
 
     /// Lets the shard take a step, and carries out what follows.
-    fn step(&mut self, step: impl FnOnce(&mut S, &Moment<'_>) -> Effects<S::Reply>) {
+    fn step(&mut self, step: impl FnOnce(&mut S, &Moment<'_>) -> EffectsOf<S>) {
         let image = self.images.load();
-        let topic_id = |name: &str| image.topics.get(name).map(|it| it.id);
-        let moment = Moment { monotonic_ms: timer_ms(), wall_ms: now_ms(), topic_id: &topic_id };
+        let moment = Moment {
+            monotonic_ms: timer_ms(),
+            wall_ms: now_ms(),
+            leader_epoch: self.leader_epoch,
+            cluster: &ImageView(&image),
+        };
         let effects = step(&mut self.shard, &moment);
         for (token, reply) in effects.replies {
             if let Some(waiting) = self.waiting.remove(&token) {
@@ -108,11 +151,13 @@ impl<S: Shard> Serving<S> {
         for write in effects.writes {
             self.write(write);
         }
+        self.calls.extend(effects.calls.into_iter().map(&*self.start_call));
     }
 
     fn write(&mut self, write: Write) {
         let now_ms = now_ms();
         let mut builder = BatchBuilder::new(0);
+        builder.is_transactional = write.batch != Batch::Plain;
         for record in &write.records {
             builder.push_next(now_ms, Some(&record.key), record.value.as_deref());
         }
@@ -157,6 +202,11 @@ fn write_error(error: &ReplicaError) -> WriteError {
         {
             WriteError::TooLarge
         }
-        _ => WriteError::Failed,
+        _ => match error.code() {
+            ErrorCode::InvalidProducerEpoch => WriteError::InvalidProducerEpoch,
+            ErrorCode::TransactionCoordinatorFenced => WriteError::CoordinatorFenced,
+            ErrorCode::InvalidTxnState => WriteError::InvalidTxnState,
+            _ => WriteError::Failed,
+        },
     }
 }

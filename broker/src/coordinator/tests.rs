@@ -1,6 +1,8 @@
 //! The runtime around a shard that adds numbers up, on the log of a real partition.
 
+use std::array::TryFromSliceError;
 use std::collections::HashMap;
+use std::convert::Infallible;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
@@ -8,7 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator::{
-    Effects, Moment, Record, Refusal, ReplyToken, Shard, Write, WriteError, WriteId,
+    Batch, Effects, Moment, Record, Refusal, Replayed, ReplyToken, Shard, Write, WriteError,
+    WriteId,
 };
 use metadata::{ClusterImage, TopicPartition, Uuid};
 use partition_log::{Log, LogConfig, Recovery, Shared};
@@ -24,7 +27,7 @@ const ME: i32 = 1;
 const TOPIC: &str = "t";
 
 #[derive(Default)]
-struct Sums {
+struct Sums<const STRICT: bool> {
     sum: i64,
     adding: HashMap<WriteId, (ReplyToken, i64)>,
     alarm: Option<(i64, ReplyToken)>,
@@ -43,17 +46,22 @@ enum Ask {
     Topic,
 }
 
-impl Shard for Sums {
+impl<const STRICT: bool> Shard for Sums<STRICT> {
     type Config = ();
     type Request = Ask;
     type Reply = Result<i64, Refusal>;
+    type Call = Infallible;
+    type Outcome = Infallible;
+    type ReplayError = TryFromSliceError;
+
+    const STRICT_LOAD: bool = STRICT;
 
     fn new((): ()) -> Self {
         Self::default()
     }
 
-    fn replay(&mut self, _: &Bytes, value: Option<&Bytes>) -> Result<(), String> {
-        let bytes = value.and_then(|it| it[..].try_into().ok()).ok_or("not a number")?;
+    fn replay(&mut self, record: Replayed<'_>) -> Result<(), TryFromSliceError> {
+        let bytes = record.value.map_or(&[][..], |it| it).try_into()?;
         self.sum += i64::from_be_bytes(bytes);
         Ok(())
     }
@@ -80,7 +88,10 @@ impl Shard for Sums {
                 self.adding.insert(id, (token, number));
                 let value = Some(Bytes::copy_from_slice(&number.to_be_bytes()));
                 let records = vec![Record { key: "number".into(), value }];
-                return Effects { writes: vec![Write { id, records }], ..Effects::default() };
+                return Effects {
+                    writes: vec![Write { id, batch: Batch::Plain, records }],
+                    ..Effects::default()
+                };
             }
         };
         Effects { replies: vec![(token, Ok(answer))], ..Effects::default() }
@@ -98,6 +109,10 @@ impl Shard for Sums {
         Effects { replies: vec![(token, answer)], ..Effects::default() }
     }
 
+    fn called(&mut self, outcome: Infallible, _: &Moment<'_>) -> Effects<Self::Reply> {
+        match outcome {}
+    }
+
     fn tick(&mut self, moment: &Moment<'_>) -> Effects<Self::Reply> {
         let due = self.alarm.take_if(|(due_ms, _)| *due_ms <= moment.monotonic_ms);
         let replies = due.map(|(_, token)| (token, Ok(0))).into_iter().collect();
@@ -109,7 +124,7 @@ impl Shard for Sums {
     }
 
     fn topics_deleted(&mut self, moment: &Moment<'_>) -> Effects<Self::Reply> {
-        self.topic_id = (moment.topic_id)(TOPIC);
+        self.topic_id = moment.cluster.topic(TOPIC).map(|it| it.id);
         Effects::default()
     }
 
@@ -125,8 +140,8 @@ impl Shard for Sums {
 }
 
 /// One partition of an internal topic, and a broker that may lead it.
-struct Broker {
-    runtime: Runtime<Sums>,
+struct Fixture<const STRICT: bool> {
+    runtime: Runtime<Sums<STRICT>>,
     partition: Arc<Partition>,
     images: Images,
     image: ClusterImage,
@@ -134,7 +149,9 @@ struct Broker {
     folder: tempfile::TempDir,
 }
 
-impl Broker {
+type Broker = Fixture<false>;
+
+impl<const STRICT: bool> Fixture<STRICT> {
     fn new() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let id = TopicPartition { topic: "__sums".into(), partition: 0 };
@@ -148,7 +165,12 @@ impl Broker {
         let (sender, damaged) = mpsc::channel(1);
         let images = Images::default();
         Self {
-            runtime: Runtime::new((), images.clone(), sender),
+            runtime: Runtime::new(
+                (),
+                images.clone(),
+                sender,
+                Arc::new(|call: Infallible| match call {}),
+            ),
             partition: Arc::new(partition),
             images,
             image: ClusterImage::default(),
@@ -290,4 +312,18 @@ async fn a_topic_that_is_replaced_while_a_shard_loads_is_not_missed() {
     while broker.ask(Ask::Topic).await != Ok(3) {
         tokio::task::yield_now().await;
     }
+}
+
+#[tokio::test]
+async fn a_waiting_request_is_rejected_when_the_leadership_moves() {
+    let mut broker = Broker::new();
+    broker.lead(1);
+    broker.publish();
+    assert_eq!(broker.ask_loaded(Ask::Sum).await, Ok(0));
+    let resign = async {
+        assert_eq!(broker.runtime.inspect(|shard| shard.alarm.is_some()).await, [true]);
+        broker.follow(2, None);
+    };
+    let (reply, ()) = tokio::join!(broker.ask(Ask::Wait(60_000)), resign);
+    assert_eq!(reply, Err(Refusal::NotCoordinator));
 }

@@ -50,6 +50,10 @@ impl Applier {
         broker.membership.images.publish(published);
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {
             broker.groups.topics_deleted();
+        } else if records.iter().any(|record| {
+            matches!(record, Record::Topic(_) | Record::Config(_) | Record::FeatureLevels(_))
+        }) {
+            broker.groups.metadata_changed();
         }
     }
 

@@ -2,6 +2,7 @@
 
 mod applier;
 mod assembly;
+mod coordinators;
 mod message_format;
 mod ports;
 mod reporter;
@@ -72,7 +73,7 @@ pub async fn run(
     // nobody would serve clients meanwhile.
     blocking::on_own_thread("metadata", Applier { broker: broker.clone() }.run(updates))
         .map_err(|error| failed(format!("start the metadata thread: {error}")))?;
-    tokio::spawn(broker.groups.clone().run(leaderships));
+    tokio::spawn(coordinators::run(broker.clone(), leaderships));
     tokio::spawn(assembly.isr_changes.run());
     tokio::spawn(crate::peer::prefetch_addresses(assembly.peer, broker.membership.images.clone()));
     let maintenance = tokio::spawn(assembly.maintenance.run());

@@ -1,0 +1,59 @@
+//! The cluster metadata that a shard can read.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+/// One consistent view of the metadata.
+pub trait Cluster {
+    fn topic(&self, name: &str) -> Option<Topic>;
+
+    fn topic_by_id(&self, id: Uuid) -> Option<Topic>;
+
+    fn topics(&self) -> Box<dyn Iterator<Item = Topic> + '_>;
+
+    /// A group's own value of a configuration key.
+    fn group_config(&self, group_id: &str, key: &str) -> Option<&str>;
+
+    /// The finalized level of one of Kafka's features, such as `transaction.version`.
+    fn feature(&self, name: &str) -> i16;
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Topic {
+    pub name: Arc<str>,
+    pub id: Uuid,
+    pub partitions: i32,
+}
+
+/// Metadata given as plain values, to drive a shard without a broker.
+#[derive(Clone, Debug, Default)]
+pub struct FixedCluster {
+    pub topics: Vec<Topic>,
+    /// By group id and key.
+    pub group_configs: BTreeMap<(String, String), String>,
+    pub features: BTreeMap<String, i16>,
+}
+
+impl Cluster for FixedCluster {
+    fn topic(&self, name: &str) -> Option<Topic> {
+        self.topics().find(|topic| &*topic.name == name)
+    }
+
+    fn topic_by_id(&self, id: Uuid) -> Option<Topic> {
+        self.topics().find(|topic| topic.id == id)
+    }
+
+    fn topics(&self) -> Box<dyn Iterator<Item = Topic> + '_> {
+        Box::new(self.topics.iter().cloned())
+    }
+
+    fn group_config(&self, group_id: &str, key: &str) -> Option<&str> {
+        self.group_configs.get(&(group_id.to_owned(), key.to_owned())).map(String::as_str)
+    }
+
+    fn feature(&self, name: &str) -> i16 {
+        self.features.get(name).copied().unwrap_or(0)
+    }
+}

@@ -1,0 +1,96 @@
+//! What a shard asks the broker to do: send replies, append batches and make calls.
+
+use std::convert::Infallible;
+
+use bytes::Bytes;
+
+/// Names a request until it has a reply. The caller chooses it, and never uses it again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct ReplyToken(pub u64);
+
+/// Names a write until its result is known. The shard chooses it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct WriteId(pub u64);
+
+/// What a step wants done.
+#[derive(Debug, PartialEq)]
+pub struct Effects<R, C = Infallible> {
+    pub replies: Vec<(ReplyToken, R)>,
+    /// Batches to append, in this order.
+    pub writes: Vec<Write>,
+    pub calls: Vec<C>,
+}
+
+impl<R, C> Default for Effects<R, C> {
+    fn default() -> Self {
+        Self { replies: Vec::new(), writes: Vec::new(), calls: Vec::new() }
+    }
+}
+
+/// One batch to append to the shard's partition.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Write {
+    /// Passed to [`Shard::written`](crate::Shard::written).
+    pub id: WriteId,
+    pub batch: Batch,
+    /// The records, in order. Empty only for a marker.
+    pub records: Vec<Record>,
+}
+
+/// The kind of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Batch {
+    Plain,
+    /// Records within a producer's transaction.
+    Transactional {
+        producer_id: i64,
+        producer_epoch: i16,
+        /// The log's verification guard, taken before the transaction coordinator was asked.
+        guard: u64,
+    },
+    Marker(Marker),
+}
+
+/// The end of a transaction in one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Marker {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub coordinator_epoch: i32,
+    pub commit: bool,
+    /// From 2 on, the marker's producer epoch is higher than that of the transaction's records.
+    pub transaction_version: i16,
+}
+
+/// A record of the internal topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    pub key: Bytes,
+    /// `None` is a tombstone.
+    pub value: Option<Bytes>,
+}
+
+/// Why a write failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum WriteError {
+    /// Too few replicas, or no such partition: clients retry.
+    #[error("the write was rejected: not enough in-sync replicas")]
+    NotEnoughReplicas,
+    /// The broker no longer leads the partition, or its disk failed: clients look elsewhere.
+    #[error("this broker is no longer the leader of the partition")]
+    NotLeader,
+    /// The batch exceeds `max.message.bytes` of the internal topic.
+    #[error("the write exceeds the maximum batch size of the topic")]
+    TooLarge,
+    /// Only for transactional batches and markers.
+    #[error("the producer epoch is stale")]
+    InvalidProducerEpoch,
+    /// Only for markers.
+    #[error("the transaction coordinator's epoch is stale")]
+    CoordinatorFenced,
+    /// Only for transactional batches: a marker has voided the guard.
+    #[error("the transaction has ended")]
+    InvalidTxnState,
+    #[error("the write failed")]
+    Failed,
+}
