@@ -18,6 +18,7 @@ use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::producer_ids::ProducerIds;
 use crate::replica::{Contacts, FetchSessions, Replicas};
+use crate::transactions::Transactions;
 
 /// How long a follower may take from the answer to one fetch to the next fetch.
 const SILENCE_SLACK_MS: i64 = 500;
@@ -78,7 +79,8 @@ pub struct Broker {
     pub sessions: FetchSessions,
     pub contacts: Arc<Contacts>,
     pub groups: Arc<Groups>,
-    pub producer_ids: ProducerIds,
+    pub transactions: Transactions,
+    pub producer_ids: Arc<ProducerIds>,
     pub metrics: Arc<Metrics>,
     /// What requests and answers of clients may take.
     pub memory: Memory,

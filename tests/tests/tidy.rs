@@ -56,6 +56,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("replica", &["metadata"]),
     ("strays", &["kafka"]),
     ("coordinator", &[]),
+    ("transaction", &["coordinator", "kafka"]),
     ("group", &["coordinator", "kafka"]),
     (
         "janus-broker",
@@ -74,6 +75,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "strays",
             "startup",
             "telemetry",
+            "transaction",
         ],
     ),
     ("client", &["strays", "config", "kafka"]),

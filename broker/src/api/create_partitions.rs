@@ -13,6 +13,7 @@ use metadata::Command;
 use super::Context;
 use super::forward::{forward, request_timeout};
 use super::refusal::{Refusal, error_fields};
+use crate::transactions::STATE_TOPIC;
 
 pub(super) async fn create_partitions(
     context: Context,
@@ -21,15 +22,24 @@ pub(super) async fn create_partitions(
     let mut once = BTreeSet::new();
     let twice: BTreeSet<Str> =
         request.topics.iter().map(|it| &it.name).filter(|it| !once.insert(*it)).cloned().collect();
-    let wanted: Vec<&CreatePartitionsTopic> =
-        request.topics.iter().filter(|it| !twice.contains(&it.name)).collect();
+    let (fixed, wanted): (Vec<_>, Vec<&CreatePartitionsTopic>) = request
+        .topics
+        .iter()
+        .filter(|it| !twice.contains(&it.name))
+        .partition(|it| &*it.name == STATE_TOPIC);
     let commands: Vec<Command> =
         wanted.iter().map(|it| command(it, request.validate_only)).collect();
     let outcomes = forward(&context, &commands, request_timeout(request.timeout_ms)).await;
     let duplicate = || Err(Refusal::invalid_request("Duplicate topic name."));
+    let moves_ids = || {
+        Err(Refusal::invalid_request(
+            "Cannot add partitions: transactional IDs would lose their open transactions.",
+        ))
+    };
     let results = twice
         .iter()
         .map(|name| result(name, duplicate()))
+        .chain(fixed.iter().map(|it| result(&it.name, moves_ids())))
         .chain(wanted.iter().zip(outcomes).map(|(it, outcome)| result(&it.name, outcome.map(drop))))
         .collect();
     CreatePartitionsResponse { results, ..Default::default() }

@@ -1,7 +1,5 @@
 //! FindCoordinator: the leader of the internal partition that a key belongs to.
 
-use std::time::Duration;
-
 use ::metadata::ClusterImage;
 use kafka::messages::find_coordinator::Coordinator;
 use kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
@@ -9,10 +7,10 @@ use kafka::{ErrorCode, Str};
 
 use super::Context;
 use super::lookup::endpoint_of;
-use super::topics_on_demand::create_topics_on_demand;
+use super::topics_on_demand::create_internal_topic;
 use crate::groups::{OFFSETS_TOPIC, coordinator_of};
+use crate::transactions::{STATE_TOPIC, is_enabled, state_partition};
 
-const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 /// FindCoordinator's key types.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
@@ -24,8 +22,12 @@ pub(super) async fn find_coordinator(
     // Before version 4 one key is asked for, outside the list.
     let single = context.version < 4;
     let keys = if single { vec![request.key] } else { request.coordinator_keys };
-    if request.key_type == GROUP {
-        create_offsets_topic(&context).await;
+    match request.key_type {
+        GROUP => create_internal_topic(&context, OFFSETS_TOPIC).await,
+        TRANSACTION if is_enabled(&context.broker.image()) && !keys.is_empty() => {
+            create_internal_topic(&context, STATE_TOPIC).await
+        }
+        _ => {}
     }
     let image = context.broker.membership.images.settled().await;
     let mut coordinators: Vec<Coordinator> =
@@ -55,8 +57,8 @@ fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> 
     };
     let coordinator = match key_type {
         GROUP => coordinator_of(image, &key),
-        // This broker says no when it is asked for a producer id (`init_producer_id`): clients stop at
-        // once then, and some would ask for a coordinator again and again.
+        TRANSACTION if is_enabled(image) => state_partition(image, &key).and_then(|it| it.leader),
+        // InitProducerId is rejected next, which stops every client. Some would retry an error here for ever.
         TRANSACTION => Some(context.broker.options.id),
         _ => return refuse(ErrorCode::InvalidRequest),
     };
@@ -70,14 +72,5 @@ fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> 
             ..Default::default()
         },
         None => refuse(ErrorCode::CoordinatorNotAvailable),
-    }
-}
-
-async fn create_offsets_topic(context: &Context) {
-    if !context.broker.image().topics.contains_key(OFFSETS_TOPIC) {
-        let names = [Str::from_static(OFFSETS_TOPIC)];
-        for (name, code) in create_topics_on_demand(context, &names, CREATE_TIMEOUT).await {
-            tracing::warn!("cannot create topic {name}: {}", code.name());
-        }
     }
 }

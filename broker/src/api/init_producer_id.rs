@@ -1,32 +1,58 @@
-//! InitProducerId: ids for idempotent producers.
-//!
-//! Transactions are not built yet, and this is where they are refused: every client asks for a producer id
-//! first, and takes TRANSACTIONAL_ID_AUTHORIZATION_FAILED for final.
+//! InitProducerId: the id and epoch of an idempotent or transactional producer.
+
+use std::sync::Once;
 
 use kafka::ErrorCode;
 use kafka::messages::{InitProducerIdRequest, InitProducerIdResponse};
+use transaction::{Operation, Producer};
 
 use super::Context;
+use crate::broker::Broker;
+use crate::transactions::is_enabled;
+
+/// The first version whose clients know PRODUCER_FENCED.
+const FENCED_VERSION: i16 = 4;
 
 pub(super) async fn init_producer_id(
     context: Context,
     request: InitProducerIdRequest,
 ) -> InitProducerIdResponse {
-    let refuse = |code: ErrorCode| InitProducerIdResponse {
-        error_code: code.code(),
-        producer_id: -1,
-        producer_epoch: -1,
-        ..Default::default()
-    };
-    if request.transactional_id.is_some() {
-        return refuse(ErrorCode::TransactionalIdAuthorizationFailed);
-    }
-    let broker = &context.broker;
-    match broker.producer_ids.next(broker.options.id, &broker.membership).await {
-        // A producer that gives its old id gets a new one too: it starts over at sequence 0.
-        Ok(producer_id) => {
-            InitProducerIdResponse { producer_id, producer_epoch: 0, ..Default::default() }
+    let (producer, code) = match init(&context.broker, request).await {
+        Ok(producer) => (producer, ErrorCode::None),
+        Err(ErrorCode::ProducerFenced) if context.version < FENCED_VERSION => {
+            (Producer::NONE, ErrorCode::InvalidProducerEpoch)
         }
-        Err(code) => refuse(code),
+        Err(code) => (Producer::NONE, code),
+    };
+    InitProducerIdResponse {
+        error_code: code.code(),
+        producer_id: producer.id,
+        producer_epoch: producer.epoch,
+        ..Default::default()
     }
+}
+
+async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Producer, ErrorCode> {
+    let held = match (request.producer_id, request.producer_epoch) {
+        (-1, -1) => None,
+        (-1, _) | (_, -1) => return Err(ErrorCode::InvalidRequest),
+        (id, epoch) => Some(Producer { id, epoch }),
+    };
+    let Some(transactional_id) = request.transactional_id else {
+        // A producer that gives its old id gets a new one too: it starts over at sequence 0.
+        let id = broker.producer_ids.next(broker.options.id, &broker.membership).await?;
+        return Ok(Producer { id, epoch: 0 });
+    };
+    if !is_enabled(&broker.image()) {
+        // The response has no room for a message.
+        static WARNING: Once = Once::new();
+        WARNING.call_once(|| {
+            tracing::warn!(
+                "rejecting transactional producers: transactions need janus.version {}; run `janus features finalize`",
+                ::metadata::features::TRANSACTIONS
+            );
+        });
+    }
+    let init = Operation::Init { timeout_ms: request.transaction_timeout_ms, held };
+    broker.transactions.shards.run(&transactional_id, init).await
 }

@@ -27,6 +27,7 @@ mod describe_configs;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
+mod describe_transactions;
 mod elect_leaders;
 mod fetch;
 mod find_coordinator;
@@ -45,6 +46,7 @@ mod refusal;
 mod sasl;
 mod strays;
 mod topics_on_demand;
+mod transactions;
 mod unregister_broker;
 mod update_features;
 
@@ -137,6 +139,13 @@ impl Asked {
             ApiKey::DeleteTopics => self.answer(delete_topics::delete_topics),
             ApiKey::DeleteRecords => self.answer(delete_records::delete_records),
             ApiKey::InitProducerId => self.answer(init_producer_id::init_producer_id),
+            ApiKey::AddPartitionsToTxn => self.answer(transactions::add_partitions_to_txn),
+            ApiKey::AddOffsetsToTxn => self.answer(transactions::add_offsets_to_txn),
+            ApiKey::EndTxn => self.answer(transactions::end_txn),
+            ApiKey::DescribeTransactions => {
+                self.answer(describe_transactions::describe_transactions)
+            }
+            ApiKey::ListTransactions => self.answer(describe_transactions::list_transactions),
             ApiKey::OffsetForLeaderEpoch => {
                 self.answer(offsets_for_leader_epoch::offsets_for_leader_epoch)
             }

@@ -1,5 +1,4 @@
-//! Topics that come into being because somebody names them: a client's Metadata request, or the first
-//! group that needs `__consumer_offsets`.
+//! Topics that are created on demand: those in a Metadata request, and internal topics on first use.
 
 use std::time::Duration;
 
@@ -11,7 +10,27 @@ use kafka::{ErrorCode, Str};
 use super::Context;
 use super::refusal::Refusal;
 use crate::broker::Broker;
+use crate::control::Requester;
 use crate::groups::OFFSETS_TOPIC;
+use crate::transactions::{STATE_TOPIC, is_enabled, state_topic};
+
+const INTERNAL_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Creates a coordinator's topic unless it exists. The broker does so on its own behalf, since clients need no
+/// permission for it.
+pub(super) async fn create_internal_topic(context: &Context, name: &'static str) {
+    let broker = &context.broker;
+    if broker.image().topics.contains_key(name) {
+        return;
+    }
+    let command = create(broker, &Str::from_static(name));
+    let controller = &broker.membership.controller;
+    match controller.submit_one(command, &Requester::broker(), INTERNAL_TOPIC_TIMEOUT).await {
+        Ok(Ok(_) | Err(ControlError::TopicAlreadyExists(_))) => {}
+        Ok(Err(error)) => tracing::warn!("cannot create topic {name}: {error}"),
+        Err(error) => tracing::warn!("cannot create topic {name}: {error}"),
+    }
+}
 
 /// Creates topics with the cluster's defaults (internal ones with their own), and waits until this
 /// broker knows them. Returns those that could not be created, and why.
@@ -22,8 +41,11 @@ pub(super) async fn create_topics_on_demand(
 ) -> Vec<(Str, ErrorCode)> {
     let broker = &context.broker;
     // With the defaults of an ordinary topic, they would be unfit for the coordinator of a later feature level.
-    let (reserved, names): (Vec<Str>, Vec<Str>) =
-        names.iter().cloned().partition(|name| RESERVED_TOPICS.contains(&&**name));
+    let is_reserved = |name: &Str| match &**name {
+        STATE_TOPIC => !is_enabled(&broker.image()),
+        name => RESERVED_TOPICS.contains(&name),
+    };
+    let (reserved, names): (Vec<Str>, Vec<Str>) = names.iter().cloned().partition(is_reserved);
     let reserved = reserved.into_iter().map(|name| (name, ErrorCode::UnknownTopicOrPartition));
     let commands: Vec<Command> = names.iter().map(|name| create(broker, name)).collect();
     let controller = &broker.membership.controller;
@@ -40,7 +62,11 @@ pub(super) async fn create_topics_on_demand(
 }
 
 fn create(broker: &Broker, name: &Str) -> Command {
-    let internal = (&**name == OFFSETS_TOPIC).then(|| broker.offsets_topic());
+    let internal = match &**name {
+        OFFSETS_TOPIC => Some(broker.offsets_topic()),
+        STATE_TOPIC => Some(state_topic(&broker.settings)),
+        _ => None,
+    };
     // What this broker's file does not say, the controller decides.
     let own = |key| if broker.settings.is_set(key) { broker.settings.i32(key) } else { -1 };
     let (partitions, replication_factor, configs) = internal.unwrap_or_else(|| {

@@ -4,6 +4,7 @@
 mod disks;
 mod partitions;
 mod strays;
+mod transaction_coordinator;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -111,6 +112,7 @@ impl Observed for Observer {
         );
         self.write_groups(page);
         self.write_standing(page);
+        transaction_coordinator::write(page, &self.broker, &image);
         page.gauge(
             "janus_metadata_store_rejected",
             "Whether this server rejects the metadata store as empty, outdated, forked, foreign or edited",

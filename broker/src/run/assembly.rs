@@ -26,6 +26,7 @@ use crate::replica::{
     Cleaner, Contacts, Disks, FetchSessions, FetcherOptions, Fetchers, IsrChanges, IsrOptions,
     LeadershipChange, LogDirectory, Maintenance, MaintenanceOptions, Replicas, ReplicasOptions,
 };
+use crate::transactions::{self, Transactions};
 
 /// A broker, and what has to run for it.
 pub(super) struct Assembly {
@@ -94,7 +95,20 @@ pub(super) fn assemble(
         isr_wanted.clone(),
         leadership_changes,
     ));
-    let groups = Groups::new(groups::config_of(&settings), membership.images.clone(), isr_wanted);
+    let groups =
+        Groups::new(groups::config_of(&settings), membership.images.clone(), isr_wanted.clone());
+    let (groups, producer_ids) = (Arc::new(groups), Arc::<ProducerIds>::default());
+    let transactions = Transactions::new(
+        &settings,
+        transactions::Dependencies {
+            peer: peer.clone(),
+            membership: membership.clone(),
+            replicas: replicas.clone(),
+            groups: groups.clone(),
+            producer_ids: producer_ids.clone(),
+            damaged: isr_wanted,
+        },
+    );
     let fetch_sessions = settings.i32("max.incremental.fetch.session.cache.slots").max(1) as usize;
     let broker = Arc::new(Broker {
         build,
@@ -103,8 +117,9 @@ pub(super) fn assemble(
         replicas,
         sessions: FetchSessions::new(fetch_sessions, rand::random()),
         contacts: Arc::<Contacts>::default(),
-        groups: Arc::new(groups),
-        producer_ids: ProducerIds::default(),
+        groups,
+        transactions,
+        producer_ids,
         metrics,
         memory: Memory::new(usize::try_from(settings.i64("queued.max.request.bytes")).ok()),
         settings,

@@ -1,5 +1,6 @@
 //! Passes the leadership changes of each internal topic to its coordinator.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
@@ -7,15 +8,32 @@ use tokio::sync::mpsc;
 use crate::broker::Broker;
 use crate::groups::OFFSETS_TOPIC;
 use crate::replica::LeadershipChange;
+use crate::transactions::{STATE_TOPIC, is_enabled};
 
 /// Runs until the broker stops.
 pub(super) async fn run(
     broker: Arc<Broker>,
     mut changes: mpsc::UnboundedReceiver<LeadershipChange>,
 ) {
-    while let Some(change) = changes.recv().await {
-        if &*change.id.topic == OFFSETS_TOPIC {
-            broker.groups.follow(change);
+    let mut images = broker.membership.images.changes();
+    // A loaded shard writes markers, so a state topic inherited from Kafka waits for the feature level.
+    let mut deferred = BTreeMap::new();
+    loop {
+        tokio::select! {
+            change = changes.recv() => {
+                let Some(change) = change else { return };
+                match &*change.id.topic {
+                    OFFSETS_TOPIC => broker.groups.follow(change),
+                    STATE_TOPIC => drop(deferred.insert(change.id.partition, change)),
+                    _ => {}
+                }
+            }
+            Ok(()) = images.changed(), if !deferred.is_empty() => {}
+        }
+        while is_enabled(&broker.image())
+            && let Some((_, change)) = deferred.pop_first()
+        {
+            broker.transactions.shards.follow(change);
         }
     }
 }

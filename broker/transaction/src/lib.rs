@@ -1,1 +1,30 @@
-//! The state machine of the transaction coordinator.
+//! The state machine of the transaction coordinator, for the classic protocol and that of KIP-890.
+//!
+//! A [`Coordinator`] is the [`Shard`](::coordinator::Shard) of one partition of `__transaction_state`. Each record
+//! there is the whole [`Metadata`] of one transactional id.
+//!
+//! ```text
+//!  InitProducerId       add partitions        EndTxn, timeout, fencing        all markers replicated
+//!  -------------> Empty -------------> Ongoing -----------------------> Prepare* --------------------> Complete*
+//!                                         ^                                                               |
+//!                                         +------------------------ add partitions -----------------------+
+//! ```
+//!
+//! `transitions` decides what an operation does to the metadata. `shard` runs the operations of an id one after
+//! the other, and acts on a change only when its record is replicated.
+
+mod config;
+mod list;
+mod messages;
+mod metadata;
+mod records;
+mod shard;
+mod timers;
+mod transitions;
+
+pub use config::Config;
+pub use list::{Filter, IdPattern, Listed};
+pub use messages::{Call, Markers, Operation, Outcome, Reply, Request, Response};
+pub use metadata::{Metadata, Name, Partitions, Producer, Protocol, State, by_topic};
+pub use records::RecordError;
+pub use shard::{Coordinator, Gauges};

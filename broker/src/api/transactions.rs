@@ -1,0 +1,115 @@
+//! AddPartitionsToTxn, AddOffsetsToTxn and EndTxn: the requests that change a transaction.
+
+use futures::StreamExt;
+use kafka::ErrorCode;
+use kafka::messages::add_partitions_to_txn::AddPartitionsToTxnTransaction;
+use kafka::messages::{
+    AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
+    AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
+};
+use transaction::{Operation, Producer, Protocol};
+
+use super::Context;
+use super::topics_on_demand::create_internal_topic;
+use crate::groups::OFFSETS_TOPIC;
+use crate::transactions::is_enabled;
+
+/// The first version of all three requests whose clients know PRODUCER_FENCED.
+const FENCED_VERSION: i16 = 2;
+/// From this version on, AddPartitionsToTxn is a batch from another broker.
+const BATCH_VERSION: i16 = 4;
+/// From this version on, EndTxn bumps the epoch.
+const EPOCH_BUMP_VERSION: i16 = 5;
+/// Transactions of one batch that run at the same time.
+const CONCURRENT_ADDS: usize = 128;
+
+pub(super) async fn add_partitions_to_txn(
+    context: Context,
+    request: AddPartitionsToTxnRequest,
+) -> AddPartitionsToTxnResponse {
+    let shards = &context.broker.transactions.shards;
+    if context.version >= BATCH_VERSION {
+        let adds = futures::stream::iter(request.transactions)
+            .map(|it| shards.add_partitions(it, Protocol::EpochBump));
+        let results_by_transaction = adds.buffered(CONCURRENT_ADDS).collect().await;
+        return AddPartitionsToTxnResponse { results_by_transaction, ..Default::default() };
+    }
+    let transaction = AddPartitionsToTxnTransaction {
+        transactional_id: request.v3_and_below_transactional_id,
+        producer_id: request.v3_and_below_producer_id,
+        producer_epoch: request.v3_and_below_producer_epoch,
+        verify_only: false,
+        topics: request.v3_and_below_topics,
+    };
+    let mut topics = shards.add_partitions(transaction, Protocol::Classic).await.topic_results;
+    for partition in topics.iter_mut().flat_map(|it| &mut it.results_by_partition) {
+        partition.partition_error_code =
+            error_code(&context, Some(partition.partition_error_code.into()));
+    }
+    AddPartitionsToTxnResponse { results_by_topic_v3_and_below: topics, ..Default::default() }
+}
+
+pub(super) async fn add_offsets_to_txn(
+    context: Context,
+    request: AddOffsetsToTxnRequest,
+) -> AddOffsetsToTxnResponse {
+    let added = add_offsets(&context, request).await;
+    AddOffsetsToTxnResponse { error_code: error_code(&context, added.err()), ..Default::default() }
+}
+
+async fn add_offsets(
+    context: &Context,
+    request: AddOffsetsToTxnRequest,
+) -> Result<Producer, ErrorCode> {
+    let broker = &context.broker;
+    if !is_enabled(&broker.image()) {
+        return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+    }
+    // A producer looks for the group's coordinator only after this request.
+    create_internal_topic(context, OFFSETS_TOPIC).await;
+    let topic = broker
+        .image()
+        .topics
+        .get(OFFSETS_TOPIC)
+        .cloned()
+        .ok_or(ErrorCode::CoordinatorNotAvailable)?;
+    let add = Operation::Add {
+        producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
+        partitions: [(
+            topic.name.clone(),
+            group::partition_for(&request.group_id, topic.partitions),
+        )]
+        .into(),
+        protocol: Protocol::Classic,
+    };
+    broker.transactions.shards.run(&request.transactional_id, add).await
+}
+
+pub(super) async fn end_txn(context: Context, request: EndTxnRequest) -> EndTxnResponse {
+    let end = Operation::End {
+        producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
+        commit: request.committed,
+        protocol: if context.version >= EPOCH_BUMP_VERSION {
+            Protocol::EpochBump
+        } else {
+            Protocol::Classic
+        },
+    };
+    let ended = context.broker.transactions.shards.run(&request.transactional_id, end).await;
+    let next = ended.unwrap_or(Producer::NONE);
+    EndTxnResponse {
+        error_code: error_code(&context, ended.err()),
+        producer_id: next.id,
+        producer_epoch: next.epoch,
+        ..Default::default()
+    }
+}
+
+fn error_code(context: &Context, error: Option<ErrorCode>) -> i16 {
+    match error.unwrap_or(ErrorCode::None) {
+        ErrorCode::ProducerFenced if context.version < FENCED_VERSION => {
+            ErrorCode::InvalidProducerEpoch.code()
+        }
+        code => code.code(),
+    }
+}

@@ -1,0 +1,155 @@
+//! Batched requests to other brokers. Each connection has one request in flight, and what arrives meanwhile goes
+//! into the next one. Every kind of request has its own connections, because a broker responds in order.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use kafka::Request;
+use metadata::{BrokerId, TopicPartition};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::control::Images;
+use crate::peer::{PeerConnection, PeerError, PeerOptions};
+
+/// Items that wait for one broker.
+const QUEUE: usize = 4_096;
+/// Items in one request. Each has at most half a megabyte.
+const BATCH: usize = 128;
+/// Longer than the other broker waits for replication.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
+/// A broker closes idle connections, and then suspects that the peer has died.
+const KEEP_ALIVE: Duration = Duration::from_secs(60);
+
+/// A request that consists of independent items.
+pub(super) trait Batched: Request<Response: Send> + Send + Sync + 'static {
+    type Item: Send;
+    type Result: Send;
+    const VERSION: i16;
+    const CONNECTIONS: usize;
+
+    fn of(items: Vec<Self::Item>) -> Self;
+
+    /// In the order of the items.
+    fn results(response: Self::Response) -> Vec<Self::Result>;
+}
+
+type Job<R> = (<R as Batched>::Item, oneshot::Sender<<R as Batched>::Result>);
+
+pub(super) struct Channel<R: Batched> {
+    peer: PeerOptions,
+    images: Images,
+    queues: Mutex<BTreeMap<BrokerId, mpsc::Sender<Job<R>>>>,
+}
+
+impl<R: Batched> Channel<R> {
+    pub(super) fn new(peer: PeerOptions, images: Images) -> Self {
+        Self { peer, images, queues: Mutex::default() }
+    }
+
+    /// Sends an item to the leader of `partitions`. `None`: the connection failed, or a leadership moved before
+    /// the response came. The item may still take effect then.
+    pub(super) async fn call(
+        &self,
+        leader: BrokerId,
+        partitions: &[TopicPartition],
+        item: R::Item,
+    ) -> Option<R::Result> {
+        let exchange = async {
+            let (reply, result) = oneshot::channel();
+            self.queue(leader).send((item, reply)).await.ok()?;
+            result.await.ok()
+        };
+        tokio::select! {
+            biased;
+            result = exchange => result,
+            () = leader_changed(&self.images, Some(leader), partitions) => None,
+        }
+    }
+
+    fn queue(&self, to: BrokerId) -> mpsc::Sender<Job<R>> {
+        let start = || {
+            let (sender, jobs) = mpsc::channel(QUEUE);
+            let jobs = Arc::new(tokio::sync::Mutex::new(jobs));
+            for _ in 0..R::CONNECTIONS {
+                let link = Link {
+                    peer: self.peer.clone(),
+                    images: self.images.clone(),
+                    to,
+                    connection: None,
+                };
+                tokio::spawn(link.run::<R>(jobs.clone()));
+            }
+            sender
+        };
+        self.queues
+            .lock()
+            .expect("no panic under this lock")
+            .entry(to)
+            .or_insert_with(start)
+            .clone()
+    }
+}
+
+/// Waits until one of the partitions is deleted, or its leader is not `leader`.
+pub(super) async fn leader_changed(
+    images: &Images,
+    leader: Option<BrokerId>,
+    partitions: &[TopicPartition],
+) {
+    let is_unchanged = || {
+        let image = images.load();
+        partitions.iter().all(|id| image.partitions.get(id).is_some_and(|it| it.leader == leader))
+    };
+    let mut changes = images.changes();
+    while is_unchanged() && changes.changed().await.is_ok() {}
+}
+
+/// One connection, opened when it is needed.
+struct Link {
+    peer: PeerOptions,
+    images: Images,
+    to: BrokerId,
+    connection: Option<PeerConnection>,
+}
+
+impl Link {
+    async fn run<R: Batched>(mut self, queue: Arc<tokio::sync::Mutex<mpsc::Receiver<Job<R>>>>) {
+        loop {
+            let mut jobs = Vec::new();
+            let receive = async { queue.lock().await.recv_many(&mut jobs, BATCH).await };
+            match tokio::time::timeout(KEEP_ALIVE, receive).await {
+                Ok(0) => return,
+                Err(_) if self.connection.is_none() => continue,
+                _ => {}
+            }
+            if let Err(error) = self.exchange::<R>(jobs).await {
+                tracing::debug!("{} to broker {} failed: {error}", R::NAME, self.to);
+            }
+        }
+    }
+
+    async fn exchange<R: Batched>(&mut self, mut jobs: Vec<Job<R>>) -> Result<(), PeerError> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => PeerConnection::connect(&self.peer, &self.images.load(), self.to).await?,
+        };
+        // A cancelled item may have been repeated elsewhere, and must not be sent after that.
+        jobs.retain(|(_, reply)| !reply.is_closed());
+        let (items, replies): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
+        connection.send(&R::of(items), R::VERSION, RESPONSE_TIMEOUT).await?;
+        let results = R::results(connection.receive::<R>(R::VERSION).await?);
+        if results.len() != replies.len() {
+            return Err(PeerError::Garbled(format!(
+                "{} results for {} items",
+                results.len(),
+                replies.len()
+            )));
+        }
+        for (reply, result) in replies.into_iter().zip(results) {
+            reply.send(result).ok();
+        }
+        self.connection = Some(connection);
+        Ok(())
+    }
+}

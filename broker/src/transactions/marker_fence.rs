@@ -1,0 +1,63 @@
+//! Keeps a delayed marker of the classic protocol from ending the producer's next transaction.
+//!
+//! Both transactions have the same epochs, so the log cannot tell their markers apart. But the next one starts only
+//! after a retry of the marker has succeeded, either here on a newer connection or at another leader. A broker sends
+//! markers on one connection, one request at a time. So a request cannot have been overtaken by its retry if the
+//! sender's previous request came on the same connection, when this broker already led the partition.
+//!
+//! Other requests are rejected. That costs one retry after each new connection or leadership.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Mutex;
+
+use metadata::BrokerId;
+
+/// The connection and the time of each broker's latest WriteTxnMarkers request.
+#[derive(Debug, Default)]
+pub struct MarkerFence(Mutex<BTreeMap<BrokerId, (SocketAddr, i64)>>);
+
+impl MarkerFence {
+    /// Records a request, and returns whether it is safe to append. `led_since_ms` is the start of the newest
+    /// leadership among its partitions with classic markers, if there are any.
+    pub fn admit(
+        &self,
+        sender: BrokerId,
+        connection: SocketAddr,
+        led_since_ms: Option<i64>,
+        now_ms: i64,
+    ) -> bool {
+        let previous =
+            self.0.lock().expect("no panic under this lock").insert(sender, (connection, now_ms));
+        led_since_ms.is_none_or(|led_since_ms| {
+            previous.is_some_and(|(address, at_ms)| address == connection && at_ms > led_since_ms)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn port(port: u16) -> SocketAddr {
+        ([127, 0, 0, 1], port).into()
+    }
+
+    #[test]
+    fn a_marker_that_its_retry_has_overtaken_is_rejected() {
+        let fence = MarkerFence::default();
+        assert!(fence.admit(2, port(1), None, 10), "epochs protect the new protocol");
+        assert!(fence.admit(2, port(1), Some(0), 20));
+        assert!(!fence.admit(2, port(2), Some(0), 30), "the first request of a connection");
+        assert!(fence.admit(2, port(2), Some(0), 31));
+        assert!(!fence.admit(2, port(1), Some(0), 40), "the delayed request");
+    }
+
+    #[test]
+    fn a_marker_that_may_predate_the_leadership_is_rejected() {
+        let fence = MarkerFence::default();
+        assert!(fence.admit(2, port(1), None, 10));
+        assert!(!fence.admit(2, port(1), Some(15), 20));
+        assert!(fence.admit(2, port(1), Some(15), 21));
+    }
+}

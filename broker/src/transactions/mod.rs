@@ -1,0 +1,119 @@
+//! Transactions on this broker: the I/O around the state machine of the crate `transaction`.
+//!
+//! ```text
+//!  Produce, TxnOffsetCommit --> verifier --(channel)--+
+//!                                                     v
+//!  InitProducerId, AddPartitionsToTxn, EndTxn ----> shards --> marker_sender --(channel)--> marker_fence --> logs
+//! ```
+//!
+//! A `channel` leads to another broker. What concerns this broker takes no detour over the network.
+
+mod channel;
+mod marker_fence;
+mod marker_sender;
+mod shards;
+mod state_topic;
+mod verifier;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::Settings;
+use futures::FutureExt;
+use kafka::ErrorCode;
+use metadata::TopicPartition;
+use tokio::sync::mpsc;
+use transaction::{Call, Config, Coordinator, Outcome};
+
+pub use self::marker_fence::MarkerFence;
+pub use self::marker_sender::MarkerSender;
+pub use self::shards::Shards;
+pub use self::state_topic::{STATE_TOPIC, is_enabled, state_partition, state_topic};
+pub use self::verifier::{Verification, Verifier};
+use crate::control::Membership;
+use crate::coordinator::Calls;
+use crate::groups::Groups;
+use crate::peer::PeerOptions;
+use crate::producer_ids::ProducerIds;
+use crate::replica::{Partition, Replicas};
+
+/// Shorter than a request waits in a shard, so that the client learns the reason.
+const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The other parts of the broker that transactions use.
+pub struct Dependencies {
+    pub peer: PeerOptions,
+    pub membership: Membership,
+    pub replicas: Arc<Replicas>,
+    pub groups: Arc<Groups>,
+    pub producer_ids: Arc<ProducerIds>,
+    /// Receives partitions whose logs cannot be read here.
+    pub damaged: mpsc::Sender<Arc<Partition>>,
+}
+
+pub struct Transactions {
+    pub shards: Arc<Shards>,
+    pub verifier: Verifier,
+    pub marker_sender: Arc<MarkerSender>,
+    pub marker_fence: MarkerFence,
+}
+
+impl Transactions {
+    pub fn new(settings: &Settings, dependencies: Dependencies) -> Self {
+        let Dependencies { peer, membership, replicas, groups, producer_ids, damaged } =
+            dependencies;
+        let (me, images) = (peer.me, membership.images.clone());
+        let marker_sender =
+            Arc::new(MarkerSender::new(peer.clone(), images.clone(), replicas.clone(), groups));
+        let sender = marker_sender.clone();
+        let calls: Calls<Coordinator> = Arc::new(move |call| match call {
+            Call::Markers(markers) => sender.clone().send(markers).boxed(),
+            Call::ProducerId(id) => {
+                let (producer_ids, membership) = (producer_ids.clone(), membership.clone());
+                Box::pin(async move {
+                    let next = tokio::time::timeout(
+                        PRODUCER_ID_TIMEOUT,
+                        producer_ids.next(me, &membership),
+                    );
+                    Outcome::ProducerId(
+                        id,
+                        next.await.unwrap_or(Err(ErrorCode::CoordinatorLoadInProgress)),
+                    )
+                })
+            }
+        });
+        let shards = Arc::new(Shards::new(config_of(settings), images.clone(), damaged, calls));
+        let verifier = Verifier::new(peer, images, replicas, shards.clone());
+        Self { shards, verifier, marker_sender, marker_fence: MarkerFence::default() }
+    }
+
+    /// See [`Verifier::verify`].
+    pub async fn verify(
+        &self,
+        who: &Verification,
+        partitions: &[TopicPartition],
+    ) -> Vec<ErrorCode> {
+        self.verifier.verify(who, partitions).await
+    }
+
+    /// See [`Verifier::verify_offsets`].
+    pub async fn verify_offsets(
+        &self,
+        who: &Verification,
+        group_id: &str,
+    ) -> Result<u64, ErrorCode> {
+        self.verifier.verify_offsets(who, group_id).await
+    }
+}
+
+fn config_of(settings: &Settings) -> Config {
+    let ms = |key| i64::from(settings.i32(key));
+    Config {
+        max_timeout_ms: settings.i32("transaction.max.timeout.ms"),
+        id_expiration_ms: ms("transactional.id.expiration.ms"),
+        expiration_interval_ms: ms("transaction.remove.expired.transaction.cleanup.interval.ms"),
+        queue_timeout_ms: ms("add.partitions.to.txn.retry.backoff.max.ms"),
+        state_bytes_max: usize::try_from(settings.i64("janus.transaction.state.max.bytes"))
+            .unwrap_or(usize::MAX),
+    }
+}

@@ -1,0 +1,143 @@
+//! Routes requests to the transaction coordinator shards that this broker leads.
+
+use std::sync::Arc;
+
+use kafka::ErrorCode;
+use kafka::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopic,
+    AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
+};
+use tokio::sync::mpsc;
+use transaction::{
+    Config, Coordinator, Filter, Gauges, Listed, Metadata, Name, Operation, Partitions, Producer,
+    Protocol, Reply, Request, Response,
+};
+
+use super::state_topic::{is_enabled, state_partition};
+use crate::control::Images;
+use crate::coordinator::{Calls, Runtime};
+use crate::replica::{LeadershipChange, Partition, is_internal};
+
+pub struct Shards {
+    config: Config,
+    images: Images,
+    runtime: Runtime<Coordinator>,
+}
+
+impl Shards {
+    pub(super) fn new(
+        config: Config,
+        images: Images,
+        damaged: mpsc::Sender<Arc<Partition>>,
+        calls: Calls<Coordinator>,
+    ) -> Self {
+        let runtime = Runtime::new(config.clone(), images.clone(), damaged, calls);
+        Self { config, images, runtime }
+    }
+
+    /// Loads or unloads the shard of a partition of the state topic.
+    pub fn follow(&self, change: LeadershipChange) {
+        self.runtime.follow(change);
+    }
+
+    /// Runs a client's operation, and returns the id and epoch that the producer continues with.
+    pub async fn run(&self, id: &str, operation: Operation) -> Result<Producer, ErrorCode> {
+        if !is_enabled(&self.images.load()) {
+            // The one error that every client treats as final.
+            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+        }
+        match self.ask(id, Request::Run(id.into(), operation)).await? {
+            Response::Producer(producer) => Ok(producer),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// Adds or verifies all partitions, or none. The results are in the order of the request.
+    /// Clients add partitions in the classic protocol, and brokers in the new one.
+    pub async fn add_partitions(
+        &self,
+        request: AddPartitionsToTxnTransaction,
+        protocol: Protocol,
+    ) -> AddPartitionsToTxnResult {
+        let image = self.images.load();
+        let find = |topic: &str, index: i32| -> Result<(Name, i32), ErrorCode> {
+            if protocol == Protocol::Classic && is_internal(topic) {
+                return Err(ErrorCode::TopicAuthorizationFailed);
+            }
+            let topic = image.topics.get(topic).filter(|it| (0..it.partitions).contains(&index));
+            Ok((topic.ok_or(ErrorCode::UnknownTopicOrPartition)?.name.clone(), index))
+        };
+        let partitions: Result<Partitions, _> = request
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|index| find(&topic.name, *index)))
+            .collect();
+        let id = &*request.transactional_id;
+        let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
+        let operation = partitions.map(|partitions| match request.verify_only {
+            true => Operation::Verify { producer, partitions },
+            false => Operation::Add { producer, partitions, protocol },
+        });
+        let reply = match operation {
+            Err(_) => Err(ErrorCode::OperationNotAttempted),
+            Ok(operation) if protocol == Protocol::Classic => {
+                self.run(id, operation).await.map(Response::Producer)
+            }
+            Ok(operation) => self.ask(id, Request::Run(id.into(), operation)).await,
+        };
+        let code = |topic: &str, index: i32| match (find(topic, index), &reply) {
+            (Err(code), _) | (_, &Err(code)) => code,
+            (Ok(it), Ok(Response::Missing(missing))) if missing.contains(&it) => {
+                ErrorCode::TransactionAbortable
+            }
+            _ => ErrorCode::None,
+        };
+        let topic_result = |topic: AddPartitionsToTxnTopic| {
+            let results = topic.partitions.iter().map(|index| AddPartitionsToTxnPartitionResult {
+                partition_index: *index,
+                partition_error_code: code(&topic.name, *index).code(),
+            });
+            AddPartitionsToTxnTopicResult {
+                results_by_partition: results.collect(),
+                name: topic.name,
+            }
+        };
+        AddPartitionsToTxnResult {
+            transactional_id: request.transactional_id,
+            topic_results: request.topics.into_iter().map(topic_result).collect(),
+        }
+    }
+
+    pub async fn describe(&self, id: &str) -> Result<Metadata, ErrorCode> {
+        if !is_enabled(&self.images.load()) {
+            return Err(ErrorCode::TransactionalIdNotFound);
+        }
+        match self.ask(id, Request::Describe(id.into())).await? {
+            Response::Described(metadata) => Ok(metadata),
+            _ => Err(ErrorCode::UnknownServerError),
+        }
+    }
+
+    /// Fails while any shard is loading: tools take a missing transaction for a hanging one.
+    pub async fn list(&self, filter: Filter) -> Result<Vec<Listed>, ErrorCode> {
+        let mut all = Vec::new();
+        for reply in self.runtime.ask_all(Request::List(filter)).await {
+            match reply {
+                Ok(Response::Listed(listed)) => all.extend(listed),
+                _ => return Err(ErrorCode::CoordinatorLoadInProgress),
+            }
+        }
+        Ok(all)
+    }
+
+    /// Of each loaded shard.
+    pub async fn gauges(&self) -> Vec<Gauges> {
+        self.runtime.inspect(Coordinator::gauges).await
+    }
+
+    async fn ask(&self, id: &str, request: Request) -> Reply {
+        request.validate(&self.config)?;
+        let index = state_partition(&self.images.load(), id).map(|it| it.id.partition);
+        self.runtime.ask(index.ok_or(ErrorCode::NotCoordinator)?, request).await
+    }
+}

@@ -1,0 +1,41 @@
+//! `__transaction_state`: when it may be used, how it is created, and where a transactional id belongs.
+
+use std::collections::BTreeMap;
+
+use config::Settings;
+use metadata::features::TRANSACTIONS;
+use metadata::{ClusterImage, Partition};
+
+pub const STATE_TOPIC: &str = "__transaction_state";
+
+/// Below this level a broker may be rolled back to a release that shows aborted records to every reader.
+pub fn is_enabled(image: &ClusterImage) -> bool {
+    image.level() >= TRANSACTIONS
+}
+
+/// The partition whose leader coordinates a transactional id; `None` before the topic exists.
+pub fn state_partition<'a>(image: &'a ClusterImage, id: &str) -> Option<&'a Partition> {
+    let topic = image.topics.get(STATE_TOPIC)?;
+    image.partition(&topic.name, group::partition_for(id, topic.partitions)).map(|it| &**it)
+}
+
+/// The partition count, replication factor and configuration to create the topic with.
+pub fn state_topic(settings: &Settings) -> (i32, i16, BTreeMap<String, String>) {
+    // Small clusters that were set up without transactions have lowered only the offsets topic's factor.
+    let capped = |key, cap: i32| {
+        if settings.is_set(key) { settings.i32(key) } else { settings.i32(key).min(cap) }
+    };
+    let factor = capped(
+        "transaction.state.log.replication.factor",
+        settings.i32("offsets.topic.replication.factor"),
+    );
+    let configs = [
+        ("cleanup.policy", "compact".to_owned()),
+        ("compression.type", "uncompressed".to_owned()),
+        ("min.insync.replicas", capped("transaction.state.log.min.isr", factor).to_string()),
+        ("segment.bytes", settings.i32("transaction.state.log.segment.bytes").to_string()),
+        ("unclean.leader.election.enable", "false".to_owned()),
+    ];
+    let configs = configs.map(|(key, value)| (key.to_owned(), value)).into();
+    (settings.i32("transaction.state.log.num.partitions"), factor as i16, configs)
+}

@@ -1,0 +1,193 @@
+//! Asks the coordinator whether partitions are part of a transaction, before its first batch is appended to them.
+//! A batch that the coordinator does not know of would never get a marker (KIP-890).
+
+use std::slice;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use kafka::{ErrorCode, Str};
+use metadata::{BrokerId, ClusterImage, TopicPartition};
+use telemetry::Counter;
+use transaction::Protocol;
+
+use super::channel::{Batched, Channel};
+use super::shards::Shards;
+use super::state_topic::{is_enabled, state_partition};
+use crate::control::Images;
+use crate::groups::OFFSETS_TOPIC;
+use crate::peer::PeerOptions;
+use crate::replica::{Partition, Replicas};
+
+const TIMEOUT: Duration = Duration::from_secs(6);
+/// For a transaction that is already open in the log. It matches no guard.
+const NO_GUARD: u64 = u64::MAX;
+
+impl Batched for AddPartitionsToTxnRequest {
+    type Item = AddPartitionsToTxnTransaction;
+    type Result = AddPartitionsToTxnResult;
+    const VERSION: i16 = 5;
+    /// A request waits for the slowest of its transactions. The other connections keep serving meanwhile.
+    const CONNECTIONS: usize = 3;
+
+    fn of(transactions: Vec<AddPartitionsToTxnTransaction>) -> Self {
+        Self { transactions, ..Default::default() }
+    }
+
+    fn results(response: AddPartitionsToTxnResponse) -> Vec<AddPartitionsToTxnResult> {
+        response.results_by_transaction
+    }
+}
+
+/// The producer that wants to write.
+#[derive(Clone, Debug)]
+pub struct Verification {
+    pub transactional_id: Str,
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    /// The new protocol: the partitions are added to the transaction.
+    pub add: bool,
+    /// The client knows TRANSACTION_ABORTABLE.
+    pub abortable: bool,
+}
+
+pub struct Verifier {
+    me: BrokerId,
+    images: Images,
+    replicas: Arc<Replicas>,
+    shards: Arc<Shards>,
+    channel: Channel<AddPartitionsToTxnRequest>,
+    /// Partitions that failed verification.
+    pub failures: Counter,
+}
+
+impl Verifier {
+    pub(super) fn new(
+        peer: PeerOptions,
+        images: Images,
+        replicas: Arc<Replicas>,
+        shards: Arc<Shards>,
+    ) -> Self {
+        let (me, channel) = (peer.me, Channel::new(peer, images.clone()));
+        Self { me, images, replicas, shards, channel, failures: Counter::default() }
+    }
+
+    /// The result for each partition, in order. The caller takes the logs' verification guards first.
+    pub(super) async fn verify(
+        &self,
+        who: &Verification,
+        partitions: &[TopicPartition],
+    ) -> Vec<ErrorCode> {
+        let mut codes =
+            self.ask(who, partitions).await.unwrap_or_else(|code| vec![code; partitions.len()]);
+        codes.resize(partitions.len(), ErrorCode::NetworkException);
+        for code in codes.iter_mut().filter(|code| **code != ErrorCode::None) {
+            self.failures.increment();
+            *code = match *code {
+                ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
+                ErrorCode::TransactionAbortable if !who.abortable => ErrorCode::InvalidTxnState,
+                // The coordinator's metadata differs from this broker's for a moment.
+                ErrorCode::UnknownTopicOrPartition | ErrorCode::OperationNotAttempted => {
+                    ErrorCode::CoordinatorNotAvailable
+                }
+                code => code,
+            };
+        }
+        codes
+    }
+
+    /// Verifies a group's partition of the offsets topic, and returns the guard to append with.
+    pub(super) async fn verify_offsets(
+        &self,
+        who: &Verification,
+        group_id: &str,
+    ) -> Result<u64, ErrorCode> {
+        let image = self.images.load();
+        if !is_enabled(&image) {
+            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+        }
+        let topic = image.topics.get(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
+        let partition =
+            self.replicas.find(topic.id, group::partition_for(group_id, topic.partitions));
+        let partition = partition.map_err(|_| ErrorCode::NotCoordinator)?;
+        match self.verify(who, slice::from_ref(&partition.id)).await[0] {
+            ErrorCode::None => Ok(NO_GUARD),
+            // Older clients treat a network error in this response as fatal.
+            ErrorCode::NetworkException => Err(ErrorCode::CoordinatorLoadInProgress),
+            code => Err(code),
+        }
+    }
+
+    async fn ask(
+        &self,
+        who: &Verification,
+        partitions: &[TopicPartition],
+    ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        let image = self.images.load();
+        if !is_enabled(&image) {
+            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
+        }
+        if who.transactional_id.len() > i16::MAX as usize {
+            return Err(ErrorCode::InvalidRequest);
+        }
+        let state = state_partition(&image, &who.transactional_id)
+            .ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let coordinator = state.leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;
+        let request = request(who, partitions);
+        let result = if coordinator == self.me {
+            self.shards.add_partitions(request, Protocol::EpochBump).await
+        } else {
+            let call = self.channel.call(coordinator, slice::from_ref(&state.id), request);
+            tokio::time::timeout(TIMEOUT, call)
+                .await
+                .ok()
+                .flatten()
+                .ok_or(ErrorCode::NetworkException)?
+        };
+        // A replaced coordinator still confirms a transaction that its successor has ended, and in the classic
+        // protocol the log would accept the batch.
+        let is_replaced = |id| {
+            !who.add && self.marker_epoch(&image, id, who.producer_id) > Some(state.leader_epoch)
+        };
+        let results = result.topic_results.iter().flat_map(|it| &it.results_by_partition);
+        let codes = results.zip(partitions).map(|(it, id)| {
+            match ErrorCode::from(it.partition_error_code) {
+                ErrorCode::None if is_replaced(id) => ErrorCode::NotCoordinator,
+                code => code,
+            }
+        });
+        Ok(codes.collect())
+    }
+
+    /// The coordinator epoch of the producer's last marker in a partition.
+    fn marker_epoch(
+        &self,
+        image: &ClusterImage,
+        id: &TopicPartition,
+        producer_id: i64,
+    ) -> Option<i32> {
+        let partition: Arc<Partition> =
+            self.replicas.find(image.topics.get(&id.topic)?.id, id.partition).ok()?;
+        partition.read_log(|log, _| {
+            Some(log.producers().find(|it| it.0 == producer_id)?.1.coordinator_epoch)
+        })?
+    }
+}
+
+fn request(who: &Verification, partitions: &[TopicPartition]) -> AddPartitionsToTxnTransaction {
+    let topics =
+        partitions.chunk_by(|a, b| a.topic == b.topic).map(|ids| AddPartitionsToTxnTopic {
+            name: (&*ids[0].topic).into(),
+            partitions: ids.iter().map(|id| id.partition).collect(),
+        });
+    AddPartitionsToTxnTransaction {
+        transactional_id: who.transactional_id.clone(),
+        producer_id: who.producer_id,
+        producer_epoch: who.producer_epoch,
+        verify_only: !who.add,
+        topics: topics.collect(),
+    }
+}

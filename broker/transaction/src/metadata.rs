@@ -1,0 +1,125 @@
+//! What the coordinator stores about one transactional id.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// A transactional id or a topic name.
+pub type Name = Arc<str>;
+
+/// Topic names and partition indexes.
+pub type Partitions = BTreeSet<(Name, i32)>;
+
+/// Groups partitions as requests and records list them.
+pub fn by_topic(partitions: &Partitions) -> impl Iterator<Item = (&str, Vec<i32>)> {
+    let mut topics: Vec<(&str, Vec<i32>)> = Vec::new();
+    for (topic, index) in partitions {
+        match topics.last_mut() {
+            Some((last, indexes)) if *last == &**topic => indexes.push(*index),
+            _ => topics.push((topic, vec![*index])),
+        }
+    }
+    topics.into_iter()
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Producer {
+    pub id: i64,
+    pub epoch: i16,
+}
+
+impl Producer {
+    /// How requests and responses say that there is no producer.
+    pub const NONE: Self = Self { id: -1, epoch: -1 };
+
+    /// The highest epoch is reserved for markers, so that every producer can be fenced.
+    pub(crate) fn is_exhausted(self) -> bool {
+        self.epoch >= i16::MAX - 1
+    }
+}
+
+/// The values are Kafka's transaction versions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Protocol {
+    /// The epoch changes only with InitProducerId and fencing.
+    Classic = 0,
+    /// KIP-890: the end of every transaction bumps the epoch.
+    EpochBump = 2,
+}
+
+impl Protocol {
+    pub(crate) fn of(transaction_version: i16) -> Self {
+        if transaction_version >= Self::EpochBump as i16 { Self::EpochBump } else { Self::Classic }
+    }
+}
+
+/// The values are those in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum State {
+    Empty = 0,
+    Ongoing = 1,
+    PrepareCommit = 2,
+    PrepareAbort = 3,
+    CompleteCommit = 4,
+    CompleteAbort = 5,
+}
+
+impl State {
+    pub const ALL: [Self; 6] = [
+        Self::Empty,
+        Self::Ongoing,
+        Self::PrepareCommit,
+        Self::PrepareAbort,
+        Self::CompleteCommit,
+        Self::CompleteAbort,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::Ongoing => "Ongoing",
+            Self::PrepareCommit => "PrepareCommit",
+            Self::PrepareAbort => "PrepareAbort",
+            Self::CompleteCommit => "CompleteCommit",
+            Self::CompleteAbort => "CompleteAbort",
+        }
+    }
+
+    /// The result is decided, and markers may be missing.
+    pub(crate) fn is_prepared(self) -> bool {
+        matches!(self, Self::PrepareCommit | Self::PrepareAbort)
+    }
+
+    pub(crate) fn is_open(self) -> bool {
+        self == Self::Ongoing || self.is_prepared()
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Metadata {
+    pub producer: Producer,
+    pub state: State,
+    pub timeout_ms: i32,
+    /// When the latest transaction began; -1 in the state `Empty`.
+    pub start_ms: i64,
+    pub partitions: Partitions,
+    pub(crate) updated_ms: i64,
+    pub(crate) protocol: Protocol,
+    /// The producer id before the latest change. It identifies a retry after an epoch overflow.
+    pub(crate) previous_producer_id: i64,
+    /// Replaces an exhausted producer id when the prepared transaction completes.
+    pub(crate) next_producer_id: Option<i64>,
+    /// What the same producer instance held before the latest epoch bump. Kafka's records have no field for it.
+    pub(crate) bumped_from: Option<Producer>,
+}
+
+impl Metadata {
+    /// The id and epoch with which the producer begins its next transaction.
+    pub(crate) fn next_producer(&self) -> Producer {
+        self.next_producer_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
+    }
+
+    /// An estimate of the memory that the entry takes, with the overhead of half-empty tree nodes.
+    pub(crate) fn size_bytes(&self, id: &str) -> usize {
+        256 + id.len() + 48 * self.partitions.len()
+    }
+}

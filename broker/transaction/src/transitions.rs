@@ -1,0 +1,228 @@
+//! What each operation does to the metadata of a transactional id.
+//!
+//! Operations wait while a transaction is prepared, so they only meet the states Empty, Ongoing and Complete.
+
+use kafka::ErrorCode;
+use mutants::Mutant;
+
+use crate::messages::{Operation, Response};
+use crate::metadata::{Metadata, Partitions, Producer, Protocol, State};
+
+/// What a decision depends on besides the metadata.
+pub(crate) struct Inputs {
+    pub(crate) wall_ms: i64,
+    /// The newest protocol that the cluster has enabled. The coordinator's own aborts use it.
+    pub(crate) protocol: Protocol,
+    /// Present after [`Decision::NeedsProducerId`].
+    pub(crate) unused_producer_id: Option<i64>,
+}
+
+pub(crate) enum Decision {
+    /// Nothing changes.
+    Respond(Response),
+    /// Respond once this is replicated.
+    Write(Metadata),
+    /// Complete this prepared abort, then decide again.
+    AbortFirst(Metadata),
+    NeedsProducerId,
+}
+
+type Decided = Result<Decision, ErrorCode>;
+
+pub(crate) fn decide(
+    current: Option<&Metadata>,
+    operation: &Operation,
+    inputs: &Inputs,
+) -> Decided {
+    let Some(current) = current else {
+        let Operation::Init { timeout_ms, .. } = operation else {
+            return Err(ErrorCode::InvalidProducerIdMapping);
+        };
+        let Some(id) = inputs.unused_producer_id else { return Ok(Decision::NeedsProducerId) };
+        return Ok(Decision::Write(empty(Producer { id, epoch: 0 }, *timeout_ms, inputs)));
+    };
+    match operation {
+        Operation::Init { timeout_ms, held } => init(current, *timeout_ms, *held, inputs),
+        Operation::Add { producer, partitions, protocol } => {
+            check_owner(current, *producer)?;
+            add(current, partitions, *protocol, inputs)
+        }
+        Operation::Verify { producer, partitions } => {
+            check_owner(current, *producer)?;
+            Ok(Decision::Respond(Response::Missing(partitions - &current.partitions)))
+        }
+        Operation::End { producer, commit, protocol } => {
+            end(current, *producer, *commit, *protocol, inputs)
+        }
+        Operation::TimeOut if current.state == State::Ongoing => {
+            let may_recover = inputs.protocol == Protocol::EpochBump;
+            Ok(fence(current, may_recover, inputs)
+                .map_or(Decision::NeedsProducerId, Decision::Write))
+        }
+        Operation::TimeOut => Err(ErrorCode::InvalidTxnState),
+    }
+}
+
+/// The metadata once all markers of a prepared transaction are replicated.
+pub(crate) fn complete(prepared: &Metadata, wall_ms: i64) -> Metadata {
+    let committed = prepared.state == State::PrepareCommit;
+    Metadata {
+        producer: prepared.next_producer(),
+        state: if committed { State::CompleteCommit } else { State::CompleteAbort },
+        partitions: Partitions::new(),
+        updated_ms: wall_ms,
+        previous_producer_id: prepared.producer.id,
+        next_producer_id: None,
+        ..*prepared
+    }
+}
+
+fn init(current: &Metadata, timeout_ms: i32, held: Option<Producer>, inputs: &Inputs) -> Decided {
+    let is_ongoing = current.state == State::Ongoing;
+    let already_bumped = held.is_some() && held == current.bumped_from && !is_ongoing;
+    if held.is_some_and(|held| held != current.producer) && !already_bumped {
+        return Err(ErrorCode::ProducerFenced);
+    }
+    if is_ongoing {
+        let aborted = fence(current, held.is_some(), inputs);
+        return Ok(aborted.map_or(Decision::NeedsProducerId, Decision::AbortFirst));
+    }
+    let producer = if already_bumped && current.producer.epoch < i16::MAX {
+        current.producer
+    } else if current.producer.is_exhausted() {
+        let Some(id) = inputs.unused_producer_id else { return Ok(Decision::NeedsProducerId) };
+        Producer { id, epoch: 0 }
+    } else {
+        bump(current.producer)
+    };
+    Ok(Decision::Write(Metadata {
+        previous_producer_id: current.producer.id,
+        bumped_from: held,
+        ..empty(producer, timeout_ms, inputs)
+    }))
+}
+
+fn empty(producer: Producer, timeout_ms: i32, inputs: &Inputs) -> Metadata {
+    Metadata {
+        producer,
+        state: State::Empty,
+        timeout_ms,
+        start_ms: -1,
+        partitions: Partitions::new(),
+        updated_ms: inputs.wall_ms,
+        protocol: Protocol::Classic,
+        previous_producer_id: producer.id,
+        next_producer_id: None,
+        bumped_from: None,
+    }
+}
+
+fn add(
+    current: &Metadata,
+    partitions: &Partitions,
+    protocol: Protocol,
+    inputs: &Inputs,
+) -> Decided {
+    if current.producer.epoch == i16::MAX {
+        return Err(ErrorCode::ProducerFenced);
+    }
+    if current.state == State::Ongoing && partitions.is_subset(&current.partitions) {
+        return Ok(Decision::Respond(Response::Producer(current.producer)));
+    }
+    let mut next = advance(current, State::Ongoing, protocol, inputs);
+    next.partitions.extend(partitions.iter().cloned());
+    Ok(Decision::Write(next))
+}
+
+fn end(
+    current: &Metadata,
+    producer: Producer,
+    commit: bool,
+    protocol: Protocol,
+    inputs: &Inputs,
+) -> Decided {
+    if is_end_retry(current, producer, protocol) {
+        return match commit == (current.state == State::CompleteCommit) {
+            true => Ok(Decision::Respond(Response::Producer(current.producer))),
+            false => Err(ErrorCode::InvalidTxnState),
+        };
+    }
+    check_owner(current, producer)?;
+    // In the new protocol a producer may not know whether a partition was added, so it can always abort.
+    if current.state != State::Ongoing && (commit || protocol == Protocol::Classic) {
+        return Err(ErrorCode::InvalidTxnState);
+    }
+    Ok(prepare(current, commit, protocol, inputs)
+        .map_or(Decision::NeedsProducerId, Decision::Write))
+}
+
+/// Whether `producer` ran the transaction that is complete now.
+fn is_end_retry(current: &Metadata, producer: Producer, protocol: Protocol) -> bool {
+    let overflowed = producer == Producer { id: current.previous_producer_id, epoch: i16::MAX - 1 }
+        && current.producer.epoch == 0;
+    let bumped = producer.id == current.producer.id
+        && producer.epoch.checked_add(1) == Some(current.producer.epoch);
+    matches!(current.state, State::CompleteCommit | State::CompleteAbort)
+        && match protocol {
+            Protocol::Classic => producer == current.producer,
+            Protocol::EpochBump => bumped || overflowed,
+        }
+}
+
+/// `None`: an unused producer id is needed.
+fn prepare(
+    current: &Metadata,
+    commit: bool,
+    protocol: Protocol,
+    inputs: &Inputs,
+) -> Option<Metadata> {
+    let state = if commit { State::PrepareCommit } else { State::PrepareAbort };
+    let mut next = advance(current, state, protocol, inputs);
+    if protocol == Protocol::EpochBump {
+        next.producer = bump(current.producer);
+        next.bumped_from = Some(current.producer);
+        if current.producer.is_exhausted() {
+            next.next_producer_id = Some(inputs.unused_producer_id?);
+        }
+    }
+    Some(next)
+}
+
+/// An abort that the producer did not request. It bumps the epoch in both protocols, or else the producer could
+/// commit the rest of the transaction. With `may_recover`, InitProducerId gives it the new epoch.
+fn fence(current: &Metadata, may_recover: bool, inputs: &Inputs) -> Option<Metadata> {
+    Some(Metadata {
+        producer: bump(current.producer),
+        bumped_from: may_recover.then_some(current.producer),
+        ..prepare(current, false, inputs.protocol, inputs)?
+    })
+}
+
+/// Moves the ongoing transaction, or else a new one, to `state`.
+fn advance(current: &Metadata, state: State, protocol: Protocol, inputs: &Inputs) -> Metadata {
+    Metadata {
+        state,
+        protocol,
+        start_ms: if current.state == State::Ongoing { current.start_ms } else { inputs.wall_ms },
+        updated_ms: inputs.wall_ms,
+        previous_producer_id: current.producer.id,
+        ..current.clone()
+    }
+}
+
+fn bump(producer: Producer) -> Producer {
+    if mutants::active(Mutant::SkipEpochBump) {
+        return producer;
+    }
+    Producer { epoch: producer.epoch.saturating_add(1), ..producer }
+}
+
+fn check_owner(current: &Metadata, producer: Producer) -> Result<(), ErrorCode> {
+    if producer.id != current.producer.id {
+        Err(ErrorCode::InvalidProducerIdMapping)
+    } else if producer.epoch != current.producer.epoch {
+        Err(ErrorCode::ProducerFenced)
+    } else {
+        Ok(())
+    }
+}
