@@ -3,15 +3,17 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use mutants::Mutant;
 use records::{
-    BatchError, BatchHeader, NO_TIMESTAMP, TimestampType, batches, max_timestamp, set_base_offset,
-    set_log_append_time, set_max_timestamp, set_partition_leader_epoch,
+    BatchError, BatchHeader, ControlRecord, NO_TIMESTAMP, TimestampType, batches, max_timestamp,
+    set_base_offset, set_log_append_time, set_max_timestamp, set_partition_leader_epoch,
 };
 
 use crate::append_error::AppendError;
 use crate::disk::StorageError;
 use crate::epochs::EpochEntry;
 use crate::log::{Log, LogError};
+use crate::producers::ProducerError;
 use crate::removal::Reason;
 use crate::segment::{AppendFailure, Segment};
 use crate::validate::{Batches, Validated};
@@ -28,6 +30,13 @@ pub struct Appended {
     pub records: u64,
     /// An idempotent producer sent this batch before: nothing was appended.
     pub duplicate: bool,
+}
+
+/// The role in which a replica appends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Origin {
+    Leader,
+    Follower,
 }
 
 /// How long the first batch of an idempotent producer may be on its way to a new log. After that any batch may be the
@@ -53,17 +62,17 @@ impl Log {
         self.append_validated(validated, leader_epoch, now_ms)
     }
 
-    /// Checks the producer's sequence, assigns offsets and the leader epoch, and appends.
+    /// Checks the producer's sequence and transaction, assigns offsets and the leader epoch, and appends.
     pub fn append_validated(
         &mut self,
-        Validated { record_set, mut batches, .. }: Validated,
+        Validated { record_set, mut batches, guard, has_sequences, .. }: Validated,
         leader_epoch: i32,
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
-        let headers = batches.iter().map(|(_, header)| header);
-        // Only the first leader can tell: a new replica of an old partition may not know all producers.
-        let is_new = leader_epoch == 0 && now_ms.saturating_sub(self.created_ms) < FIRST_BATCH_MS;
-        if let Some(original) = self.producers.check(headers, is_new)? {
+        self.prepare_append()?;
+        let produced = batches.iter().map(|(_, header)| header).filter(|it| it.has_producer_id());
+        let sequenced = produced.clone().filter(|_| has_sequences);
+        if let Some(original) = sequenced.clone().find_map(|it| self.producers.duplicate(it)) {
             return Ok(Appended {
                 base_offset: original.base_offset(),
                 last_offset: original.last_offset,
@@ -76,8 +85,42 @@ impl Log {
                 duplicate: true,
             });
         }
-        let bytes = self.assign(record_set, &mut batches, leader_epoch, now_ms);
-        self.write(bytes, &batches, now_ms)
+        for &BatchHeader { producer_id, producer_epoch, .. } in
+            produced.filter(|it| it.is_transactional())
+        {
+            if !self.producers.is_in_transaction(producer_id, producer_epoch)?
+                && !self.verifications.is_valid(producer_id, guard)
+            {
+                return Err(ProducerError::Unverified { producer_id }.into());
+            }
+        }
+        // In a new log, the previous batch may have been rejected because this broker did not know the partition yet
+        // (KAFKA-15591). Only the first leader can tell: a new replica of an old partition may not know all producers.
+        let is_new = leader_epoch == 0 && now_ms.saturating_sub(self.created_ms) < FIRST_BATCH_MS;
+        self.producers.check(sequenced, |header| {
+            if is_new { Some(0) } else { self.verifications.first_sequence(header) }
+        })?;
+        let appended = self.write_as_leader(record_set, &mut batches, leader_epoch, now_ms)?;
+        for (_, header) in batches.iter().filter(|(_, it)| it.is_transactional()) {
+            self.verifications.finish(header);
+        }
+        Ok(appended)
+    }
+
+    /// Completes a truncation that failed before the producer state was rebuilt.
+    pub(crate) fn prepare_append(&mut self) -> Result<(), AppendError> {
+        if self.producers_are_stale { self.reload_producers().map_err(storage) } else { Ok(()) }
+    }
+
+    pub(crate) fn write_as_leader(
+        &mut self,
+        record_set: Bytes,
+        batches: &mut Batches,
+        leader_epoch: i32,
+        now_ms: i64,
+    ) -> Result<Appended, AppendError> {
+        let bytes = self.assign(record_set, batches, leader_epoch, now_ms);
+        self.write(bytes, batches, Origin::Leader, now_ms)
     }
 
     /// Appends what a leader sent, as it is. A batch that is cut off at the end is ignored.
@@ -86,6 +129,9 @@ impl Log {
         record_set: Bytes,
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
+        self.prepare_append()?;
+        // The other leader may have ended the transactions.
+        self.verifications.clear();
         let mut checked: Batches = Vec::new();
         let mut next_offset = self.log_end_offset;
         for batch in batches(&record_set) {
@@ -114,7 +160,7 @@ impl Log {
         if span.is_some_and(|(last, first)| last.1.last_offset() - first.1.base_offset > SPAN_MAX) {
             return self.write_one_by_one(record_set, checked, now_ms);
         }
-        self.write(detach(record_set.slice(..whole)), &checked, now_ms)
+        self.write(detach(record_set.slice(..whole)), &checked, Origin::Follower, now_ms)
     }
 
     /// Gaps that compaction left may take the batches of one append further apart than one
@@ -128,7 +174,8 @@ impl Log {
         let mut total: Option<Appended> = None;
         for (range, header) in batches {
             let batch = detach(record_set.slice(range.clone()));
-            let appended = self.write(batch, &[(0..range.len(), header)], now_ms)?;
+            let appended =
+                self.write(batch, &[(0..range.len(), header)], Origin::Follower, now_ms)?;
             total = Some(match total {
                 None => appended,
                 Some(total) => Appended {
@@ -177,6 +224,7 @@ impl Log {
         &mut self,
         bytes: Bytes,
         batches: &[(Range<usize>, BatchHeader)],
+        origin: Origin,
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
         if self.damaged {
@@ -222,8 +270,14 @@ impl Log {
             duplicate: false,
         };
         for (range, header) in batches {
-            let marker = || crate::open::marker(&bytes.slice(range.clone()));
-            self.producers.update(header, header.is_control().then(marker).flatten(), now_ms);
+            let marker =
+                header.is_control().then(|| ControlRecord::of_batch(&bytes.slice(range.clone())));
+            if let Some(aborted) = self.producers.update(header, marker.flatten(), now_ms)
+                && !(origin == Origin::Follower && mutants::active(Mutant::NoAbortIndexOnFollowers))
+                && let Err(error) = active.append_abort(&self.home, aborted)
+            {
+                tracing::warn!(%error, "cannot write the transaction index; will retry");
+            }
         }
         self.log_end_offset = last_offset + 1;
         self.tail.push(&self.home.shared.tails, base_offset, last_offset, bytes);
@@ -285,6 +339,7 @@ impl Log {
             return Ok(());
         }
         active.seal(&self.home)?;
+        active.evict_aborts();
         active.modified_ms = now_ms;
         self.write_snapshot(base_offset)?;
         let segment = Segment::create(&self.home, base_offset, now_ms)?;

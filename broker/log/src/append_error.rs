@@ -50,8 +50,11 @@ pub enum AppendError {
     #[error("batches from offset {first} do not continue the log at {log_end_offset}")]
     OffsetsOutOfOrder { first: i64, log_end_offset: i64 },
     /// `INVALID_TXN_STATE`.
-    #[error("transactions are not supported")]
-    NotTransactional,
+    #[error("{0}")]
+    InvalidTransactionState(ProducerError),
+    /// `TRANSACTION_COORDINATOR_FENCED`.
+    #[error("{0}")]
+    CoordinatorFenced(ProducerError),
     /// `KAFKA_STORAGE_ERROR`.
     #[error(transparent)]
     Io(#[from] StorageError),
@@ -82,6 +85,10 @@ impl From<ProducerError> for AppendError {
         match error {
             ProducerError::InvalidEpoch { .. } => Self::InvalidProducerEpoch(error),
             ProducerError::OutOfOrderSequence { .. } => Self::OutOfOrderSequence(error),
+            ProducerError::TransactionOpen { .. } | ProducerError::Unverified { .. } => {
+                Self::InvalidTransactionState(error)
+            }
+            ProducerError::CoordinatorFenced { .. } => Self::CoordinatorFenced(error),
         }
     }
 }

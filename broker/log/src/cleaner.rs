@@ -13,27 +13,34 @@
 //! readers learn of it; the batch carries that time (KIP-534). A batch that holds the last sequence
 //! number of a known producer stays, empty if need be, and so does the last batch of a cleaning.
 //!
-//! Transactional batches are copied as they are and supersede nothing: whether they were aborted
-//! is for the transaction index to say, which this crate only carries along.
+//! Cleaning stops at the last stable offset. Aborted records are removed and supersede nothing. A marker
+//! whose transaction has no batch left expires like a tombstone. Neither is removed while another
+//! replica may need it ([`CleanPlan::with_removal_bound`]).
 //!
 //! A crash at any point leaves a whole log: copies have the suffix `.cleaned` until all are synced,
 //! `.swap` from when they count, with the batches' file renamed last at each step; opening the log
 //! removes the former and finishes with the latter.
+
+mod filter;
+mod transactions;
 
 use std::collections::HashMap;
 use std::ops::{ControlFlow, Range};
 use std::path::PathBuf;
 
 use bytes::{Bytes, BytesMut};
-use records::{BatchBuilder, BatchError, BatchHeader, Record, RecordIter};
+use mutants::Mutant;
+use records::{BatchError, BatchHeader, RecordIter};
 
+use self::transactions::Transactions;
+use crate::aborted::AbortLookup;
 use crate::config::LogConfig;
-use crate::disk::{self, DiskFile, PlannedFile, StorageError};
+use crate::disk::{PlannedFile, StorageError};
 use crate::log::Log;
 use crate::offset_map::OffsetMap;
 use crate::removal::{Extent, Reason, Removal};
 use crate::segment::{AppendFailure, Home, Segment, Walk, WalkError};
-use crate::shared::{FileId, segment_path};
+use crate::shared::FileId;
 
 /// Bytes of a copy that are written at once.
 const WRITE_BYTES: usize = 512 * 1024;
@@ -105,6 +112,14 @@ struct Source {
     modified_ms: i64,
 }
 
+/// A producer whose state has not expired.
+#[derive(Debug)]
+struct ActiveProducer {
+    epoch: i16,
+    /// Where its last batch of data in this epoch ends.
+    last_offset: Option<i64>,
+}
+
 /// A cleaning, planned. Execute it without the partition's lock.
 #[derive(Debug)]
 pub struct CleanPlan {
@@ -112,8 +127,9 @@ pub struct CleanPlan {
     config: LogConfig,
     sources: Vec<Source>,
     cleanable: Cleanable,
-    /// Offset of the last batch of each producer.
-    last_batches: HashMap<i64, i64>,
+    producers: HashMap<i64, ActiveProducer>,
+    aborts: AbortLookup,
+    removal_bound: i64,
     truncations: u32,
 }
 
@@ -144,9 +160,10 @@ struct Group {
 
 impl Log {
     /// How much of the log could be cleaned since the last cleaning. Only what is below
-    /// `stable_offset`, the high watermark or the last stable offset, is cleaned, and only whole segments: otherwise
+    /// the last stable offset is cleaned, and only whole segments: otherwise
     /// one that it stands in would be due again and again.
-    pub fn cleanable(&self, stable_offset: i64, now_ms: i64) -> Result<Cleanable, StorageError> {
+    pub fn cleanable(&self, high_watermark: i64, now_ms: i64) -> Result<Cleanable, StorageError> {
+        let stable_offset = self.last_stable_offset(high_watermark);
         let known = self.log_start_offset..=self.log_end_offset;
         let cleaned_offset = self.cleaned_offset.filter(|offset| known.contains(offset));
         let first_dirty_offset = cleaned_offset.unwrap_or(self.log_start_offset);
@@ -214,17 +231,19 @@ impl Log {
                 modified_ms: segment.modified_ms,
             });
         }
-        let last_batches = self
-            .producers
-            .iter()
-            .filter_map(|(id, state)| Some((id, state.batches.back()?.last_offset)))
-            .collect();
+        let producers = self.producers.iter().map(|(id, state)| {
+            let last_offset = state.batches.back().map(|batch| batch.last_offset);
+            (id, ActiveProducer { epoch: state.producer_epoch, last_offset })
+        });
+        let end_offset = sources.last().map_or(0, |source| source.end_offset);
         Ok(CleanPlan {
             home: self.home.clone(),
             config: self.config.clone(),
             sources,
             cleanable,
-            last_batches,
+            producers: producers.collect(),
+            aborts: self.plan_aborts(0..end_offset, PlannedFile::new)?,
+            removal_bound: i64::MAX,
             truncations: self.truncations,
         })
     }
@@ -275,6 +294,11 @@ impl Log {
 }
 
 impl CleanPlan {
+    /// Keeps the tombstones and markers that a replica may need if it has compacted only up to `offset`.
+    pub fn with_removal_bound(self, offset: i64) -> Self {
+        Self { removal_bound: offset, ..self }
+    }
+
     /// Copies the segments without what later records supersede. `progress` hears of every block
     /// read or written: it may sleep (`log.cleaner.io.max.bytes.per.second`) or cancel.
     pub fn execute(
@@ -285,6 +309,7 @@ impl CleanPlan {
     ) -> Result<Cleaned, CleanError> {
         let mut cleaning = Cleaning {
             plan: &self,
+            transactions: Transactions::new(&self.aborts),
             map,
             now_ms,
             end_offset: self.cleanable.first_dirty_offset,
@@ -315,6 +340,7 @@ impl CleanPlan {
 /// A cleaning under way.
 struct Cleaning<'a> {
     plan: &'a CleanPlan,
+    transactions: Transactions<'a>,
     map: &'a mut OffsetMap,
     now_ms: i64,
     /// The map knows every key up to here.
@@ -337,7 +363,12 @@ impl<'a> Cleaning<'a> {
                     return Ok(());
                 }
                 self.step(batch.len())?;
-                if header.last_offset() < first_dirty_offset || header.is_transactional() {
+                if header.last_offset() < first_dirty_offset || header.is_control() {
+                    continue;
+                }
+                if self.transactions.abort_of(&header)?.is_some()
+                    && !mutants::active(Mutant::AbortedValueSupersedes)
+                {
                     continue;
                 }
                 for record in self.open(source, at, &header, &batch)? {
@@ -385,7 +416,7 @@ impl<'a> Cleaning<'a> {
         let mut cleaned = Segment::create_cleaned(home, sources[0].base_offset, last.modified_ms)?;
         let copied = self.copy_into(&mut cleaned, sources).and_then(|()| {
             cleaned.seal(home)?;
-            carry_transaction_indexes(home, sources)?;
+            cleaned.sync_aborts(home)?;
             let file = cleaned.log(home)?;
             file.set_modified_ms(last.modified_ms)?;
             Ok(file.sync()?)
@@ -409,7 +440,20 @@ impl<'a> Cleaning<'a> {
                 self.statistics.bytes_read += batch.len() as u64;
                 self.statistics.records_read += header.records_count as u64;
                 header.check_crc(&batch).map_err(|error| source.corrupt(at, error))?;
-                let Some(kept) = self.filter(source, at, &header, batch)? else { continue };
+                let abort = self.transactions.abort_of(&header)?;
+                let kept = if header.is_control() {
+                    self.filter_marker(&header, batch)
+                } else {
+                    self.transactions.observe(&header);
+                    match abort {
+                        Some(_) => self.without_records(&header),
+                        None => self.filter_records(&header, batch),
+                    }
+                };
+                let Some(kept) = kept.map_err(|error| source.corrupt(at, error))? else { continue };
+                if let Some(abort) = abort.filter(|it| it.last_offset == header.last_offset()) {
+                    cleaned.append_abort(&self.plan.home, abort)?;
+                }
                 let header = BatchHeader::parse(&kept).map_err(|it| source.corrupt(at, it))?;
                 self.statistics.bytes_written += kept.len() as u64;
                 self.statistics.records_written += header.records_count as u64;
@@ -437,64 +481,6 @@ impl<'a> Cleaning<'a> {
         buffer.clear();
         batches.clear();
         Ok(())
-    }
-
-    /// What remains of a batch; `None` where nothing does.
-    fn filter(
-        &self,
-        source: &Source,
-        at: u32,
-        header: &BatchHeader,
-        batch: Bytes,
-    ) -> Result<Option<Bytes>, CleanError> {
-        if header.is_transactional() || header.is_control() {
-            return Ok(Some(batch));
-        }
-        let mut kept = Vec::with_capacity(header.records_count.min(4096) as usize);
-        for record in self.open(source, at, header, &batch)? {
-            let record = record.map_err(|error| source.corrupt(at, error))?;
-            if self.stays(header, &record) {
-                kept.push(record);
-            }
-        }
-        if kept.is_empty() && !self.stays_empty(header) {
-            return Ok(None);
-        }
-        let new_horizon = header.delete_horizon_ms().is_none()
-            && kept.iter().any(|record| record.value.is_none());
-        if kept.len() == header.records_count as usize && !new_horizon {
-            return Ok(Some(batch));
-        }
-        let corrupt = |error| source.corrupt(at, error);
-        let mut builder = BatchBuilder::like(header).map_err(corrupt)?;
-        if new_horizon {
-            let horizon_ms = self.now_ms.saturating_add(self.plan.config.delete_retention_ms);
-            builder.delete_horizon_ms = Some(horizon_ms);
-        }
-        if kept.is_empty() {
-            builder.delete_horizon_ms = None;
-            builder.max_timestamp = Some(header.max_timestamp);
-        }
-        kept.iter().for_each(|record| builder.push(record));
-        builder.build().map(Some).map_err(corrupt)
-    }
-
-    fn stays(&self, header: &BatchHeader, record: &Record) -> bool {
-        if record.offset >= self.end_offset {
-            return true;
-        }
-        let Some(key) = &record.key else { return false };
-        let latest = self.map.get(key).is_none_or(|latest| record.offset >= latest);
-        let visible = record.value.is_some()
-            || header.delete_horizon_ms().is_none_or(|horizon_ms| self.now_ms < horizon_ms);
-        latest && visible
-    }
-
-    /// The last batch of a producer and of the cleaning stay for the numbers in their headers.
-    fn stays_empty(&self, header: &BatchHeader) -> bool {
-        let last_of_producer = header.has_producer_id()
-            && self.plan.last_batches.get(&header.producer_id) == Some(&header.last_offset());
-        last_of_producer || header.next_offset() == self.plan.cleanable.first_uncleanable_offset
     }
 
     fn open(
@@ -525,20 +511,4 @@ impl Source {
     fn corrupt(&self, position: u32, error: BatchError) -> CleanError {
         CleanError::Corrupt { path: self.file.path().to_owned(), position: position.into(), error }
     }
-}
-
-/// Transactional batches stay, so what the indexes say of them stays too.
-fn carry_transaction_indexes(home: &Home, sources: &[Source]) -> Result<(), StorageError> {
-    let mut entries = Vec::new();
-    for source in sources {
-        let path = segment_path(&home.directory, source.base_offset, "txnindex");
-        entries.extend(disk::read_small(&path)?.unwrap_or_default());
-    }
-    if entries.is_empty() {
-        return Ok(());
-    }
-    let path = segment_path(&home.directory, sources[0].base_offset, "txnindex.cleaned");
-    let file = DiskFile::open_or_create(&path)?;
-    file.write_at(0, &entries)?;
-    file.sync()
 }

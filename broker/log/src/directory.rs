@@ -174,14 +174,15 @@ impl Listing {
         };
         let (logs, indexes, time_indexes) =
             (of_suffix("log"), of_suffix("index"), of_suffix("timeindex"));
-        let orphans = indexes.keys().chain(time_indexes.keys()).filter(|it| !logs.contains_key(it));
-        for orphan in orphans {
+        let abort_indexes = of_suffix("txnindex");
+        let indexed = indexes.keys().chain(time_indexes.keys()).chain(abort_indexes.keys());
+        for orphan in indexed.filter(|it| !logs.contains_key(it)) {
             for suffix in ["index", "timeindex", "txnindex"] {
                 disk::remove(&segment_path(&home.directory, *orphan, suffix))?;
             }
         }
         let mut segments = Vec::with_capacity(logs.len().max(1));
-        for (base_offset, log) in logs {
+        for (&base_offset, log) in &logs {
             if log.is_directory && !irreplaceable {
                 let error = std::io::ErrorKind::IsADirectory.into();
                 return Err(
@@ -202,6 +203,10 @@ impl Listing {
                     Err(error) if irreplaceable => tracing::error!("{error}"),
                     rebuilt => rebuilt?,
                 }
+            }
+            if len(&abort_indexes).is_some_and(|len| len > 0) {
+                let next = logs.range(base_offset + 1..).next();
+                segment.load_aborts(home, next.map_or(i64::MAX, |(offset, _)| *offset))?;
             }
             segments.push(segment);
         }
@@ -226,6 +231,9 @@ fn rebuild_indexes(
         match walk.next_header() {
             Ok(Some((at, header))) if segment.spans(header.last_offset()) => {
                 segment.note(&header, at, config.index_interval_bytes);
+                if header.is_control() {
+                    segment.invalidate_aborts(home)?;
+                }
             }
             Err(WalkError::Storage(error)) => return Err(error),
             // Recovery or the first read finds out about what is torn.
@@ -251,6 +259,10 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
         let end = end_of_file(&swapped, *swap)?.max(swap + 1);
         let removal =
             Removal::begin(&home.directory, Extent::Superseded(*swap, end), Reason::Compaction);
+        if entries.iter().any(|entry| parse_name(&entry.name, "index.swap") == Some(*swap)) {
+            // No file has its final name yet, and the copy may have no transaction index to overwrite this one.
+            disk::remove(&segment_path(&home.directory, *swap, "txnindex"))?;
+        }
         for replaced in entries.iter().filter_map(|entry| parse_name(&entry.name, "log")) {
             if (*swap..end).contains(&replaced) {
                 for suffix in REPLACED_SUFFIXES {

@@ -279,7 +279,7 @@ pub(crate) fn create_directory(directory: &Path) -> Result<bool> {
 }
 
 /// Makes the names in a directory durable.
-pub(crate) fn sync_directory(directory: &Path) -> Result<()> {
+pub fn sync_directory(directory: &Path) -> Result<()> {
     File::open(directory)
         .and_then(|directory| directory.sync_all())
         .map_err(StorageError::of("sync", directory))

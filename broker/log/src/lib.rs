@@ -30,10 +30,13 @@
 //!   any more, and the log does not close properly.
 //! - Nothing panics on any contents of any file, and no allocation is larger than the file at hand
 //!   or the limit of the configuration.
+//! - Every abort marker whose transaction has a batch in the log has an entry in the transaction index
+//!   of its segment, and every entry has its marker. Entries below the recovery point are synced.
 //!
-//! What this does not do: transactions (a leader refuses transactional batches; a follower keeps
-//! what Kafka's leader sent), remote storage, and deciding what the high watermark is.
+//! What this does not do: remote storage, and deciding what the high watermark is.
 
+mod abort_index;
+mod aborted;
 mod append;
 mod append_error;
 pub mod checkpoint;
@@ -52,21 +55,27 @@ mod open;
 mod producers;
 mod read;
 mod removal;
+mod replay;
 mod retention;
 mod segment;
 mod shared;
 pub mod stray;
 mod tail;
 mod timestamps;
+mod transactions;
 mod truncation;
+mod unstable;
 mod validate;
+mod verification;
 
+pub use abort_index::AbortedTransaction;
+pub use aborted::AbortLookup;
 pub use append::Appended;
 pub use append_error::{AppendError, RecordError, RecordErrors};
 pub use cleaner::{CleanError, CleanPlan, CleanStatistics, Cleanable, Cleaned};
 pub use config::LogConfig;
 pub use directory::{PartitionDirectory, topic_id_of};
-pub use disk::{StorageError, claim_room};
+pub use disk::{StorageError, claim_room, sync_directory};
 pub use epochs::EpochEntry;
 pub use high_watermarks::{HighWatermarkSlot, HighWatermarks};
 pub use legacy::{LegacySegment, find_legacy_segment};
@@ -81,3 +90,4 @@ pub use segment::WalkError;
 pub use shared::Shared;
 pub use timestamps::{TimestampOffset, TimestampSearch};
 pub use validate::Validated;
+pub use verification::{TransactionalWrite, VerificationGuard};

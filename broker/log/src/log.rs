@@ -17,6 +17,7 @@ use crate::producers::{ProducerState, Producers};
 use crate::segment::{Home, Segment, WalkError};
 use crate::shared::segment_path;
 use crate::tail::Tail;
+use crate::verification::Verifications;
 
 /// One partition's log. Made by [`Log::open`].
 #[derive(Debug)]
@@ -43,6 +44,9 @@ pub struct Log {
     /// The file of the epochs was not synced since it changed.
     pub(crate) epochs_unsynced: bool,
     pub(crate) producers: Producers,
+    /// A truncation has failed, so `producers` and the transaction index may not match the batches.
+    pub(crate) producers_are_stale: bool,
+    pub(crate) verifications: Verifications,
     /// Offset of the newest producer snapshot; -1: there is none.
     pub(crate) snapshot_offset: i64,
     pub(crate) tail: Arc<Tail>,
@@ -231,6 +235,7 @@ impl Log {
     /// Forgets producers that have been silent for `producer_id_expiration_ms`.
     pub fn expire_producers(&mut self, now_ms: i64) {
         self.producers.expire(now_ms, self.config.producer_id_expiration_ms);
+        self.verifications.expire(now_ms);
     }
 
     /// After a truncation less is synced and cleaned. The checkpoints of the log directory are
@@ -348,6 +353,8 @@ impl Log {
             .segments
             .partition_point(|segment| segment.base_offset < self.recovery_point)
             .saturating_sub(1);
+        self.segments.last_mut().expect("a log has an active segment").write_aborts(&self.home)?;
+        let mut has_new_aborts = false;
         let mut files = Vec::new();
         let mut add = |file: Arc<DiskFile>| files.push(PlannedFile::new(files.len(), file));
         for (index, segment) in self.segments.iter().enumerate().skip(first) {
@@ -355,6 +362,10 @@ impl Log {
                 break;
             }
             add(segment.log(&self.home)?);
+            if segment.has_abort_from(self.recovery_point) {
+                add(segment.abort_file(&self.home)?);
+                has_new_aborts = true;
+            }
             if rests || index + 1 < self.segments.len() {
                 segment.index_files(&self.home)?.into_iter().for_each(&mut add);
             }
@@ -371,7 +382,7 @@ impl Log {
             files.push(PlannedFile::Open(epochs::file(&self.home.directory)?.into()));
         }
         let mut directories = Vec::new();
-        if names_unsynced || epochs.is_some() {
+        if names_unsynced || has_new_aborts || epochs.is_some() {
             directories.push(self.home.directory.clone());
         }
         // The directory itself may be new.
@@ -413,6 +424,9 @@ impl Log {
     /// Writes down what the producers wrote up to `offset`. It is the last thing that is written when
     /// a log rests or a segment ends: what stands before it is on disk, or whole in the page cache.
     pub(crate) fn write_snapshot(&mut self, offset: i64) -> Result<(), StorageError> {
+        if self.producers_are_stale {
+            return Ok(());
+        }
         self.producers.write_snapshot(&self.home.directory, offset)?;
         let before = std::mem::replace(&mut self.snapshot_offset, offset);
         let is_base = self.segments.binary_search_by_key(&before, |it| it.base_offset).is_ok();

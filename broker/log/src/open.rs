@@ -11,12 +11,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use records::{BatchError, BatchHeader, ControlRecord, RecordIter};
+use records::{BatchError, BatchHeader, ControlRecord};
 use uuid::Uuid;
 
 use crate::checkpoint::CheckpointError;
 use crate::config::LogConfig;
-use crate::directory::{self, Listing};
+use crate::directory::Listing;
 use crate::disk::{self, StorageError};
 use crate::epochs::{self, EpochEntry, Epochs};
 use crate::legacy::{self, LegacySegment};
@@ -25,9 +25,7 @@ use crate::producers::Producers;
 use crate::removal::{Extent, Reason, Removal};
 use crate::segment::{Home, Segment, Walk, WalkError};
 use crate::shared::{Shared, segment_path};
-
-/// A marker's record is a few bytes; what inflates further is none.
-const MARKER_BYTES_MAX: usize = 64 * 1024;
+use crate::verification::Verifications;
 
 /// What is known of a log before it is opened: what the checkpoints of the log directory say of it,
 /// and what it is worth.
@@ -146,6 +144,8 @@ impl Log {
             epochs_unsynced: epochs.is_none(),
             epochs: epochs.unwrap_or_default(),
             producers: Producers::default(),
+            producers_are_stale: false,
+            verifications: Verifications::default(),
             snapshot_offset: -1,
             tail: Arc::default(),
             created_ms: if created && log_start_offset == 0 { now_ms } else { i64::MIN },
@@ -162,6 +162,7 @@ impl Log {
         };
         if !is_new {
             log.find_end(recovery, listing.snapshots())?;
+            log.rebuild_abort_indexes(irreplaceable)?;
         }
         log.compare_length(recovery.worth, now_ms)?;
         if recovery.clean_shutdown {
@@ -207,7 +208,8 @@ impl Log {
             match active.resume(&self.home) {
                 Ok(end_offset) => {
                     self.log_end_offset = end_offset;
-                    return load_producers(self, snapshots);
+                    active.truncate_aborts(&self.home, end_offset)?;
+                    return self.load_producers(&snapshots);
                 }
                 Err(WalkError::Storage(error)) => return Err(error.into()),
                 Err(corrupt) => {
@@ -221,7 +223,7 @@ impl Log {
     /// Walks what lies behind the recovery point, and cuts the log at the first torn batch.
     fn recover(&mut self, irreplaceable: bool, snapshots: Vec<i64>) -> Result<(), LogError> {
         let (first, mut position) = self.find_unsynced(&snapshots)?;
-        match load_producers(self, snapshots) {
+        match self.load_producers(&snapshots) {
             Err(error) if irreplaceable => tracing::error!("{error}"),
             loaded => loaded?,
         }
@@ -295,6 +297,7 @@ impl Log {
         let limit = self.segments.get(index + 1).map_or(i64::MAX, |next| next.base_offset);
         let segment = &mut self.segments[index];
         self.log_end_offset = self.log_end_offset.max(segment.base_offset);
+        segment.truncate_aborts(&self.home, self.log_end_offset)?;
         if segment.is_blank() && limit == i64::MAX {
             // An empty log has nothing to recover, and a broker may have tens of thousands of them.
             return Ok(None);
@@ -338,9 +341,15 @@ impl Log {
                 start_offset: header.base_offset,
             };
             self.epochs_unwritten |= self.epochs.insert_newer(epoch);
-            let marker = header.is_control().then(|| marker(&batch)).flatten();
-            self.producers.update(&header, marker, self.appended_ms);
+            let marker = header.is_control().then(|| ControlRecord::of_batch(&batch)).flatten();
+            if let Some(aborted) = self.producers.update(&header, marker, self.appended_ms) {
+                segment.append_abort(&self.home, aborted)?;
+            }
         };
+        if position < segment.size {
+            // Entries below the recovery point may have been rewritten, and no later flush covers them.
+            segment.sync_aborts(&self.home)?;
+        }
         let torn = torn.or_else(|| self.lost_end(index).filter(|_| !irreplaceable));
         match index + 1 == self.segments.len() || torn.is_some() {
             true => self.segments[index].write_indexes(&self.home)?,
@@ -462,60 +471,4 @@ fn next_sound_batch(
 struct Torn {
     position: u32,
     error: WalkError,
-}
-
-/// Loads the newest producer snapshot that the log reaches, and replays what follows it.
-pub(crate) fn load_producers(log: &mut Log, mut snapshots: Vec<i64>) -> Result<(), LogError> {
-    let directory = &log.home.directory;
-    let end = log.log_end_offset;
-    let newest = snapshots.iter().rev().find(|offset| **offset <= end).copied();
-    let is_base = |offset| log.segments.binary_search_by_key(&offset, |it| it.base_offset).is_ok();
-    for offset in &snapshots {
-        if *offset > end || Some(*offset) != newest && !is_base(*offset) {
-            disk::remove(&segment_path(directory, *offset, "snapshot"))?;
-        }
-    }
-    snapshots.retain(|offset| *offset <= end);
-
-    let mut from = log.segments[0].base_offset;
-    log.producers.clear();
-    log.snapshot_offset = -1;
-    while let Some(offset) = snapshots.pop() {
-        if let Some(producers) = Producers::read_snapshot(directory, offset)? {
-            log.producers = producers;
-            log.snapshot_offset = offset;
-            from = from.max(offset);
-            break;
-        }
-    }
-    let first =
-        log.segments.partition_point(|segment| segment.base_offset <= from).saturating_sub(1);
-    for segment in &log.segments[first..] {
-        if from.max(segment.base_offset) >= end {
-            break;
-        }
-        let mut walk = segment.walk_to(&log.home, from)?;
-        while let Some((at, header)) = walk.next_header()? {
-            if header.last_offset() < from || !header.has_producer_id() {
-                continue;
-            }
-            let batch = header.is_control().then(|| walk.batch(at, &header)).transpose()?;
-            log.producers.update(&header, batch.as_ref().and_then(marker), log.appended_ms);
-        }
-    }
-    Ok(())
-}
-
-/// What the record of a control batch says; `None` where it has none any more.
-pub(crate) fn marker(batch: &Bytes) -> Option<ControlRecord> {
-    let record = RecordIter::new(batch, MARKER_BYTES_MAX).ok()?.next()?.ok()?;
-    ControlRecord::parse(&record).ok()
-}
-
-/// Removes all producer snapshots.
-pub(crate) fn remove_snapshots(directory: &Path) -> Result<(), StorageError> {
-    for offset in directory::list_snapshots(directory)? {
-        disk::remove(&segment_path(directory, offset, "snapshot"))?;
-    }
-    Ok(())
 }

@@ -14,10 +14,15 @@ use std::collections::{HashMap, VecDeque};
 use std::path::Path;
 
 use bytes::{Buf, BufMut};
-use records::{BatchHeader, ControlRecord, NO_PRODUCER_EPOCH, NO_SEQUENCE, crc32c, next_sequence};
+use mutants::Mutant;
+use records::{
+    BatchHeader, ControlRecord, Marker, NO_PRODUCER_EPOCH, NO_SEQUENCE, crc32c, next_sequence,
+};
 
+use crate::abort_index::AbortedTransaction;
 use crate::disk::{self, StorageError};
 use crate::shared::segment_path;
+use crate::unstable::Unstable;
 
 /// Batches of a producer that a retry is compared with.
 const BATCHES_MAX: usize = 5;
@@ -88,13 +93,7 @@ impl ProducerState {
             // Nothing is known, perhaps since retention removed it: any sequence may begin.
             return Ok(());
         }
-        if header.producer_epoch < self.producer_epoch {
-            return Err(ProducerError::InvalidEpoch {
-                producer_id: header.producer_id,
-                got: header.producer_epoch,
-                current: self.producer_epoch,
-            });
-        }
+        self.check_epoch(header.producer_id, header.producer_epoch)?;
         let last_sequence = match header.producer_epoch == self.producer_epoch {
             true => self.last_sequence(),
             false => NO_SEQUENCE,
@@ -103,7 +102,22 @@ impl ProducerState {
             NO_SEQUENCE => 0,
             last => next_sequence(last, 1),
         };
-        expect_sequence(header, expected)
+        expect_sequence(header, expected)?;
+        if self.transaction_start.is_some() && !header.is_transactional() {
+            return Err(ProducerError::TransactionOpen { producer_id: header.producer_id });
+        }
+        Ok(())
+    }
+
+    fn check_epoch(&self, producer_id: i64, got: i16) -> Result<(), ProducerError> {
+        if got < self.producer_epoch {
+            return Err(ProducerError::InvalidEpoch {
+                producer_id,
+                got,
+                current: self.producer_epoch,
+            });
+        }
+        Ok(())
     }
 
     fn add(&mut self, header: &BatchHeader, marker: Option<ControlRecord>, now_ms: i64) {
@@ -120,8 +134,8 @@ impl ProducerState {
             ) = marker
             {
                 self.coordinator_epoch = self.coordinator_epoch.max(coordinator_epoch);
+                self.transaction_start = None;
             }
-            self.transaction_start = None;
             return;
         }
         self.remember(ProducedBatch {
@@ -155,7 +169,7 @@ fn expect_sequence(header: &BatchHeader, expected: i32) -> Result<(), ProducerEr
     }
 }
 
-/// Why a leader refuses an idempotent producer's batch.
+/// Why a leader rejects a producer's batch or marker.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerError {
     /// A newer instance of the producer wrote already. `INVALID_PRODUCER_EPOCH`.
@@ -166,12 +180,22 @@ pub enum ProducerError {
         "producer {producer_id} (epoch {producer_epoch}) sent sequence {got}, expected {expected}"
     )]
     OutOfOrderSequence { producer_id: i64, producer_epoch: i16, got: i32, expected: i32 },
+    /// `INVALID_TXN_STATE`.
+    #[error("producer {producer_id} sent a non-transactional batch during its transaction")]
+    TransactionOpen { producer_id: i64 },
+    /// `INVALID_TXN_STATE`.
+    #[error("the batch of producer {producer_id} is not part of an ongoing transaction")]
+    Unverified { producer_id: i64 },
+    /// `TRANSACTION_COORDINATOR_FENCED`.
+    #[error("producer {producer_id} has coordinator epoch {current}, the marker has {got}")]
+    CoordinatorFenced { producer_id: i64, got: i32, current: i32 },
 }
 
 /// All producers that a log knows.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Producers {
     states: HashMap<i64, ProducerState>,
+    pub(crate) unstable: Unstable,
 }
 
 impl Producers {
@@ -179,32 +203,59 @@ impl Producers {
         self.states.iter().map(|(id, state)| (*id, state))
     }
 
-    /// Checks the batches of one append against what their producers wrote before and among each
-    /// other. `Some` is where a batch of them is in the log already. `is_new`: the log was
-    /// made a moment ago.
+    /// The batch in the log that this one is a retry of.
+    pub(crate) fn duplicate(&self, header: &BatchHeader) -> Option<ProducedBatch> {
+        self.states.get(&header.producer_id)?.duplicate(header)
+    }
+
+    /// Whether the producer has an open transaction in this epoch. Fails if the epoch is stale.
+    pub(crate) fn is_in_transaction(
+        &self,
+        producer_id: i64,
+        epoch: i16,
+    ) -> Result<bool, ProducerError> {
+        let Some(state) = self.states.get(&producer_id) else { return Ok(false) };
+        state.check_epoch(producer_id, epoch)?;
+        Ok(state.transaction_start.is_some() && state.producer_epoch == epoch)
+    }
+
+    pub(crate) fn check_marker(&self, marker: &Marker) -> Result<(), ProducerError> {
+        let Marker { producer_id, producer_epoch: epoch, .. } = *marker;
+        let state = self.states.get(&producer_id);
+        let Some(state) = state.filter(|_| !mutants::active(Mutant::AcceptLateMarker)) else {
+            return Ok(());
+        };
+        state.check_epoch(producer_id, epoch)?;
+        // With epoch bumps, a marker of the current epoch repeats the previous transaction's. That is harmless
+        // (KAFKA-19999) until the next transaction is open (KAFKA-19446). No marker can exceed the largest epoch.
+        let is_repeated = marker.bumps_epoch() && epoch == state.producer_epoch && epoch < i16::MAX;
+        if is_repeated
+            && (state.transaction_start.is_some() || mutants::active(Mutant::RejectRepeatedMarker))
+        {
+            return Err(ProducerError::InvalidEpoch { producer_id, got: epoch, current: epoch });
+        }
+        let (got, current) = (marker.coordinator_epoch, state.coordinator_epoch);
+        if got < current {
+            return Err(ProducerError::CoordinatorFenced { producer_id, got, current });
+        }
+        Ok(())
+    }
+
+    /// Checks the batches of one append, which all have a producer id, against the log and each other.
+    /// `first_sequence` tells where an unknown producer must start. Usually any sequence will do, because retention may
+    /// have removed its batches.
     pub(crate) fn check<'a>(
         &self,
-        headers: impl Iterator<Item = &'a BatchHeader> + Clone,
-        is_new: bool,
-    ) -> Result<Option<ProducedBatch>, ProducerError> {
-        let produced = headers.filter(|header| header.has_producer_id());
-        for header in produced.clone() {
-            let known = self.states.get(&header.producer_id);
-            if let Some(duplicate) = known.and_then(|state| state.duplicate(header)) {
-                return Ok(Some(duplicate));
-            }
-        }
+        produced: impl Iterator<Item = &'a BatchHeader>,
+        first_sequence: impl Fn(&BatchHeader) -> Option<i32>,
+    ) -> Result<(), ProducerError> {
         let mut changed: HashMap<i64, ProducerState> = HashMap::new();
         let mut produced = produced.peekable();
         while let Some(header) = produced.next() {
             let unchanged = self.states.get(&header.producer_id);
             match changed.get(&header.producer_id).or(unchanged) {
                 Some(state) => state.check(header)?,
-                // The batch before it was refused a moment ago, when this broker did not know the partition yet. It
-                // could not be written any more once this one is (KAFKA-15591).
-                None if is_new => expect_sequence(header, 0)?,
-                // Retention may have removed what the producer wrote: any sequence may begin.
-                None => {}
+                None => first_sequence(header).map_or(Ok(()), |it| expect_sequence(header, it))?,
             }
             if produced.peek().is_some() {
                 let state = changed
@@ -214,22 +265,33 @@ impl Producers {
                 state.add(header, None, 0);
             }
         }
-        Ok(None)
+        Ok(())
     }
 
-    /// Takes note of a batch in the log. `marker` is what a control batch says.
+    /// Applies a batch of the log, with the record of a control batch. Returns the transaction that it aborts.
     pub(crate) fn update(
         &mut self,
         header: &BatchHeader,
         marker: Option<ControlRecord>,
         now_ms: i64,
-    ) {
-        if header.has_producer_id() {
-            self.states
-                .entry(header.producer_id)
-                .or_insert_with(ProducerState::new)
-                .add(header, marker, now_ms);
+    ) -> Option<AbortedTransaction> {
+        if !header.has_producer_id() {
+            return None;
         }
+        let state = self.states.entry(header.producer_id).or_insert_with(ProducerState::new);
+        let before = state.transaction_start;
+        state.add(header, marker, now_ms);
+        match (before, state.transaction_start) {
+            (None, Some(first_offset)) => self.unstable.begin(first_offset, now_ms),
+            (Some(first_offset), None) => self.unstable.end(first_offset, header.last_offset()),
+            _ => {}
+        }
+        Some(AbortedTransaction {
+            producer_id: header.producer_id,
+            first_offset: before.filter(|_| matches!(marker, Some(ControlRecord::Abort { .. })))?,
+            last_offset: header.last_offset(),
+            last_stable_offset: self.unstable.first_open_offset().unwrap_or(header.next_offset()),
+        })
     }
 
     /// Forgets producers that wrote nothing for `expiration_ms`; open transactions keep theirs.
@@ -241,7 +303,7 @@ impl Producers {
     }
 
     pub(crate) fn clear(&mut self) {
-        self.states = HashMap::new();
+        *self = Self::default();
     }
 
     /// Writes the state at `offset`.
@@ -320,6 +382,12 @@ impl Producers {
             state.transaction_start = (transaction_start >= 0).then_some(transaction_start);
             last.into_iter().for_each(|batch| state.remember(batch));
         }
-        Some(Self { states })
+        let mut unstable = Unstable::default();
+        for state in states.values() {
+            if let Some(first_offset) = state.transaction_start {
+                unstable.begin(first_offset, state.last_timestamp);
+            }
+        }
+        Some(Self { states, unstable })
     }
 }

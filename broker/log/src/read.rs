@@ -226,6 +226,11 @@ pub struct ColdRead {
 }
 
 impl ColdRead {
+    /// No batch of the result reaches this offset.
+    pub(crate) fn end_offset_max(&self) -> i64 {
+        self.extents.last().map_or(0, |extent| extent.offsets.end).min(self.wanted.limit_offset)
+    }
+
     /// Reads the batches and checks their CRCs.
     pub fn execute(&self) -> Result<Bytes, ReadError> {
         for extent in &self.extents {

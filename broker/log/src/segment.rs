@@ -1,5 +1,6 @@
-//! One segment of a log: its file of batches and the two indexes into it.
+//! One segment of a log: its file of batches and the indexes into it.
 
+mod aborts;
 mod scanner;
 
 use std::ops::Range;
@@ -11,11 +12,12 @@ use records::{BatchError, BatchHeader, HEADER_BYTES, NO_TIMESTAMP};
 use self::scanner::HEADERS_READ_BYTES_MIN;
 pub(crate) use self::scanner::Walk;
 pub use self::scanner::WalkError;
+use crate::abort_index::AbortIndex;
 use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::index::{Index, Lookup, OffsetEntry, TimeEntry};
 use crate::removal::{Extent, Reason, Removal};
-use crate::shared::{FileId, Shared, segment_path};
+use crate::shared::{FILES_PER_SEGMENT, FileId, Shared, segment_path};
 
 /// Suffixes of the files of a segment.
 pub(crate) const SUFFIXES: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
@@ -48,6 +50,10 @@ pub(crate) struct Segment {
     stage: &'static str,
     offset_index: Index<OffsetEntry>,
     time_index: Index<TimeEntry>,
+    /// Shared with the reads in progress.
+    pub(crate) aborts: Option<Arc<AbortIndex>>,
+    /// The transaction index must be rebuilt before the log is used.
+    pub(crate) aborts_are_lost: bool,
     bytes_since_entry: u32,
     last_indexed_timestamp: i64,
     /// Read from the time index when first needed.
@@ -136,6 +142,8 @@ impl Segment {
             stage: "",
             offset_index: Index::of_file(sizes.index),
             time_index: Index::of_file(sizes.time_index),
+            aborts: None,
+            aborts_are_lost: false,
             bytes_since_entry: 0,
             last_indexed_timestamp: i64::MIN,
             max_timestamp: OnceLock::new(),
@@ -170,7 +178,7 @@ impl Segment {
 
     /// Closes what is open of this segment; files that are being read stay open for their readers.
     pub(crate) fn close_files(&self, home: &Home) {
-        (0..3).for_each(|kind| home.shared.close(self.file_id + kind));
+        (0..FILES_PER_SEGMENT).for_each(|kind| home.shared.close(self.file_id + kind));
     }
 
     /// Whether an append of `len` bytes up to `last_offset` has no place here.
@@ -282,7 +290,7 @@ impl Segment {
         if self.time_index.has_pending() {
             self.time_index.write(&*self.time_index_file(home)?)?;
         }
-        Ok(())
+        self.write_aborts(home)
     }
 
     /// Completes the indexes of a segment that takes no more appends. Makes their files where the

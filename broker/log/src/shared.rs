@@ -14,14 +14,18 @@ use crate::disk::{DiskFile, StorageError};
 use crate::lock::lock;
 use crate::tail::Ring;
 
-/// Names an open file. A segment has three in a row. Never used again once the file is gone.
+/// Names an open file. A segment has consecutive ids. Never used again once the file is gone.
 pub(crate) type FileId = u64;
+
+/// The batches and three indexes.
+pub(crate) const FILES_PER_SEGMENT: u64 = 4;
 
 /// What all logs of one broker share.
 #[derive(Debug)]
 pub struct Shared {
     files: Mutex<OpenFiles>,
     next_file_id: AtomicU64,
+    next_guard: AtomicU64,
     pub(crate) tails: Ring,
 }
 
@@ -36,6 +40,7 @@ impl Shared {
                 limit: open_files.max(1),
             }),
             next_file_id: AtomicU64::new(0),
+            next_guard: AtomicU64::new(1),
             tails: Ring::new(tail_bytes),
         })
     }
@@ -56,7 +61,12 @@ impl Shared {
     }
 
     pub(crate) fn next_file_id(&self) -> FileId {
-        self.next_file_id.fetch_add(3, Ordering::Relaxed)
+        self.next_file_id.fetch_add(FILES_PER_SEGMENT, Ordering::Relaxed)
+    }
+
+    /// A number for a verification guard. Never 0.
+    pub(crate) fn next_guard(&self) -> u64 {
+        self.next_guard.fetch_add(1, Ordering::Relaxed)
     }
 
     /// The open file of that id, or the one that `open` opens.

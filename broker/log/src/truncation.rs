@@ -6,8 +6,8 @@
 use crate::directory::{self, TailCopy};
 use crate::disk::{self, StorageError};
 use crate::log::{Cut, Log, LogError};
-use crate::open;
 use crate::removal::{Extent, Reason, Removal};
+use crate::replay;
 use crate::segment::Segment;
 use crate::shared::segment_path;
 
@@ -39,13 +39,11 @@ impl Log {
         active.truncate_times(&self.home, cut.offset)?;
         let end_offset = active.resume(&self.home)?;
         self.log_end_offset = end_offset;
+        self.producers_are_stale = true;
         self.log_start_offset = self.log_start_offset.min(end_offset);
         self.epochs_unwritten |= self.epochs.truncate_end(end_offset);
         self.write_epochs()?;
-        self.correct_checkpoints(end_offset)?;
-        open::load_producers(self, directory::list_snapshots(&self.home.directory)?)?;
-        // The removal of the snapshots must be durable before anything new counts as synced.
-        self.directory_changes += 1;
+        self.reload_producers()?;
         Ok(end_offset)
     }
 
@@ -93,9 +91,11 @@ impl Log {
         // An empty log has nothing to sync.
         self.recovery_point = offset;
         self.producers.clear();
+        self.producers_are_stale = false;
+        self.verifications.clear();
         self.snapshot_offset = -1;
         self.damage = None;
-        open::remove_snapshots(&self.home.directory)?;
+        replay::remove_snapshots(&self.home.directory)?;
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use records::{BatchHeader, Codec, NO_TIMESTAMP, TimestampType, rewrite, scan_rec
 
 use crate::append_error::{AppendError, RecordError, RecordErrors};
 use crate::config::LogConfig;
+use crate::verification::VerificationGuard;
 
 /// The position and header of each batch of a record set.
 pub(crate) type Batches = Vec<(Range<usize>, BatchHeader)>;
@@ -21,6 +22,8 @@ pub struct Validated {
     pub(crate) record_set: Bytes,
     /// `max_timestamp` is that of the records. The append corrects the bytes if they differ.
     pub(crate) batches: Batches,
+    pub(crate) guard: Option<VerificationGuard>,
+    pub(crate) has_sequences: bool,
     received_bytes: usize,
 }
 
@@ -72,8 +75,24 @@ impl Validated {
         Ok(Self {
             record_set: copy.map_or_else(|| record_set.clone(), Bytes::from),
             batches,
+            guard: None,
+            has_sequences: true,
             received_bytes: read,
         })
+    }
+
+    /// Lets the record set open a transaction that the coordinator has confirmed under this guard.
+    pub fn with_guard(self, guard: Option<VerificationGuard>) -> Self {
+        Self { guard, ..self }
+    }
+
+    /// For a coordinator that writes on behalf of a producer: sequence numbers are ignored.
+    pub fn without_sequences(self) -> Self {
+        Self { has_sequences: false, ..self }
+    }
+
+    pub fn is_transactional(&self) -> bool {
+        self.batches.iter().any(|(_, header)| header.is_transactional())
     }
 
     /// The size of what the producer sent.
@@ -91,8 +110,10 @@ impl Validator<'_> {
     fn header(&self, batch: &[u8]) -> Result<BatchHeader, AppendError> {
         let header = BatchHeader::parse_produced(batch)?;
         self.size(header.size_bytes())?;
-        if header.is_transactional() {
-            return Err(AppendError::NotTransactional);
+        if header.is_transactional() && !header.has_producer_id() {
+            return Err(AppendError::InvalidRecord(
+                "a transactional batch needs a producer id".into(),
+            ));
         }
         Ok(header)
     }

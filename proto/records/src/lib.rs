@@ -24,6 +24,7 @@ mod lz4;
 mod record;
 mod scan;
 mod stream;
+mod transaction;
 
 pub use builder::{BatchBuilder, rewrite};
 pub use compression::{Codec, compress, decompress};
@@ -36,6 +37,7 @@ pub use header::{
 pub use legacy::LegacyHeader;
 pub use record::{ControlRecord, Record, RecordIter};
 pub use scan::{RecordSummary, scan_records};
+pub use transaction::{AbortFilter, Marker};
 
 /// Why bytes are not the batches they should be. Variants by what the reader does about it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

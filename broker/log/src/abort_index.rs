@@ -1,0 +1,216 @@
+//! The aborted transactions whose markers are in one segment: Kafka's `.txnindex`.
+//!
+//! The newest entries are in memory, so that reads at the end of the log stay off the disk. Of the others, memory holds
+//! one summary per block, which tells a lookup whether to read the block and whether it has changed on disk.
+
+use std::ops::Range;
+
+use bytes::{Buf, BufMut};
+use records::crc32c;
+
+use crate::disk::{DiskFile, StorageError};
+
+const ENTRY_BYTES: usize = 34;
+const ENTRY_VERSION: i16 = 0;
+const BLOCK_ENTRIES: usize = 120;
+
+/// A transaction that was aborted after it had written to this log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AbortedTransaction {
+    pub producer_id: i64,
+    pub first_offset: i64,
+    /// The offset of the marker.
+    pub last_offset: i64,
+    /// Every transaction that started below this offset had ended with the marker. Only Kafka reads it.
+    pub last_stable_offset: i64,
+}
+
+impl AbortedTransaction {
+    fn overlaps(&self, offsets: &Range<i64>) -> bool {
+        self.last_offset >= offsets.start && self.first_offset < offsets.end
+    }
+}
+
+/// Consecutive entries in the file.
+#[derive(Clone, Debug)]
+struct Block {
+    bytes: Range<u64>,
+    /// From the lowest first offset to the end of the last marker.
+    offsets: Range<i64>,
+    crc: u32,
+}
+
+impl Block {
+    fn overlaps(&self, offsets: &Range<i64>) -> bool {
+        self.offsets.end > offsets.start && self.offsets.start < offsets.end
+    }
+
+    fn read(&self, file: &DiskFile) -> Result<Vec<AbortedTransaction>, StorageError> {
+        let bytes = file.read_at(self.bytes.start, (self.bytes.end - self.bytes.start) as usize)?;
+        decode(&bytes).filter(|_| crc32c(&bytes) == self.crc).ok_or_else(|| {
+            let error = std::io::Error::other("the transaction index has changed on disk");
+            StorageError::new("read", file.path(), error)
+        })
+    }
+}
+
+/// Entries in the order of their markers: those of `blocks`, then `recent`.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct AbortIndex {
+    blocks: Vec<Block>,
+    recent: Vec<AbortedTransaction>,
+    /// How many of `recent` are in the file.
+    written: usize,
+}
+
+impl AbortIndex {
+    /// Reads the index of the segment with these offsets. `None` if it is corrupt.
+    pub(crate) fn load(
+        file: &DiskFile,
+        mut offsets: Range<i64>,
+    ) -> Result<Option<Self>, StorageError> {
+        let mut index = Self::default();
+        loop {
+            let bytes = file.read_at(index.file_bytes(), BLOCK_ENTRIES * ENTRY_BYTES)?;
+            if bytes.is_empty() {
+                return Ok(Some(index));
+            }
+            let Some(entries) = decode(&bytes) else { return Ok(None) };
+            for entry in &entries {
+                if !offsets.contains(&entry.last_offset) {
+                    return Ok(None);
+                }
+                offsets.start = entry.last_offset + 1;
+            }
+            (index.written, index.recent) = (entries.len(), entries);
+            index.evict_all();
+        }
+    }
+
+    /// The offset after the last marker, or 0.
+    pub(crate) fn end_offset(&self) -> i64 {
+        let recent = self.recent.last().map(|entry| entry.last_offset + 1);
+        recent.or(self.blocks.last().map(|block| block.offsets.end)).unwrap_or(0)
+    }
+
+    pub(crate) fn push(&mut self, entry: AbortedTransaction) {
+        self.recent.push(entry);
+    }
+
+    pub(crate) fn has_unwritten(&self) -> bool {
+        self.written < self.recent.len()
+    }
+
+    /// Writes the entries that are only in memory. It can be retried.
+    pub(crate) fn write(&mut self, file: &DiskFile) -> Result<(), StorageError> {
+        file.write_at(self.file_bytes(), &encode(&self.recent[self.written..]))?;
+        self.written = self.recent.len();
+        while self.written >= 2 * BLOCK_ENTRIES {
+            self.evict(BLOCK_ENTRIES);
+        }
+        Ok(())
+    }
+
+    /// Frees the memory of all written entries.
+    pub(crate) fn evict_all(&mut self) {
+        self.evict(self.written);
+        self.recent.shrink_to_fit();
+    }
+
+    fn evict(&mut self, count: usize) {
+        let entries = &self.recent[..count];
+        let Some(first_offset) = entries.iter().map(|it| it.first_offset).min() else { return };
+        let (start, bytes) = (self.block_bytes(), encode(entries));
+        self.blocks.push(Block {
+            bytes: start..start + bytes.len() as u64,
+            offsets: first_offset..entries[count - 1].last_offset + 1,
+            crc: crc32c(&bytes),
+        });
+        self.recent.drain(..count);
+        self.written -= count;
+    }
+
+    fn block_bytes(&self) -> u64 {
+        self.blocks.last().map_or(0, |block| block.bytes.end)
+    }
+
+    fn file_bytes(&self) -> u64 {
+        self.block_bytes() + (self.written * ENTRY_BYTES) as u64
+    }
+
+    /// Durably removes the entries of markers from `offset` on, and returns what remains.
+    pub(crate) fn truncated(&self, file: &DiskFile, offset: i64) -> Result<Self, StorageError> {
+        let mut index = self.clone();
+        let kept = self.blocks.partition_point(|block| block.offsets.end <= offset);
+        if let Some(block) = self.blocks.get(kept) {
+            index.recent = block.read(file)?;
+            index.written = index.recent.len();
+            index.blocks.truncate(kept);
+        }
+        index.recent.retain(|entry| entry.last_offset < offset);
+        index.written = index.written.min(index.recent.len());
+        file.truncate(index.file_bytes())?;
+        file.sync()?;
+        Ok(index)
+    }
+
+    /// The entries in memory whose transactions overlap `offsets`.
+    pub(crate) fn find_recent(
+        &self,
+        offsets: &Range<i64>,
+    ) -> impl Iterator<Item = AbortedTransaction> {
+        self.recent.iter().copied().filter(move |entry| entry.overlaps(offsets))
+    }
+
+    /// Whether [`Self::find_in_file`] has anything to read.
+    pub(crate) fn needs_file(&self, offsets: &Range<i64>) -> bool {
+        self.blocks_in(offsets).next().is_some()
+    }
+
+    /// Adds the entries that [`Self::find_recent`] does not cover.
+    pub(crate) fn find_in_file(
+        &self,
+        file: &DiskFile,
+        offsets: &Range<i64>,
+        found: &mut Vec<AbortedTransaction>,
+    ) -> Result<(), StorageError> {
+        for block in self.blocks_in(offsets) {
+            found.extend(block.read(file)?.into_iter().filter(|entry| entry.overlaps(offsets)));
+        }
+        Ok(())
+    }
+
+    fn blocks_in(&self, offsets: &Range<i64>) -> impl Iterator<Item = &Block> {
+        let first = self.blocks.partition_point(|block| block.offsets.end <= offsets.start);
+        self.blocks[first..].iter().filter(move |block| block.overlaps(offsets))
+    }
+}
+
+fn encode(entries: &[AbortedTransaction]) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(entries.len() * ENTRY_BYTES);
+    for entry in entries {
+        bytes.put_i16(ENTRY_VERSION);
+        bytes.put_i64(entry.producer_id);
+        bytes.put_i64(entry.first_offset);
+        bytes.put_i64(entry.last_offset);
+        bytes.put_i64(entry.last_stable_offset);
+    }
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Option<Vec<AbortedTransaction>> {
+    let entry = |mut bytes: &[u8]| {
+        if bytes.len() < ENTRY_BYTES || bytes.get_i16() != ENTRY_VERSION {
+            return None;
+        }
+        let entry = AbortedTransaction {
+            producer_id: bytes.get_i64(),
+            first_offset: bytes.get_i64(),
+            last_offset: bytes.get_i64(),
+            last_stable_offset: bytes.get_i64(),
+        };
+        (entry.producer_id >= 0 && (0..entry.last_offset).contains(&entry.first_offset))
+            .then_some(entry)
+    };
+    bytes.chunks(ENTRY_BYTES).map(entry).collect()
+}

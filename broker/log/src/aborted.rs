@@ -1,0 +1,89 @@
+//! Finds the aborted transactions that overlap a range of offsets.
+//!
+//! An abort is indexed in the segment of its marker, which may come many segments after the records. A lookup is planned
+//! together with its read under the partition's lock, so that both see the same side of a compaction.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use mutants::Mutant;
+
+use crate::abort_index::{AbortIndex, AbortedTransaction};
+use crate::disk::{DiskFile, PlannedFile, StorageError};
+use crate::log::Log;
+use crate::read::{Read, ReadError};
+
+/// The transaction indexes that matter for a range of offsets, as they were at one moment.
+#[derive(Debug, Default)]
+pub struct AbortLookup {
+    indexes: Vec<(Arc<AbortIndex>, Option<PlannedFile>)>,
+}
+
+impl AbortLookup {
+    /// Whether the result is empty for every range.
+    pub fn is_empty(&self) -> bool {
+        self.indexes.is_empty()
+    }
+
+    /// Whether [`Self::execute`] may block.
+    pub fn reads_disk(&self) -> bool {
+        self.indexes.iter().any(|(_, file)| file.is_some())
+    }
+
+    /// The aborted transactions in a part of the planned range, in the order of their markers.
+    pub fn execute(&self, offsets: Range<i64>) -> Result<Vec<AbortedTransaction>, StorageError> {
+        let mut found = Vec::new();
+        for (index, file) in &self.indexes {
+            if let Some(file) = file.as_ref().filter(|_| index.needs_file(&offsets)) {
+                let missing =
+                    || StorageError::new("open", file.path(), std::io::ErrorKind::NotFound.into());
+                index.find_in_file(&*file.open()?.ok_or_else(missing)?, &offsets, &mut found)?;
+            }
+            found.extend(index.find_recent(&offsets));
+        }
+        Ok(found)
+    }
+}
+
+impl Log {
+    /// Plans the lookup for a read that was just planned from the offset `from`.
+    pub fn plan_abort_lookup(&self, from: i64, read: &Read) -> Result<AbortLookup, StorageError> {
+        let end_offset = match read {
+            Read::Tail(chunks)
+                if chunks.is_empty() || mutants::active(Mutant::NoAbortsOnTailReads) =>
+            {
+                return Ok(AbortLookup::default());
+            }
+            Read::Tail(_) => self.log_end_offset,
+            Read::Cold(cold) => cold.end_offset_max(),
+        };
+        self.plan_aborts(from..end_offset, |_, file| PlannedFile::Open(file))
+    }
+
+    /// Plans and executes a lookup, for callers that hold no contended lock.
+    pub fn aborted_transactions(
+        &self,
+        offsets: Range<i64>,
+    ) -> Result<Vec<AbortedTransaction>, ReadError> {
+        Ok(self.plan_aborts(offsets.clone(), PlannedFile::new)?.execute(offsets)?)
+    }
+
+    pub(crate) fn plan_aborts(
+        &self,
+        offsets: Range<i64>,
+        keep: fn(usize, Arc<DiskFile>) -> PlannedFile,
+    ) -> Result<AbortLookup, StorageError> {
+        let first = self.segments.partition_point(|it| it.base_offset <= offsets.start);
+        let mut indexes = Vec::new();
+        for segment in &self.segments[first.saturating_sub(1)..] {
+            let Some(index) = &segment.aborts else { continue };
+            if index.needs_file(&offsets) {
+                let file = keep(indexes.len(), segment.abort_file(&self.home)?);
+                indexes.push((index.clone(), Some(file)));
+            } else if index.find_recent(&offsets).next().is_some() {
+                indexes.push((index.clone(), None));
+            }
+        }
+        Ok(AbortLookup { indexes })
+    }
+}

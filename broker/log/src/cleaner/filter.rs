@@ -1,0 +1,114 @@
+//! Which records, batches and markers survive a cleaning.
+
+use bytes::Bytes;
+use mutants::Mutant;
+use records::{BatchBuilder, BatchError, BatchHeader, ControlRecord, Record, RecordIter};
+
+use super::Cleaning;
+
+impl Cleaning<'_> {
+    /// What remains of a batch of data, if anything.
+    pub(super) fn filter_records(
+        &self,
+        header: &BatchHeader,
+        batch: Bytes,
+    ) -> Result<Option<Bytes>, BatchError> {
+        let mut kept = Vec::with_capacity(header.records_count.min(4096) as usize);
+        for record in RecordIter::new(&batch, self.plan.config.inflated_bytes_max())? {
+            kept.extend(Some(record?).filter(|record| self.keeps_record(header, record)));
+        }
+        if kept.is_empty() {
+            return self.without_records(header);
+        }
+        let needs_horizon = header.delete_horizon_ms().is_none()
+            && kept.iter().any(|record| record.value.is_none());
+        if kept.len() == header.records_count as usize && !needs_horizon {
+            return Ok(Some(batch));
+        }
+        let mut builder = BatchBuilder::like(header)?;
+        if needs_horizon {
+            builder.delete_horizon_ms = Some(self.new_horizon_ms());
+        }
+        kept.iter().for_each(|record| builder.push(record));
+        builder.build().map(Some)
+    }
+
+    /// What remains of a batch that loses all its records.
+    pub(super) fn without_records(
+        &self,
+        header: &BatchHeader,
+    ) -> Result<Option<Bytes>, BatchError> {
+        if !self.needs_header(header) {
+            return Ok(None);
+        }
+        let mut builder = BatchBuilder::like(header)?;
+        (builder.delete_horizon_ms, builder.max_timestamp) = (None, Some(header.max_timestamp));
+        builder.build().map(Some)
+    }
+
+    /// What remains of a control batch. A marker is never emptied, so its index entry lives exactly as long as it does.
+    pub(super) fn filter_marker(
+        &mut self,
+        header: &BatchHeader,
+        batch: Bytes,
+    ) -> Result<Option<Bytes>, BatchError> {
+        if header.records_count == 0 {
+            return Ok(self.needs_header(header).then_some(batch));
+        }
+        let is_marker = matches!(
+            ControlRecord::of_batch(&batch),
+            Some(ControlRecord::Abort { .. } | ControlRecord::Commit { .. })
+        );
+        if !is_marker || self.transactions.end(header) || header.base_offset >= self.end_offset {
+            return Ok(Some(batch));
+        }
+        if header.delete_horizon_ms().is_none() {
+            let mut builder = BatchBuilder::like(header)?;
+            builder.delete_horizon_ms = Some(self.new_horizon_ms());
+            for record in RecordIter::new(&batch, self.plan.config.inflated_bytes_max())? {
+                builder.push(&record?);
+            }
+            return builder.build().map(Some);
+        }
+        // The transaction's records were superseded by others below the first dirty offset. A replica that has not
+        // compacted that far may still have them, and pass them on to a new replica that then needs the marker.
+        let required = header.next_offset().max(self.plan.cleanable.first_dirty_offset);
+        let is_unused =
+            self.plan.removal_bound >= required || mutants::active(Mutant::DropMarkerEarly);
+        let is_removed = is_unused && self.is_past_horizon(header) && !self.needs_header(header);
+        Ok((!is_removed).then_some(batch))
+    }
+
+    fn keeps_record(&self, header: &BatchHeader, record: &Record) -> bool {
+        if record.offset >= self.end_offset {
+            return true;
+        }
+        let Some(key) = &record.key else { return false };
+        let is_latest = self.map.get(key).is_none_or(|latest| record.offset >= latest);
+        let is_expired = record.value.is_none()
+            && self.is_past_horizon(header)
+            && record.offset < self.plan.removal_bound;
+        is_latest && !is_expired
+    }
+
+    /// Whether the batch holds the last offset of the cleaning, or the last sequence or epoch of an active producer.
+    fn needs_header(&self, header: &BatchHeader) -> bool {
+        let is_last_of_producer = self.plan.producers.get(&header.producer_id).is_some_and(|it| {
+            match header.is_control() {
+                true => {
+                    header.producer_epoch == it.epoch && Some(header.last_offset()) > it.last_offset
+                }
+                false => Some(header.last_offset()) == it.last_offset,
+            }
+        });
+        is_last_of_producer || header.next_offset() == self.plan.cleanable.first_uncleanable_offset
+    }
+
+    fn is_past_horizon(&self, header: &BatchHeader) -> bool {
+        header.delete_horizon_ms().is_some_and(|horizon_ms| horizon_ms <= self.now_ms)
+    }
+
+    fn new_horizon_ms(&self) -> i64 {
+        self.now_ms.saturating_add(self.plan.config.delete_retention_ms)
+    }
+}

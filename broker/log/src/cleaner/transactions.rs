@@ -1,0 +1,58 @@
+//! What a pass of the cleaner knows about the transactions that it crosses.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use records::BatchHeader;
+
+use crate::abort_index::AbortedTransaction;
+use crate::aborted::AbortLookup;
+use crate::disk::StorageError;
+
+/// Aborts are loaded for this many offsets at a time.
+const WINDOW_OFFSETS: i64 = 1 << 18;
+
+pub(super) struct Transactions<'a> {
+    lookup: &'a AbortLookup,
+    window: Range<i64>,
+    /// The aborts that overlap `window`, by producer id and marker offset.
+    aborted: BTreeMap<(i64, i64), AbortedTransaction>,
+    /// Producers with a transactional batch since their last marker.
+    open: BTreeSet<i64>,
+}
+
+impl<'a> Transactions<'a> {
+    pub(super) fn new(lookup: &'a AbortLookup) -> Self {
+        Self { lookup, window: 0..0, aborted: BTreeMap::new(), open: BTreeSet::new() }
+    }
+
+    /// The aborted transaction that a batch or marker belongs to.
+    pub(super) fn abort_of(
+        &mut self,
+        header: &BatchHeader,
+    ) -> Result<Option<AbortedTransaction>, StorageError> {
+        if !header.is_transactional() {
+            return Ok(None);
+        }
+        let (producer_id, offset) = (header.producer_id, header.last_offset());
+        if !self.window.contains(&offset) {
+            self.window = offset..offset.saturating_add(WINDOW_OFFSETS);
+            let aborted = self.lookup.execute(self.window.clone())?.into_iter();
+            self.aborted = aborted.map(|it| ((it.producer_id, it.last_offset), it)).collect();
+        }
+        let next = self.aborted.range((producer_id, offset)..=(producer_id, i64::MAX)).next();
+        Ok(next.map(|(_, it)| *it).filter(|it| it.first_offset <= offset))
+    }
+
+    /// Counts a batch even if this pass removes it: a crash may swap in only some of the cleaned segments.
+    pub(super) fn observe(&mut self, header: &BatchHeader) {
+        if header.is_transactional() {
+            self.open.insert(header.producer_id);
+        }
+    }
+
+    /// Returns whether the log still has a batch of the transaction that this marker ends.
+    pub(super) fn end(&mut self, marker: &BatchHeader) -> bool {
+        self.open.remove(&marker.producer_id)
+    }
+}

@@ -1,0 +1,147 @@
+//! Rebuilds the producer state and transaction indexes from a snapshot and the batch headers that follow it.
+
+use std::ops::Range;
+use std::path::Path;
+
+use mutants::Mutant;
+use records::ControlRecord;
+
+use crate::abort_index::{AbortIndex, AbortedTransaction};
+use crate::directory;
+use crate::disk::{self, DiskFile, StorageError};
+use crate::log::{Log, LogError};
+use crate::producers::Producers;
+use crate::shared::segment_path;
+
+impl Log {
+    /// Sets the producer state to that at the log end offset, and removes the snapshots that are not needed.
+    pub(crate) fn load_producers(&mut self, snapshots: &[i64]) -> Result<(), LogError> {
+        let end = self.log_end_offset;
+        let newest = snapshots.iter().rev().find(|offset| **offset <= end).copied();
+        let is_base =
+            |offset| self.segments.binary_search_by_key(&offset, |it| it.base_offset).is_ok();
+        for offset in snapshots {
+            if *offset > end || Some(*offset) != newest && !is_base(*offset) {
+                disk::remove(&segment_path(&self.home.directory, *offset, "snapshot"))?;
+            }
+        }
+        let (from, mut producers) = self.latest_snapshot(snapshots, end)?;
+        producers.unstable.inherit(&self.producers.unstable, from);
+        let replayed = self.replay(&mut producers, from..end, &mut |_| Ok(()));
+        (self.snapshot_offset, self.producers) = (from, producers);
+        replayed
+    }
+
+    /// The last step of a truncation. After a storage error it can be retried.
+    pub(crate) fn reload_producers(&mut self) -> Result<(), LogError> {
+        // First, so that log recovery indexes the markers again if a power loss brings them back.
+        self.correct_checkpoints(self.log_end_offset)?;
+        if !mutants::active(Mutant::AbortIndexSurvivesTruncation) {
+            let active = self.segments.last_mut().expect("a log has an active segment");
+            active.truncate_aborts(&self.home, self.log_end_offset)?;
+        }
+        self.verifications.clear();
+        // The removal of the snapshots must be durable before anything new counts as synced.
+        self.directory_changes += 1;
+        let loaded = self.load_producers(&directory::list_snapshots(&self.home.directory)?);
+        self.producers_are_stale = matches!(loaded, Err(LogError::Storage(_)));
+        loaded
+    }
+
+    /// Rebuilds the transaction indexes that are corrupt, or were lost together with the offset index.
+    pub(crate) fn rebuild_abort_indexes(&mut self, irreplaceable: bool) -> Result<(), LogError> {
+        let Some(first) = self.segments.iter().position(|it| it.aborts_are_lost) else {
+            return Ok(());
+        };
+        let snapshots = directory::list_snapshots(&self.home.directory)?;
+        let (mut from, mut producers) =
+            self.latest_snapshot(&snapshots, self.segments[first].base_offset)?;
+        for number in first..self.segments.len() {
+            if !self.segments[number].aborts_are_lost {
+                continue;
+            }
+            let (directory, base_offset) =
+                (&self.home.directory, self.segments[number].base_offset);
+            tracing::info!(directory = %directory.display(), base_offset, "rebuilding the transaction index");
+            let end =
+                self.segments.get(number + 1).map_or(self.log_end_offset, |it| it.base_offset);
+            let file = DiskFile::create(&segment_path(directory, base_offset, "txnindex.tmp"))?;
+            let mut index = AbortIndex::default();
+            let replayed = self.replay(&mut producers, from..end, &mut |aborted| {
+                if aborted.last_offset >= base_offset {
+                    index.push(aborted);
+                }
+                index.write(&file)
+            });
+            match replayed {
+                Err(error @ LogError::Corrupt { .. }) if irreplaceable => {
+                    tracing::error!(
+                        "{error}: consumers may read aborted records below offset {end}"
+                    );
+                }
+                replayed => replayed?,
+            }
+            self.segments[number].replace_aborts(&self.home, &file)?;
+            producers.unstable.forget_replicated(end);
+            from = end;
+        }
+        Ok(())
+    }
+
+    /// The newest usable snapshot at or below `limit` and its offset, or the empty state and -1.
+    fn latest_snapshot(
+        &self,
+        snapshots: &[i64],
+        limit: i64,
+    ) -> Result<(i64, Producers), StorageError> {
+        // An older snapshot may list a transaction whose marker has been removed since. It would never end.
+        let is_compacted = self.config.compact || self.cleaned_offset.is_some();
+        let intact_from =
+            if is_compacted { self.active_base_offset() } else { self.segments[0].base_offset };
+        for &offset in snapshots.iter().rev().filter(|offset| **offset <= limit) {
+            if let Some(producers) = Producers::read_snapshot(&self.home.directory, offset)?
+                && (offset >= intact_from || producers.unstable.first_open_offset().is_none())
+            {
+                return Ok((offset, producers));
+            }
+        }
+        Ok((-1, Producers::default()))
+    }
+
+    fn replay(
+        &self,
+        producers: &mut Producers,
+        offsets: Range<i64>,
+        on_abort: &mut dyn FnMut(AbortedTransaction) -> Result<(), StorageError>,
+    ) -> Result<(), LogError> {
+        let first = self.segments.partition_point(|it| it.base_offset <= offsets.start);
+        for segment in &self.segments[first.saturating_sub(1)..] {
+            let from = offsets.start.max(segment.base_offset);
+            if from >= offsets.end {
+                break;
+            }
+            let mut walk = segment.walk_to(&self.home, from)?;
+            while let Some((at, header)) = walk.next_header()? {
+                if header.last_offset() >= from {
+                    let batch = header.is_control().then(|| walk.batch(at, &header)).transpose()?;
+                    let marker = batch.as_ref().and_then(ControlRecord::of_batch);
+                    if let Some(aborted) = producers.update(&header, marker, self.appended_ms) {
+                        on_abort(aborted)?;
+                    }
+                }
+                if header.next_offset() >= offsets.end {
+                    break;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Removes all producer snapshots.
+pub(crate) fn remove_snapshots(directory: &Path) -> Result<(), StorageError> {
+    for offset in directory::list_snapshots(directory)? {
+        disk::remove(&segment_path(directory, offset, "snapshot"))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,99 @@
+//! The `.txnindex` file of a segment. It exists only if the segment has an abort marker.
+
+use std::sync::Arc;
+
+use super::{Home, Segment};
+use crate::abort_index::{AbortIndex, AbortedTransaction};
+use crate::disk::{self, DiskFile, StorageError};
+
+/// Added to the segment's file id.
+const FILE_NUMBER: u64 = 3;
+
+impl Segment {
+    pub(crate) fn abort_file(&self, home: &Home) -> Result<Arc<DiskFile>, StorageError> {
+        let open = || DiskFile::open_or_create(&self.path(home, "txnindex"));
+        home.shared.open(self.file_id + FILE_NUMBER, open)
+    }
+
+    /// Reads the file of a segment that ends at or before `end_offset`.
+    pub(crate) fn load_aborts(&mut self, home: &Home, end_offset: i64) -> Result<(), StorageError> {
+        let file = DiskFile::open(&self.path(home, "txnindex"))?;
+        self.aborts = AbortIndex::load(&file, self.base_offset..end_offset)?.map(Arc::new);
+        self.aborts_are_lost = self.aborts.is_none();
+        Ok(())
+    }
+
+    /// Has the index rebuilt, even if the process is killed first: a missing file would mean "no aborts".
+    pub(crate) fn invalidate_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
+        if !std::mem::replace(&mut self.aborts_are_lost, true) {
+            // Shorter than an entry, and needs no disk space.
+            DiskFile::open_or_create(&self.path(home, "txnindex"))?.truncate(1)?;
+        }
+        Ok(())
+    }
+
+    /// After an error the entry is in memory, and is written with the next one or before a sync.
+    pub(crate) fn append_abort(
+        &mut self,
+        home: &Home,
+        entry: AbortedTransaction,
+    ) -> Result<(), StorageError> {
+        if self.aborts_are_lost {
+            return Ok(());
+        }
+        Arc::make_mut(self.aborts.get_or_insert_default()).push(entry);
+        self.write_aborts(home)
+    }
+
+    pub(crate) fn write_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
+        if self.aborts.as_ref().is_some_and(|index| index.has_unwritten()) {
+            let file = self.abort_file(home)?;
+            Arc::make_mut(self.aborts.get_or_insert_default()).write(&file)?;
+        }
+        Ok(())
+    }
+
+    /// Makes the file and its name durable, and frees the cached entries.
+    pub(crate) fn sync_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
+        if self.aborts.is_some() {
+            self.abort_file(home)?.sync()?;
+            disk::sync_directory(&home.directory)?;
+            self.evict_aborts();
+        }
+        Ok(())
+    }
+
+    pub(crate) fn evict_aborts(&mut self) {
+        if let Some(index) = &mut self.aborts {
+            Arc::make_mut(index).evict_all();
+        }
+    }
+
+    pub(crate) fn has_abort_from(&self, offset: i64) -> bool {
+        self.aborts.as_ref().is_some_and(|index| index.end_offset() > offset)
+    }
+
+    /// Removes the entries of markers from `offset` on.
+    pub(crate) fn truncate_aborts(&mut self, home: &Home, offset: i64) -> Result<(), StorageError> {
+        if self.aborts_are_lost && offset <= self.base_offset {
+            AbortIndex::default().truncated(&*self.abort_file(home)?, offset)?;
+            self.aborts_are_lost = false;
+        } else if let Some(index) = self.aborts.as_ref().filter(|it| it.end_offset() > offset) {
+            self.aborts = Some(Arc::new(index.truncated(&*self.abort_file(home)?, offset)?));
+        }
+        Ok(())
+    }
+
+    /// Atomically replaces the index by the one in `file`.
+    pub(crate) fn replace_aborts(
+        &mut self,
+        home: &Home,
+        file: &DiskFile,
+    ) -> Result<(), StorageError> {
+        file.sync()?;
+        home.shared.close(self.file_id + FILE_NUMBER);
+        disk::rename(file.path(), &self.path(home, "txnindex"))?;
+        disk::sync_directory(&home.directory)?;
+        self.load_aborts(home, i64::MAX)
+    }
+}

@@ -1,0 +1,67 @@
+//! The log's part in transactions: verification, markers and the last stable offset.
+
+use mutants::Mutant;
+use records::{BatchHeader, Marker};
+
+use crate::append::Appended;
+use crate::append_error::AppendError;
+use crate::log::Log;
+use crate::verification::{TransactionalWrite, VerificationGuard};
+
+impl Log {
+    /// The exclusive limit of `read_committed` consumers: every transaction that starts below it has a replicated marker.
+    pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
+        let unstable = match self.producers_are_stale {
+            true => Some(self.log_start_offset),
+            false => self.producers.unstable.first_offset(high_watermark),
+        };
+        let Some(unstable) = unstable else { return high_watermark };
+        let unstable = unstable.saturating_add(mutants::active(Mutant::LsoOffByOne).into());
+        unstable.max(self.log_start_offset).min(high_watermark)
+    }
+
+    /// Frees the state of the transactions whose markers are below the high watermark.
+    pub fn forget_replicated_transactions(&mut self, high_watermark: i64) {
+        self.producers.unstable.forget_replicated(high_watermark);
+    }
+
+    /// When the oldest open transaction first wrote to this replica. After a restart it may be a later time.
+    pub fn oldest_transaction_start_ms(&self) -> Option<i64> {
+        self.producers.unstable.oldest_start_ms()
+    }
+
+    /// Takes the guard under which a batch may open a transaction once the coordinator has confirmed it. `None` if the
+    /// transaction is already open.
+    pub fn start_verification(
+        &mut self,
+        write: &TransactionalWrite,
+        now_ms: i64,
+    ) -> Result<Option<VerificationGuard>, AppendError> {
+        self.prepare_append()?;
+        if self.producers.is_in_transaction(write.producer_id, write.producer_epoch)? {
+            return Ok(None);
+        }
+        let unused = VerificationGuard(self.home.shared.next_guard());
+        Ok(Some(self.verifications.start(write, unused, now_ms)))
+    }
+
+    /// Appends a marker as the leader, unless its producer epoch or coordinator epoch is stale.
+    pub fn append_marker(
+        &mut self,
+        marker: &Marker,
+        leader_epoch: i32,
+        now_ms: i64,
+    ) -> Result<Appended, AppendError> {
+        if marker.producer_id < 0 || marker.producer_epoch < 0 {
+            return Err(AppendError::InvalidRecord(
+                "a marker needs a producer id and epoch".into(),
+            ));
+        }
+        self.prepare_append()?;
+        self.producers.check_marker(marker)?;
+        self.verifications.void(marker);
+        let batch = marker.to_batch(now_ms);
+        let mut batches = vec![(0..batch.len(), BatchHeader::parse(&batch)?)];
+        self.write_as_leader(batch, &mut batches, leader_epoch, now_ms)
+    }
+}

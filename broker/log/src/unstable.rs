@@ -1,0 +1,53 @@
+//! The transactions that hold back the last stable offset: open ones, and those whose marker is not replicated.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
+
+use mutants::Mutant;
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Unstable {
+    /// The start time of each open transaction, by first offset.
+    open: BTreeMap<i64, i64>,
+    /// From the first offset to the marker. Both ascend: a transaction inside another one never decides the result.
+    ended: VecDeque<Range<i64>>,
+}
+
+impl Unstable {
+    pub(crate) fn begin(&mut self, first_offset: i64, now_ms: i64) {
+        self.open.insert(first_offset, now_ms);
+    }
+
+    pub(crate) fn end(&mut self, first_offset: i64, marker_offset: i64) {
+        self.open.remove(&first_offset);
+        while self.ended.pop_back_if(|it| it.start >= first_offset).is_some() {}
+        if !mutants::active(Mutant::LsoPassesUnreplicatedMarker) {
+            self.ended.push_back(first_offset..marker_offset);
+        }
+    }
+
+    pub(crate) fn first_open_offset(&self) -> Option<i64> {
+        self.open.keys().next().copied()
+    }
+
+    pub(crate) fn oldest_start_ms(&self) -> Option<i64> {
+        self.open.values().min().copied()
+    }
+
+    pub(crate) fn first_offset(&self, high_watermark: i64) -> Option<i64> {
+        let unreplicated = self.ended.get(self.ended.partition_point(|it| it.end < high_watermark));
+        unreplicated.map(|it| it.start).into_iter().chain(self.first_open_offset()).min()
+    }
+
+    pub(crate) fn forget_replicated(&mut self, high_watermark: i64) {
+        while self.ended.pop_front_if(|it| it.end < high_watermark).is_some() {
+            // Log recovery may have added millions.
+            self.ended.shrink_to(self.ended.len().next_power_of_two().max(16) * 4);
+        }
+    }
+
+    /// Takes over the transactions that ended below `offset`, which a snapshot at that offset lacks.
+    pub(crate) fn inherit(&mut self, previous: &Self, offset: i64) {
+        self.ended = previous.ended.iter().filter(|it| it.end < offset).cloned().collect();
+    }
+}

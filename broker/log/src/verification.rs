@@ -1,0 +1,108 @@
+//! Verification guards (KIP-890).
+//!
+//! A batch that lands after its transaction's marker would open a transaction that no coordinator ends. So the leader
+//! takes a guard, asks the coordinator, and appends a transaction's first batch only if no marker has voided the guard.
+
+use std::collections::BTreeMap;
+
+use mutants::Mutant;
+use records::{BatchHeader, Marker};
+
+/// Producers per log with a verification that has not led to an append. Beyond this the oldest is evicted.
+const PENDING_MAX: usize = 10_000;
+/// Longer than a verification takes, and than a producer waits before a retry.
+const PENDING_EXPIRATION_MS: i64 = 10 * 60 * 1000;
+
+/// Identifies one verification within this process.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct VerificationGuard(pub u64);
+
+/// A transactional batch that is about to be appended.
+#[derive(Clone, Copy, Debug)]
+pub struct TransactionalWrite {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    /// -1 for a coordinator's batch.
+    pub base_sequence: i32,
+    /// The producer has a new epoch for each transaction.
+    pub bumps_epoch: bool,
+}
+
+#[derive(Debug)]
+struct Pending {
+    guard: VerificationGuard,
+    producer_epoch: i16,
+    /// Keeps a later batch from overtaking one whose verification must be retried.
+    first_sequence: i32,
+    used_ms: i64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Verifications(BTreeMap<i64, Pending>);
+
+impl Verifications {
+    /// Returns the producer's guard, which is `unused` if it had none.
+    pub(crate) fn start(
+        &mut self,
+        write: &TransactionalWrite,
+        unused: VerificationGuard,
+        now_ms: i64,
+    ) -> VerificationGuard {
+        if self.0.len() >= PENDING_MAX
+            && let Some((&oldest, _)) = self.0.iter().min_by_key(|(_, it)| it.used_ms)
+        {
+            self.0.remove(&oldest);
+        }
+        let producer_epoch = write.producer_epoch;
+        let first_sequence = if write.bumps_epoch { 0 } else { write.base_sequence };
+        let new = Pending { guard: unused, producer_epoch, first_sequence, used_ms: now_ms };
+        let pending = self.0.entry(write.producer_id).or_insert(new);
+        if producer_epoch > pending.producer_epoch {
+            (pending.producer_epoch, pending.first_sequence) = (producer_epoch, first_sequence);
+        } else if producer_epoch == pending.producer_epoch {
+            pending.first_sequence = pending.first_sequence.min(first_sequence);
+        }
+        pending.used_ms = now_ms;
+        pending.guard
+    }
+
+    pub(crate) fn is_valid(&self, producer_id: i64, guard: Option<VerificationGuard>) -> bool {
+        self.0.get(&producer_id).is_some_and(|pending| Some(pending.guard) == guard)
+            || mutants::active(Mutant::SkipGuardCheck)
+    }
+
+    /// The sequence at which a producer must start if the log has no state for it.
+    pub(crate) fn first_sequence(&self, header: &BatchHeader) -> Option<i32> {
+        let pending = self.0.get(&header.producer_id)?;
+        (pending.producer_epoch == header.producer_epoch).then_some(pending.first_sequence)
+    }
+
+    /// The producer's transaction is open in the log.
+    pub(crate) fn finish(&mut self, header: &BatchHeader) {
+        if self
+            .0
+            .get(&header.producer_id)
+            .is_some_and(|it| it.producer_epoch <= header.producer_epoch)
+        {
+            self.0.remove(&header.producer_id);
+        }
+    }
+
+    /// A marker that bumps the epoch fences its own transaction's batches, and must spare the guard of the next
+    /// transaction, which starts while the markers are being written.
+    pub(crate) fn void(&mut self, marker: &Marker) {
+        let is_next =
+            |it: &Pending| marker.bumps_epoch() && it.producer_epoch >= marker.producer_epoch;
+        if !self.0.get(&marker.producer_id).is_some_and(is_next) {
+            self.0.remove(&marker.producer_id);
+        }
+    }
+
+    pub(crate) fn expire(&mut self, now_ms: i64) {
+        self.0.retain(|_, it| now_ms.saturating_sub(it.used_ms) < PENDING_EXPIRATION_MS);
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.0.clear();
+    }
+}
