@@ -43,6 +43,8 @@ pub struct Options {
     pub auto_create_topics: bool,
     /// `janus.self.fencing`: a broker that cannot prove to be alive acknowledges nothing on its own word.
     pub self_fencing: bool,
+    /// `replica.selector.class` lets consumers fetch from followers.
+    pub follower_fetching: bool,
     /// `None` if ACLs are disabled.
     pub authorizer: Option<Authorizer>,
 }
@@ -65,9 +67,19 @@ impl Options {
             fetch_bytes_max: settings.i32("fetch.max.bytes").max(0) as usize,
             auto_create_topics: settings.bool("auto.create.topics.enable"),
             self_fencing: settings.bool("janus.self.fencing"),
+            follower_fetching: selects_by_rack(settings),
             authorizer: settings.authorizer(),
         }
     }
+}
+
+fn selects_by_rack(settings: &Settings) -> bool {
+    const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+    let class = settings.string("replica.selector.class").unwrap_or_default();
+    if !class.is_empty() && class != RACK_AWARE {
+        tracing::warn!("ignoring replica.selector.class={class}: only {RACK_AWARE} is supported");
+    }
+    class == RACK_AWARE
 }
 
 pub struct Broker {

@@ -232,6 +232,10 @@ impl Log {
         self.producers.iter()
     }
 
+    pub fn producer(&self, id: i64) -> Option<&ProducerState> {
+        self.producers.get(id)
+    }
+
     /// Forgets producers that have been silent for `producer_id_expiration_ms`.
     pub fn expire_producers(&mut self, now_ms: i64) {
         self.producers.expire(now_ms, self.config.producer_id_expiration_ms);

@@ -203,6 +203,10 @@ impl Producers {
         self.states.iter().map(|(id, state)| (*id, state))
     }
 
+    pub(crate) fn get(&self, id: i64) -> Option<&ProducerState> {
+        self.states.get(&id)
+    }
+
     /// The batch in the log that this one is a retry of.
     pub(crate) fn duplicate(&self, header: &BatchHeader) -> Option<ProducedBatch> {
         self.states.get(&header.producer_id)?.duplicate(header)

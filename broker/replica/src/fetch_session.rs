@@ -20,6 +20,8 @@ pub struct Wanted {
     pub last_fetched_epoch: i32,
     /// Where the log of the follower that reads begins.
     pub log_start_offset: i64,
+    /// How far that follower has compacted its log.
+    pub compacted_offset: i64,
 }
 
 /// One partition of a session. `K` names it, `T` is what the broker keeps with it.
@@ -28,19 +30,19 @@ pub struct Entry<K, T> {
     pub key: K,
     pub wanted: Wanted,
     pub hosted: T,
-    /// High watermark and log start as the last answer said them.
-    told: Option<(i64, i64)>,
+    /// The high watermark, last stable offset and log start offset of the last response.
+    told: Option<[i64; 3]>,
 }
 
 impl<K, T> Entry<K, T> {
     /// Whether the reader does not know these offsets yet.
-    pub fn is_news(&self, high_watermark: i64, log_start_offset: i64) -> bool {
-        self.told != Some((high_watermark, log_start_offset))
+    pub fn is_news(&self, offsets: [i64; 3]) -> bool {
+        self.told != Some(offsets)
     }
 
-    /// The answer says these offsets.
-    pub fn tell(&mut self, high_watermark: i64, log_start_offset: i64) {
-        self.told = Some((high_watermark, log_start_offset));
+    /// The response carries these offsets.
+    pub fn tell(&mut self, offsets: [i64; 3]) {
+        self.told = Some(offsets);
     }
 }
 

@@ -6,11 +6,14 @@
 //! committed. So every member of the controller's ISR has every record below the high watermark.
 
 mod high_watermark;
+mod read_replica;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::BrokerId;
 use mutants::Mutant;
+
+use self::read_replica::Redirects;
 
 /// What a replica knows while it leads.
 #[derive(Debug)]
@@ -28,6 +31,7 @@ pub struct Leader {
     elr: Vec<BrokerId>,
     pending: Option<BTreeSet<BrokerId>>,
     followers: BTreeMap<BrokerId, Follower>,
+    redirects: Redirects,
 }
 
 /// What a follower's fetches have told the leader.
@@ -35,6 +39,7 @@ pub struct Leader {
 struct Follower {
     log_end_offset: i64,
     log_start_offset: i64,
+    compacted_offset: i64,
     broker_epoch: i64,
     /// When the leader noticed that the follower is behind; `None` while it has every record. So no
     /// follower lags where nothing is written, however long ago its last fetch was.
@@ -97,6 +102,7 @@ impl Leader {
             elr: Vec::new(),
             pending: None,
             followers: BTreeMap::new(),
+            redirects: Redirects::default(),
         };
         leader.update(partition, now_ms);
         leader
@@ -113,6 +119,7 @@ impl Leader {
             let follower = self.followers.entry(*id).or_insert(Follower {
                 log_end_offset: UNKNOWN_OFFSET,
                 log_start_offset: UNKNOWN_OFFSET,
+                compacted_offset: 0,
                 broker_epoch: -1,
                 lacks_since_ms: Some(now_ms),
                 log_end_offset_at_fetch: UNKNOWN_OFFSET,
@@ -178,6 +185,18 @@ impl Leader {
     pub fn starts_at(&mut self, broker: BrokerId, log_start_offset: i64) -> bool {
         let Some(follower) = self.followers.get_mut(&broker) else { return false };
         std::mem::replace(&mut follower.log_start_offset, log_start_offset) != log_start_offset
+    }
+
+    pub(crate) fn set_compacted_offset(&mut self, broker: BrokerId, offset: i64) {
+        if let Some(follower) = self.followers.get_mut(&broker) {
+            follower.compacted_offset = offset;
+        }
+    }
+
+    /// How far every assigned follower other than `except` has compacted its log, whether it is in sync or not.
+    pub fn followers_compacted_offset(&self, except: Option<BrokerId>) -> i64 {
+        let others = self.followers.iter().filter(|(id, _)| Some(**id) != except);
+        others.map(|(_, it)| it.compacted_offset).min().unwrap_or(i64::MAX)
     }
 
     /// The ISR that should be proposed to the controller now, if it differs and nothing is pending.

@@ -43,6 +43,8 @@ pub struct Acknowledgement {
     pub fetch_offset: i64,
     /// Where its log begins.
     pub log_start_offset: i64,
+    /// How far it has durably compacted its log.
+    pub compacted_offset: i64,
 }
 
 /// What follows from a record that its leader cannot read.
@@ -80,6 +82,10 @@ pub struct Replica<P, R> {
     high_watermark: i64,
     /// The leader's high watermark in its last answer to this follower; 0 before the first one.
     leader_high_watermark: i64,
+    /// How far the other replicas have compacted their logs, as the leader last told this follower.
+    removal_bound: i64,
+    /// Whether the metadata lists this replica in the ISR.
+    is_in_isr: bool,
     /// The topic's `min.insync.replicas`.
     min_isr: usize,
     /// The first record that is known to be unreadable here. A leader with damage hands over; as a
@@ -98,6 +104,8 @@ impl<P, R> Replica<P, R> {
             role: Role::Unassigned,
             high_watermark,
             leader_high_watermark: 0,
+            removal_bound: 0,
+            is_in_isr: false,
             min_isr,
             damage,
             acknowledged_alone_offset: 0,
@@ -156,10 +164,14 @@ impl<P, R> Replica<P, R> {
         me: BrokerId,
         log_end_offset: i64,
         now_ms: i64,
-        effects: impl FnMut(Effect<'_, P, R>),
+        mut effects: impl FnMut(Effect<'_, P, R>),
     ) -> Applied {
         if partition.leader_epoch < self.leader_epoch() {
             return Applied::Unchanged;
+        }
+        let was_in_isr = std::mem::replace(&mut self.is_in_isr, partition.isr.contains(&me));
+        if was_in_isr && !self.is_in_isr && matches!(self.role, Role::Follower { .. }) {
+            self.readers.wake_all(&mut effects);
         }
         match partition.leader == Some(me) {
             true => self.lead(partition, me, log_end_offset, now_ms, effects),
@@ -207,6 +219,7 @@ impl<P, R> Replica<P, R> {
             return Applied::Unchanged;
         }
         self.role = Role::Follower { leader, leader_epoch };
+        self.removal_bound = 0;
         self.refuse_producers(&mut effects);
         self.readers.wake_all(effects);
         Applied::Following { leader, leader_epoch }
@@ -276,10 +289,11 @@ impl<P, R> Replica<P, R> {
         mut effects: impl FnMut(Effect<'_, P, R>),
     ) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };
-        let Acknowledgement { broker, broker_epoch, fetch_offset, log_start_offset } = *fetch;
+        let Acknowledgement { broker, broker_epoch, fetch_offset, log_start_offset, .. } = *fetch;
         if !leader.fetched(broker, broker_epoch, fetch_offset, log_end_offset, now_ms) {
             return false;
         }
+        leader.set_compacted_offset(broker, fetch.compacted_offset);
         if leader.starts_at(broker, log_start_offset) {
             self.readers.moved(Moves::LogStart, &mut effects);
         }
@@ -324,9 +338,52 @@ impl<P, R> Replica<P, R> {
     }
 
     /// A follower has appended what its leader sent, together with the leader's high watermark.
-    pub fn followed(&mut self, leader_high_watermark: i64, log_end_offset: i64) {
+    pub fn followed(
+        &mut self,
+        leader_high_watermark: i64,
+        log_end_offset: i64,
+        effects: impl FnMut(Effect<'_, P, R>),
+    ) {
         self.leader_high_watermark = leader_high_watermark;
-        self.high_watermark = self.high_watermark.max(leader_high_watermark.min(log_end_offset));
+        let next = leader_high_watermark.min(log_end_offset);
+        if next > self.high_watermark {
+            self.high_watermark = next;
+            if !mutants::active(Mutant::ForgetFollowerWakeUp) {
+                self.readers.moved(Moves::HighWatermark, effects);
+            }
+        }
+    }
+
+    /// Whether this is a follower that consumers may fetch from.
+    pub fn is_readable_follower(&self) -> bool {
+        matches!(self.role, Role::Follower { leader: Some(_), .. })
+            && (self.is_in_isr || mutants::active(Mutant::FollowerServesWhenCutOff))
+    }
+
+    /// The follower among `candidates` to which this leader redirects a fetch: the most advanced member of the ISR that
+    /// has the offset. `consumer` identifies the connection.
+    pub fn read_replica(
+        &mut self,
+        consumer: u64,
+        offset: i64,
+        candidates: &[BrokerId],
+    ) -> Option<BrokerId> {
+        let Role::Leader(leader) = &mut self.role else { return None };
+        leader.read_replica(consumer, offset, candidates)
+    }
+
+    /// How far all other assigned replicas are known to have compacted their logs.
+    pub fn removal_bound(&self) -> i64 {
+        match &self.role {
+            Role::Leader(leader) => leader.followers_compacted_offset(None),
+            Role::Follower { .. } => self.removal_bound,
+            Role::Unassigned => 0,
+        }
+    }
+
+    /// A follower has received the bound from its leader.
+    pub fn set_removal_bound(&mut self, offset: i64) {
+        self.removal_bound = offset;
     }
 
     /// The log was truncated, and ends at `log_end_offset` now. Damage behind that is gone.

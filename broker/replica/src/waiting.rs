@@ -47,6 +47,8 @@ impl<P> Producers<P> {
 pub enum Moves {
     /// Followers: any append.
     LogEnd,
+    /// Followers that serve consumers, and so need the high watermark without delay.
+    LogEndOrHighWatermark,
     /// Clients: what they may read.
     HighWatermark,
     /// DeleteRecords: where the log of a follower begins.
@@ -112,7 +114,11 @@ impl<R> Readers<R> {
     /// Something moved. Readers that wait for it are woken. The others are only told, and find it when
     /// they look next: followers learn the high watermark this way.
     pub(crate) fn moved<P>(&mut self, moves: Moves, effects: impl FnMut(Effect<'_, P, R>)) {
-        self.tell(|it| it.moves == moves, effects);
+        let is_either = matches!(moves, Moves::LogEnd | Moves::HighWatermark);
+        self.tell(
+            |it| it.moves == moves || is_either && it.moves == Moves::LogEndOrHighWatermark,
+            effects,
+        );
     }
 
     /// The replica's role or ISR changed: every reader looks again.

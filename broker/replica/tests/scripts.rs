@@ -150,7 +150,13 @@ impl Story {
 
     fn fetch(&mut self, broker: BrokerId, fetch_offset: i64, broker_epoch: i64) -> String {
         self.contacts.insert(broker, self.now_ms);
-        let fetch = Acknowledgement { broker, broker_epoch, fetch_offset, log_start_offset: 0 };
+        let fetch = Acknowledgement {
+            broker,
+            broker_epoch,
+            fetch_offset,
+            log_start_offset: 0,
+            compacted_offset: 0,
+        };
         let (may_join, told) = self.tell(|it, effects| {
             it.replica.acknowledge(&fetch, it.log_end_offset, it.now_ms, effects)
         });
@@ -214,6 +220,7 @@ impl Story {
         }
         for key in acknowledged.into_keys().chain(named) {
             let wanted = Wanted {
+                compacted_offset: 0,
                 fetch_offset: 0,
                 max_bytes: 0,
                 current_leader_epoch: -1,

@@ -49,6 +49,7 @@ mod topics_on_demand;
 mod transactions;
 mod unregister_broker;
 mod update_features;
+mod write_txn_markers;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -172,6 +173,7 @@ impl Asked {
             ApiKey::DescribeQuorum => self.answer(describe_quorum::describe_quorum),
             ApiKey::UpdateFeatures => self.answer(update_features::update_features),
             ApiKey::DescribeCluster => self.answer(describe_cluster::describe_cluster),
+            ApiKey::WriteTxnMarkers => self.answer(write_txn_markers::write_txn_markers),
             ApiKey::DescribeProducers => self.answer(describe_producers::describe_producers),
             ApiKey::JanusStrays => self.answer(strays::strays),
             ApiKey::UnregisterBroker => self.answer(unregister_broker::unregister_broker),

@@ -6,8 +6,12 @@ use metadata::ClusterImage;
 use telemetry::{Kind, Page};
 
 use crate::broker::Broker;
+use crate::clock::now_ms;
 use crate::limits::MEASURED_PARTITIONS;
 use crate::replica::Measured;
+
+/// As in Kafka, a transaction is late this long after `transaction.max.timeout.ms`.
+const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
 
 /// One replica of this broker, as the cluster and as the replica itself see it.
 struct Replica<'a> {
@@ -55,6 +59,7 @@ pub(super) fn write(page: &mut Page, broker: &Broker, image: &ClusterImage) {
         })
         .collect();
     write_counts(page, &replicas);
+    write_transactions(page, &replicas, broker.settings.i64("transaction.max.timeout.ms"));
     let shown = &replicas[..replicas.len().min(MEASURED_PARTITIONS)];
     page.gauge(
         "janus_metrics_partitions_left_out",
@@ -93,6 +98,23 @@ fn write_counts(page: &mut Page, replicas: &[Replica<'_>]) {
     .sample(&[("clientid", "Replica")], lag);
 }
 
+fn write_transactions(page: &mut Page, replicas: &[Replica<'_>], timeout_max_ms: i64) {
+    let now_ms = now_ms();
+    let ages_ms = replicas.iter().filter(|it| it.leads).filter_map(|it| {
+        Some(now_ms.saturating_sub(it.measured?.oldest_transaction_start_ms?).max(0))
+    });
+    page.gauge(
+        "janus_oldest_open_transaction_age_seconds",
+        "Age of the oldest open transaction in the leader partitions, or 0",
+        ages_ms.clone().max().unwrap_or(0) as f64 / 1000.0,
+    );
+    page.gauge(
+        "kafka_server_replicamanager_partitionswithlatetransactionscount",
+        "Leader partitions with a transaction open for 5 minutes beyond transaction.max.timeout.ms",
+        ages_ms.filter(|age_ms| *age_ms > timeout_max_ms + LATE_TRANSACTION_MARGIN_MS).count(),
+    );
+}
+
 /// Families with a sample for each partition.
 fn write_each(page: &mut Page, replicas: &[Replica<'_>]) {
     let mut each = |name: &str, help: &str, value: &dyn Fn(&Replica<'_>) -> Option<i64>| {
@@ -121,6 +143,14 @@ fn write_each(page: &mut Page, replicas: &[Replica<'_>]) {
     each("kafka_cluster_partition_atminisr", "Whether the ISR is at its minimum", &|it| {
         led(it, i64::from(it.is_at_min_isr()))
     });
+    each(
+        "kafka_cluster_partition_laststableoffsetlag",
+        "High watermark minus last stable offset",
+        &|it| {
+            let offsets = it.measured?.offsets;
+            led(it, offsets.high_watermark - offsets.last_stable_offset)
+        },
+    );
     each("kafka_log_log_size", "Bytes of a replica's log", &|it| {
         Some(it.measured?.size_bytes as i64)
     });

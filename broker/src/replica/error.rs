@@ -125,7 +125,8 @@ fn append_code(error: &AppendError) -> ErrorCode {
         AppendError::UnsupportedForMessageFormat(_) => ErrorCode::UnsupportedForMessageFormat,
         AppendError::UnsupportedCompressionType(_) => ErrorCode::UnsupportedCompressionType,
         AppendError::RecordListTooLarge { .. } => ErrorCode::RecordListTooLarge,
-        AppendError::NotTransactional => ErrorCode::InvalidTxnState,
+        AppendError::InvalidTransactionState(_) => ErrorCode::InvalidTxnState,
+        AppendError::CoordinatorFenced(_) => ErrorCode::TransactionCoordinatorFenced,
         AppendError::OffsetsOutOfOrder { .. } | AppendError::Io(_) | AppendError::Offline => {
             ErrorCode::KafkaStorageError
         }

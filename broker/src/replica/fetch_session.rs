@@ -109,6 +109,11 @@ impl FetchSession {
         self.partitions.look_again(index);
     }
 
+    pub fn look_again_at_all(&mut self) {
+        let indexes: Vec<u32> = self.partitions.indexes().collect();
+        indexes.into_iter().for_each(|index| self.look_again(index));
+    }
+
     pub fn entry(&mut self, index: u32) -> Option<&mut Entry> {
         self.partitions.entry(index)
     }

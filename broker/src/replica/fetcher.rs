@@ -4,6 +4,9 @@
 //! A fetch offset says "I have everything below", so the next fetch is also the acknowledgement.
 //! When partitions are added while a long poll is under way, the next request is sent at once; the
 //! leader answers the waiting one then, so that a new topic does not wait for a poll to end.
+//!
+//! For compacted topics, two tagged fields that Kafka uses only in its metadata quorum carry the progress of compaction:
+//! `HighWatermark` in the request is the follower's, and `SnapshotId.EndOffset` in the response that of all other replicas.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -25,8 +28,8 @@ use crate::control::Images;
 use crate::limits::FETCHER_QUEUE;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
-/// The version that carries topic ids and the broker epoch.
-const FETCH_VERSION: i16 = 17;
+/// The version that carries topic ids, the broker epoch and `HighWatermark`.
+const FETCH_VERSION: i16 = 18;
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 const WRONG_PEER_LOG_INTERVAL: Duration = Duration::from_secs(30);
@@ -375,21 +378,22 @@ impl Fetcher {
                 self.retries.insert((Instant::now() + HALT_POLL, key));
             }
             // The role has changed: the change that says so is on its way.
-            let Ok((fetch_offset, last_fetched_epoch, log_start_offset)) = position else {
+            let Ok(position) = position else {
                 continue;
             };
             if topics.last().is_none_or(|last| last.topic_id != key.0) {
                 topics.push(FetchTopic { topic_id: key.0, ..Default::default() });
             }
             following.in_session = true;
-            following.told_log_start_offset = log_start_offset;
+            following.told_log_start_offset = position.log_start_offset;
             let topic = topics.last_mut().expect("just pushed");
             topic.partitions.push(FetchPartition {
                 partition: key.1,
                 current_leader_epoch: following.leader_epoch,
-                fetch_offset,
-                last_fetched_epoch,
-                log_start_offset,
+                fetch_offset: position.offset,
+                last_fetched_epoch: position.last_epoch,
+                log_start_offset: position.log_start_offset,
+                high_watermark: position.compacted_offset.unwrap_or(i64::MAX),
                 partition_max_bytes: self.options.partition_bytes_max,
                 ..Default::default()
             });
@@ -515,6 +519,9 @@ fn take_data(following: &Following, data: PartitionData, halts: &Halts) -> Taken
             truncated.map(|()| Taken::Advanced)
         }
         ErrorCode::None => {
+            if data.snapshot_id.end_offset >= 0 {
+                partition.set_removal_bound(data.snapshot_id.end_offset);
+            }
             let records = data.records.unwrap_or_default();
             let advances = !records.is_empty();
             let appended = partition.append_fetched(

@@ -48,7 +48,7 @@ pub use fetch_session::FetchSessions;
 pub use fetcher::{FetcherOptions, Fetchers, ReplicaKey};
 pub use isr::{IsrChanges, IsrOptions};
 pub use maintenance::{Maintenance, MaintenanceOptions};
-pub use partition::{Fetch, Measured, Partition, Reader};
+pub use partition::{Fetch, Fetched, Measured, Partition, Reader};
 pub(crate) use replicas::is_internal;
 pub use replicas::{LeadershipChange, Replicas, ReplicasOptions};
 pub use stray_store::StrayError;

@@ -19,8 +19,8 @@ table! {
     "replica.high.watermark.checkpoint.interval.ms": long = "5000", broker;
     /// Time after which a follower that has not caught up with the leader is removed from the ISR.
     "replica.lag.time.max.ms": long = "30000", broker;
-    /// Class that selects the preferred read replica for a consumer.
-    "replica.selector.class": string, broker, unused;
+    /// `org.apache.kafka.common.replica.RackAwareReplicaSelector` lets consumers fetch from a follower in their rack.
+    "replica.selector.class": string, broker;
     /// Size of the socket receive buffer for replication.
     "replica.socket.receive.buffer.bytes": int = "65536", broker, unused;
     /// Timeout for replica fetch requests.

@@ -52,9 +52,9 @@ fn damaged_and_ill_formed_batches_are_refused() {
 }
 
 #[test]
-fn transactional_and_control_batches_of_clients_are_refused() {
+fn control_batches_and_transactional_batches_without_a_producer_are_rejected() {
     let rejected = append(LogConfig::KAFKA, with(|builder| builder.is_transactional = true), 0);
-    assert!(matches!(rejected, Err(AppendError::NotTransactional)));
+    assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
     let rejected = append(LogConfig::KAFKA, with(|builder| builder.is_control = true), 0);
     assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 }

@@ -13,6 +13,17 @@ use super::Partition;
 use super::state::{State, append_failed, change_failed, gone, perform};
 use crate::replica::ReplicaError;
 
+/// What a follower's next fetch reports.
+#[derive(Clone, Copy, Debug)]
+pub struct FetchPosition {
+    pub offset: i64,
+    /// -1 for a log without epochs.
+    pub last_epoch: i32,
+    pub log_start_offset: i64,
+    /// `None` unless the topic is compacted.
+    pub compacted_offset: Option<i64>,
+}
+
 impl State {
     /// The log, if this replica follows in `leader_epoch` and is not halted.
     fn following(&self, leader_epoch: i32) -> Result<FollowerLog, ReplicaError> {
@@ -53,7 +64,7 @@ impl Partition {
                 .wait(|| log.append_as_follower(chunk, now_ms))
                 .map_err(|error| append_failed(&self.disks, log, error))?;
         }
-        replica.followed(leader_high_watermark, log.log_end_offset());
+        replica.followed(leader_high_watermark, log.log_end_offset(), perform);
         if leader_log_start_offset > log.log_start_offset() {
             let to = leader_log_start_offset.min(replica.high_watermark());
             log.advance_log_start_offset(to, Reason::LeaderLogStart)
@@ -112,13 +123,22 @@ impl Partition {
         Ok(())
     }
 
-    /// Where a follower's next fetch begins: (log end offset, epoch of the last entry or -1, log
-    /// start offset), if it still follows under this epoch.
-    pub fn fetch_position(&self, leader_epoch: i32) -> Result<(i64, i32, i64), ReplicaError> {
+    /// Takes over the leader's bound for the removal of tombstones and markers.
+    pub fn set_removal_bound(&self, offset: i64) {
+        self.look().replica.set_removal_bound(offset);
+    }
+
+    /// Fails unless this replica still follows in this epoch.
+    pub fn fetch_position(&self, leader_epoch: i32) -> Result<FetchPosition, ReplicaError> {
         let state = self.lock();
         state.following(leader_epoch)?;
         let log: &Log = state.log.as_ref().ok_or_else(gone)?;
-        Ok((log.log_end_offset(), log.last_epoch().unwrap_or(-1), log.log_start_offset()))
+        Ok(FetchPosition {
+            offset: log.log_end_offset(),
+            last_epoch: log.last_epoch().unwrap_or(-1),
+            log_start_offset: log.log_start_offset(),
+            compacted_offset: state.compacted_offset(),
+        })
     }
 
     pub fn halt(&self) -> Option<Halt> {

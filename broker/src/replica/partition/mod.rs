@@ -4,25 +4,26 @@
 //! across an await or a cold read. The crate `replica` judges offsets and epochs, [`Log`] keeps the bytes;
 //! this folder joins the two, and wakes the requests that wait.
 
+mod appending;
 mod following;
+mod reading;
 mod report;
 mod state;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use bytes::Bytes;
 use metadata::{BrokerId, TopicPartition, Uuid};
 use mutants::Mutant;
 use partition_log::{
-    Appended, CleanError, Cleaned, HighWatermarkSlot, Log, LogConfig, Read, ReadError, Reason,
-    Removed, StorageError, Validated,
+    Appended, CleanError, Cleaned, HighWatermarkSlot, Log, LogConfig, Reason, Removed, StorageError,
 };
-use replica::{Acknowledgement, Applied, IsrProposal, Moves, Peers, Proposed, Role};
+use replica::{Applied, IsrProposal, Moves, Peers, Proposed, Role};
 
-use self::state::{State, change_failed, gone, perform, unreadable};
+pub use self::reading::{Fetch, Fetched, Reader};
+use self::state::{State, change_failed, gone, perform};
 use super::checkpoints::Kept;
-use super::waiting::{Completion, Signal};
+use super::waiting::Signal;
 use super::{Disks, ReplicaError};
 use crate::metrics::Traffic;
 
@@ -45,44 +46,6 @@ struct Rests {
     disk: AtomicBool,
 }
 
-/// What kind of reader fetches, and how far it may read.
-#[derive(Clone, Copy, Debug)]
-pub enum Reader {
-    /// Up to the high watermark.
-    Client,
-    /// This broker itself: up to the log end.
-    Local,
-    /// Up to the log end. The fetch acknowledges everything below its offset.
-    Follower { id: BrokerId, epoch: i64 },
-}
-
-#[derive(Clone, Copy, Debug)]
-pub struct Fetch {
-    pub offset: i64,
-    pub max_bytes: usize,
-    /// -1: the client does not say.
-    pub current_leader_epoch: i32,
-    /// -1: the client does not say.
-    pub last_fetched_epoch: i32,
-    /// Where the log of the follower that reads begins.
-    pub log_start_offset: i64,
-    pub reader: Reader,
-    /// Return one batch even when it is larger than `max_bytes`.
-    pub at_least_one_batch: bool,
-}
-
-pub struct Fetched {
-    pub high_watermark: i64,
-    pub log_start_offset: i64,
-    /// The reader's log differs from here: (epoch, end offset) of the largest common epoch.
-    pub diverging: Option<(i32, i64)>,
-    pub data: Option<Read>,
-    /// There are records from the fetch offset on that this reader may see, sent or not.
-    pub has_more: bool,
-    /// A fetch just made this follower fit to join the ISR.
-    pub may_join_isr: bool,
-}
-
 /// What appending as leader did.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderAppended {
@@ -100,6 +63,7 @@ pub struct Measured {
     pub min_isr: usize,
     /// Records that it lacks as a follower.
     pub follower_lag: Option<i64>,
+    pub oldest_transaction_start_ms: Option<i64>,
 }
 
 /// What the checkpoint files are to say of a replica.
@@ -114,6 +78,7 @@ pub(super) struct Checkpoint {
 pub struct Offsets {
     pub log_start_offset: i64,
     pub high_watermark: i64,
+    pub last_stable_offset: i64,
     pub log_end_offset: i64,
 }
 
@@ -231,122 +196,6 @@ impl Partition {
         applied
     }
 
-    /// The configuration to validate a batch against, if this replica accepts appends.
-    pub fn config_for_append(&self, acks_all: bool) -> Result<LogConfig, ReplicaError> {
-        let state = self.look();
-        state.replica.may_append(acks_all)?;
-        Ok(state.log.as_ref().ok_or_else(gone)?.config().clone())
-    }
-
-    /// Appends what a producer sent. With `wait` the completion is told when the whole ISR has it.
-    pub fn append(
-        &self,
-        record_set: Validated,
-        acks_all: bool,
-        wait: Option<(&Arc<Completion>, usize)>,
-        now_ms: i64,
-    ) -> Result<LeaderAppended, ReplicaError> {
-        let bytes = record_set.received_bytes();
-        let append = || self.lock().append(&self.disks, record_set, acks_all, wait, now_ms);
-        let appended = self.disks.wait(append)?;
-        self.count(&appended.appended, bytes);
-        Ok(appended)
-    }
-
-    /// Appends for the whole ISR (acks=all), but only under the leadership that the caller built
-    /// its state on: another leader may have written since.
-    pub fn append_in_epoch(
-        &self,
-        leader_epoch: i32,
-        record_set: Bytes,
-        wait: Option<(&Arc<Completion>, usize)>,
-        now_ms: i64,
-    ) -> Result<LeaderAppended, ReplicaError> {
-        let bytes = record_set.len();
-        let record_set = Validated::new(record_set, &self.config_for_append(true)?, now_ms)?;
-        let mut state = self.lock();
-        if state.replica.leader_epoch() != leader_epoch {
-            return Err(ReplicaError::NotLeader);
-        }
-        let append = || state.append(&self.disks, record_set, true, wait, now_ms);
-        let appended = self.disks.wait(append)?;
-        drop(state);
-        self.count(&appended.appended, bytes);
-        Ok(appended)
-    }
-
-    fn count(&self, appended: &Appended, bytes: usize) {
-        if !appended.duplicate {
-            let records = appended.last_offset - appended.base_offset + 1;
-            self.traffic.messages_in.add(records.unsigned_abs());
-            self.traffic.bytes_in.add(bytes as u64);
-        }
-    }
-
-    /// Reads for a client or a follower; a follower's fetch also acknowledges.
-    ///
-    /// `subscription` is the reader's, so that the next move wakes it again.
-    pub fn fetch(
-        &self,
-        fetch: &Fetch,
-        subscription: Option<usize>,
-        now_ms: i64,
-    ) -> Result<Fetched, ReplicaError> {
-        let mut guard = self.lock();
-        let State { log, replica, .. } = &mut *guard;
-        if let Some(key) = subscription {
-            replica.looks(key);
-        }
-        let leader = replica.leader(fetch.current_leader_epoch)?;
-        let log = log.as_ref().ok_or_else(gone)?;
-        let mut fetched = Fetched {
-            high_watermark: replica.high_watermark(),
-            log_start_offset: log.log_start_offset(),
-            diverging: None,
-            data: None,
-            has_more: false,
-            may_join_isr: false,
-        };
-        if fetch.last_fetched_epoch >= 0 && !mutants::active(Mutant::IgnoreLeaderEpoch) {
-            let (epoch, end_offset) = log.end_offset_for_epoch(fetch.last_fetched_epoch);
-            if end_offset < 0 {
-                return Err(ReplicaError::OffsetOutOfRange);
-            }
-            if epoch < fetch.last_fetched_epoch || end_offset < fetch.offset {
-                fetched.diverging = Some((epoch, end_offset));
-                return Ok(fetched);
-            }
-        }
-        let limit = match fetch.reader {
-            Reader::Client => replica.high_watermark(),
-            Reader::Follower { id, .. } if !leader.is_replica(id) => {
-                return Err(ReplicaError::UnknownTopicOrPartition);
-            }
-            Reader::Local | Reader::Follower { .. } => log.log_end_offset(),
-        };
-        fetched.has_more = fetch.offset < limit;
-        let read = log.read(fetch.offset, fetch.max_bytes, limit, fetch.at_least_one_batch);
-        fetched.data = match read {
-            Ok(read) => Some(read),
-            Err(ReadError::OffsetOutOfRange { .. }) => return Err(ReplicaError::OffsetOutOfRange),
-            Err(error) => return Err(unreadable(self, &mut guard, fetch.offset, &error)),
-        };
-        if let Reader::Follower { id, epoch } = fetch.reader {
-            let acknowledgement = Acknowledgement {
-                broker: id,
-                broker_epoch: epoch,
-                fetch_offset: fetch.offset,
-                log_start_offset: fetch.log_start_offset,
-            };
-            let log_end_offset = log.log_end_offset();
-            fetched.may_join_isr =
-                replica.acknowledge(&acknowledgement, log_end_offset, now_ms, perform);
-            fetched.high_watermark = replica.high_watermark();
-            guard.record_high_watermark(&self.disks);
-        }
-        Ok(fetched)
-    }
-
     /// The ISR change to propose now. Nothing else is proposed before it is settled.
     pub fn propose_isr(&self, peers: &Peers<'_>) -> Proposed {
         let mut state = self.look();
@@ -415,6 +264,7 @@ impl Partition {
             segments: log.segments(),
             min_isr: state.replica.min_isr(),
             follower_lag: state.replica.follower_lag(offsets.log_end_offset),
+            oldest_transaction_start_ms: log.oldest_transaction_start_ms(),
         })
     }
 
@@ -452,7 +302,7 @@ impl Partition {
         cleaned: Cleaned,
         now_ms: i64,
     ) -> Option<Result<i64, CleanError>> {
-        self.with_log(|log, _| {
+        let (finished, directory) = self.with_log(|log, _| {
             let finished = log.finish_cleaning(cleaned, now_ms);
             // Files and segments no longer agree: the broker ends, and the next start opens the log again.
             if let Err(CleanError::Storage(error)) = &finished
@@ -460,8 +310,19 @@ impl Partition {
             {
                 self.disks.fail(error);
             }
-            finished
-        })
+            (finished, log.directory().to_owned())
+        })?;
+        Some(finished.and_then(|offset| {
+            // The other replicas remove tombstones and markers once they learn of this offset.
+            partition_log::sync_directory(&directory)?;
+            self.look().synced_cleaned_offset = offset;
+            Ok(offset)
+        }))
+    }
+
+    /// How far all other replicas are known to have compacted their logs.
+    pub fn removal_bound(&self) -> i64 {
+        self.look().replica.removal_bound()
     }
 
     /// Shows `read` the log and the high watermark, whether this broker leads or follows. `None` once the log is deleted.

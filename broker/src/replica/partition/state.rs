@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use partition_log::{AppendError, HighWatermarkSlot, Log, LogError, ReadError, Validated};
+use partition_log::{AppendError, Appended, HighWatermarkSlot, Log, LogError, ReadError};
 use replica::{Damage, Effect, FollowerLog, Halt, Replica, TruncationGuard};
 
 use super::{LeaderAppended, Offsets, Partition};
@@ -24,6 +24,8 @@ pub(super) struct State {
     pub(super) is_replicated: bool,
     /// The recovered configuration may be outdated, so retention and compaction are suspended.
     pub(super) awaits_log_ends: bool,
+    /// The end of the last compaction whose files are durable.
+    pub(super) synced_cleaned_offset: i64,
 }
 
 /// Passes on to a waiting request what the core decided.
@@ -42,6 +44,7 @@ impl State {
         let high_watermark = high_watermark.clamp(log.log_start_offset(), log.log_end_offset());
         Self {
             replica: Replica::new(high_watermark, min_isr, log.damage()),
+            synced_cleaned_offset: log.cleaned_offset().unwrap_or(0),
             log: Some(log),
             guard: TruncationGuard::default(),
             halt: None,
@@ -70,6 +73,9 @@ impl State {
     /// Call it after the high watermark may have moved.
     pub(super) fn record_high_watermark(&mut self, disks: &Disks) {
         let high_watermark = self.replica.high_watermark();
+        if let Some(log) = &mut self.log {
+            log.forget_replicated_transactions(high_watermark);
+        }
         if let (Some(slot), Some(log)) = (&mut self.slot, &self.log)
             && self.is_replicated
             && !slot.is_at(high_watermark)
@@ -85,6 +91,7 @@ impl State {
         Some(Offsets {
             log_start_offset: log.log_start_offset(),
             high_watermark: self.replica.high_watermark(),
+            last_stable_offset: log.last_stable_offset(self.replica.high_watermark()),
             log_end_offset: log.log_end_offset(),
         })
     }
@@ -93,13 +100,19 @@ impl State {
         self.log.as_ref().map_or(self.replica.high_watermark(), Log::log_end_offset)
     }
 
+    /// How far the log is durably compacted. `None` unless the topic is compacted.
+    pub(super) fn compacted_offset(&self) -> Option<i64> {
+        let log = self.log.as_ref().filter(|log| log.config().compact)?;
+        Some(log.cleaned_offset().unwrap_or(0).min(self.synced_cleaned_offset))
+    }
+
+    /// Appends as the leader. `write` gets the log and the leader epoch.
     pub(super) fn append(
         &mut self,
         disks: &Disks,
-        record_set: Validated,
         acks_all: bool,
         wait: Option<(&Arc<Completion>, usize)>,
-        now_ms: i64,
+        write: impl FnOnce(&mut Log, i32) -> Result<Appended, AppendError>,
     ) -> Result<LeaderAppended, ReplicaError> {
         let leader_epoch = self.replica.may_append(acks_all)?;
         // On a full disk a small batch may still fit after a larger one was refused. That would break the
@@ -110,9 +123,8 @@ impl State {
             ));
         }
         let log = self.log.as_mut().ok_or_else(gone)?;
-        let appended = log
-            .append_validated(record_set, leader_epoch, now_ms)
-            .map_err(|error| append_failed(disks, log, error))?;
+        let appended =
+            write(log, leader_epoch).map_err(|error| append_failed(disks, log, error))?;
         let required = appended.last_offset + 1;
         match wait {
             Some((completion, slot)) => {
@@ -154,7 +166,10 @@ pub(super) fn unreadable(
     };
     let id = &partition.id;
     match state.replica.damaged_at(offset) {
-        Err(refusal) => refusal.into(),
+        Err(refusal) => {
+            tracing::warn!("{id}: {reason}; sending the consumer to the leader");
+            refusal.into()
+        }
         Ok(Damage { is_news, has_successor: true }) => {
             if is_news {
                 tracing::error!("{id}: {reason}; moving leadership to another replica");

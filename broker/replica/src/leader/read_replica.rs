@@ -1,0 +1,54 @@
+//! Selects the follower that a consumer should fetch from (KIP-392).
+
+use std::collections::VecDeque;
+
+use metadata::BrokerId;
+
+use super::Leader;
+
+/// A consumer that returns this often without progress cannot reach the follower, or the follower cannot read the
+/// record. The leader then serves that offset.
+const ATTEMPTS_MAX: u8 = 3;
+/// Consumers whose last redirect is remembered.
+const CONSUMERS_MAX: usize = 64;
+
+#[derive(Debug)]
+struct Redirect {
+    consumer: u64,
+    offset: i64,
+    attempts: u8,
+}
+
+/// The most recent last.
+#[derive(Debug, Default)]
+pub(super) struct Redirects(VecDeque<Redirect>);
+
+impl Redirects {
+    fn try_again(&mut self, consumer: u64, offset: i64) -> bool {
+        let known = self.0.iter().position(|it| it.consumer == consumer);
+        let previous = known.and_then(|at| self.0.remove(at)).filter(|it| it.offset == offset);
+        let attempts = previous.map_or(1, |it| it.attempts.saturating_add(1));
+        if self.0.len() == CONSUMERS_MAX {
+            self.0.pop_front();
+        }
+        self.0.push_back(Redirect { consumer, offset, attempts });
+        attempts <= ATTEMPTS_MAX
+    }
+}
+
+impl Leader {
+    pub(crate) fn read_replica(
+        &mut self,
+        consumer: u64,
+        offset: i64,
+        candidates: &[BrokerId],
+    ) -> Option<BrokerId> {
+        let suitable = self.followers.iter().filter(|(id, it)| {
+            candidates.contains(id)
+                && self.isr.contains(id)
+                && (it.log_start_offset..=it.log_end_offset).contains(&offset)
+        });
+        let (&id, _) = suitable.max_by_key(|(_, it)| it.log_end_offset)?;
+        self.redirects.try_again(consumer, offset).then_some(id)
+    }
+}

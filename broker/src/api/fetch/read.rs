@@ -1,0 +1,40 @@
+//! Executes a planned read: the batches, and the aborted transactions among them.
+
+use bytes::Bytes;
+use kafka::Chunks;
+use kafka::messages::fetch::AbortedTransaction;
+use partition_log::{AbortLookup, Read, ReadError};
+
+pub(super) struct Batches {
+    pub(super) records: Chunks,
+    pub(super) aborted: Vec<AbortedTransaction>,
+}
+
+/// Waits for the disk on another thread. `None` if that thread has failed.
+pub(super) async fn execute(
+    read: Read,
+    aborts: AbortLookup,
+    from: i64,
+) -> Option<Result<Batches, ReadError>> {
+    let may_block = matches!(read, Read::Cold(_)) || aborts.reads_disk();
+    let execute = move || -> Result<Batches, ReadError> {
+        let chunks = read.execute()?;
+        let mut aborted = Vec::new();
+        if !aborts.is_empty()
+            && let Some(end_offset) = end_offset(&chunks)
+        {
+            aborted.extend(aborts.execute(from..end_offset)?.iter().map(|it| AbortedTransaction {
+                producer_id: it.producer_id,
+                first_offset: it.first_offset,
+            }));
+        }
+        Ok(Batches { records: Chunks(chunks), aborted })
+    };
+    if may_block { crate::blocking::run(execute).await.ok() } else { Some(execute()) }
+}
+
+/// The offset after the last batch.
+pub(super) fn end_offset(chunks: &[Bytes]) -> Option<i64> {
+    let (_, header) = records::batches(chunks.last()?).last()?.ok()?;
+    Some(header.next_offset())
+}

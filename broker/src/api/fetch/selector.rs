@@ -1,0 +1,54 @@
+//! Fetching from followers (KIP-392): when a follower may serve a consumer, and where a leader sends one.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+
+use metadata::BrokerId;
+use mutants::Mutant;
+
+use crate::api::Context;
+use crate::api::lookup::endpoint_of;
+use crate::broker::Broker;
+use crate::replica::Partition;
+
+/// The first version with `RackId` and `PreferredReadReplica`.
+const RACK_VERSION: i16 = 11;
+
+/// Without a lease a broker cannot know the ISR. Leaders stop redirecting too, since followers would send consumers back.
+pub(super) fn is_enabled(broker: &Broker, version: i16) -> bool {
+    broker.options.follower_fetching
+        && version >= RACK_VERSION
+        && (broker.membership.is_in_touch() || mutants::active(Mutant::FollowerServesWhenCutOff))
+}
+
+/// The brokers that are closer to a consumer than this one.
+pub(super) struct Selector {
+    consumer: u64,
+    candidates: Vec<BrokerId>,
+}
+
+impl Selector {
+    /// `None` if there are none.
+    pub(super) fn new(context: &Context, rack: &str) -> Option<Self> {
+        let Context { broker, caller, .. } = context;
+        if rack.is_empty() || !is_enabled(broker, context.version) {
+            return None;
+        }
+        let image = broker.image();
+        let candidates: Vec<BrokerId> = image
+            .brokers
+            .values()
+            .filter(|it| {
+                it.rack.as_deref() == Some(rack) && !it.fenced && !it.in_controlled_shutdown
+            })
+            .map(|it| it.id)
+            .filter(|id| endpoint_of(&image, *id, &caller.listener).is_some())
+            .collect();
+        let consumer = BuildHasherDefault::<DefaultHasher>::default().hash_one(caller.address);
+        (!candidates.is_empty() && !candidates.contains(&broker.options.id))
+            .then_some(Self { consumer, candidates })
+    }
+
+    pub(super) fn select(&self, partition: &Partition, offset: i64) -> Option<BrokerId> {
+        partition.read_replica(self.consumer, offset, &self.candidates)
+    }
+}

@@ -1,0 +1,106 @@
+//! Appends transaction markers to the partitions that this broker leads, and waits until they are replicated.
+
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use kafka::ErrorCode;
+use kafka::messages::write_txn_markers::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+    WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use metadata::ClusterImage;
+use records::Marker;
+use tokio::time::timeout;
+
+use crate::clock::now_ms;
+use crate::groups::{Groups, OFFSETS_TOPIC};
+use crate::replica::{Completion, ReplicaError, Replicas};
+
+/// The request has no timeout of its own. A coordinator retries, and a repeated marker is harmless.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The results are in the order of the request.
+pub async fn write_markers(
+    replicas: &Replicas,
+    groups: &Groups,
+    image: &ClusterImage,
+    request: WriteTxnMarkersRequest,
+) -> WriteTxnMarkersResponse {
+    let count = targets(&request).count();
+    let (completion, now_ms) = (Completion::new(count), now_ms());
+    let mut codes = vec![ErrorCode::RequestTimedOut; count];
+    let mut for_groups = Vec::new();
+    for (slot, (marker, topic, index)) in targets(&request).enumerate() {
+        let known = image.topics.get(topic).filter(|_| image.partition(topic, index).is_some());
+        let hosted = known
+            .ok_or(ReplicaError::UnknownTopicOrPartition)
+            .and_then(|it| replicas.find(it.id, index));
+        if topic == OFFSETS_TOPIC && hosted.is_ok() {
+            for_groups.push(async move { (slot, complete_offsets(groups, index, marker).await) });
+        } else if let Err(error) =
+            hosted.and_then(|it| it.append_marker(None, &marker, Some((&completion, slot)), now_ms))
+        {
+            codes[slot] = error.code();
+        }
+    }
+    completion.settle(None, Ok(()));
+    let (completed, _) =
+        join(join_all(for_groups), timeout(REPLICATION_TIMEOUT, completion.wait())).await;
+    for (slot, code) in completed {
+        codes[slot] = code;
+    }
+    let mut codes =
+        codes.into_iter().enumerate().map(|(slot, code)| match completion.outcome(slot) {
+            Some(Ok(())) => ErrorCode::None,
+            Some(Err(error)) => error.code(),
+            None => code,
+        });
+    response(&request, || codes.next().expect("one code per partition"))
+}
+
+/// The group coordinator writes the markers of its topic, because they decide its pending offsets.
+async fn complete_offsets(_groups: &Groups, _partition: i32, _marker: Marker) -> ErrorCode {
+    let written = std::future::ready(ErrorCode::NotCoordinator);
+    match timeout(REPLICATION_TIMEOUT, written).await.unwrap_or(ErrorCode::RequestTimedOut) {
+        ErrorCode::NotCoordinator
+        | ErrorCode::CoordinatorNotAvailable
+        | ErrorCode::CoordinatorLoadInProgress => ErrorCode::NotLeaderOrFollower,
+        code => code,
+    }
+}
+
+/// Each marker with each of its partitions.
+fn targets(request: &WriteTxnMarkersRequest) -> impl Iterator<Item = (Marker, &str, i32)> {
+    request.markers.iter().flat_map(|it| {
+        let marker = Marker {
+            producer_id: it.producer_id,
+            producer_epoch: it.producer_epoch,
+            coordinator_epoch: it.coordinator_epoch,
+            commit: it.transaction_result,
+            transaction_version: it.transaction_version,
+        };
+        it.topics.iter().flat_map(move |topic| {
+            topic.partition_indexes.iter().map(move |index| (marker, &*topic.name, *index))
+        })
+    })
+}
+
+/// Calls `next_code` for each partition of the request, in order.
+pub fn response(
+    request: &WriteTxnMarkersRequest,
+    mut next_code: impl FnMut() -> ErrorCode,
+) -> WriteTxnMarkersResponse {
+    let markers = request.markers.iter().map(|marker| {
+        let topics = marker.topics.iter().map(|topic| {
+            let partitions = topic.partition_indexes.iter().map(|&partition_index| {
+                WritableTxnMarkerPartitionResult { partition_index, error_code: next_code().code() }
+            });
+            WritableTxnMarkerTopicResult {
+                name: topic.name.clone(),
+                partitions: partitions.collect(),
+            }
+        });
+        WritableTxnMarkerResult { producer_id: marker.producer_id, topics: topics.collect() }
+    });
+    WriteTxnMarkersResponse { markers: markers.collect() }
+}

@@ -1,0 +1,119 @@
+//! What a leader appends: the batches of producers and coordinators, and transaction markers.
+//!
+//! With `wait`, the slot of the completion is settled when the whole ISR has the batch.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use partition_log::{
+    AppendError, Appended, Log, LogConfig, TransactionalWrite, Validated, VerificationGuard,
+};
+use records::Marker;
+
+use super::state::{append_failed, gone};
+use super::{LeaderAppended, Partition};
+use crate::replica::ReplicaError;
+use crate::replica::waiting::Completion;
+
+type Wait<'a> = Option<(&'a Arc<Completion>, usize)>;
+
+impl Partition {
+    /// The configuration to validate a batch against, if this replica accepts appends.
+    pub fn config_for_append(&self, acks_all: bool) -> Result<LogConfig, ReplicaError> {
+        let state = self.look();
+        state.replica.may_append(acks_all)?;
+        Ok(state.log.as_ref().ok_or_else(gone)?.config().clone())
+    }
+
+    /// Appends what a producer sent.
+    pub fn append(
+        &self,
+        record_set: Validated,
+        acks_all: bool,
+        wait: Wait<'_>,
+        now_ms: i64,
+    ) -> Result<LeaderAppended, ReplicaError> {
+        let bytes = record_set.received_bytes();
+        let write = |log: &mut Log, epoch| log.append_validated(record_set, epoch, now_ms);
+        let appended =
+            self.disks.wait(|| self.lock().append(&self.disks, acks_all, wait, write))?;
+        self.count(&appended.appended, bytes);
+        Ok(appended)
+    }
+
+    /// Appends with acks=all, but only in the leader epoch that the caller built its state on.
+    pub fn append_in_epoch(
+        &self,
+        leader_epoch: i32,
+        record_set: Bytes,
+        wait: Wait<'_>,
+        now_ms: i64,
+    ) -> Result<LeaderAppended, ReplicaError> {
+        self.append_transactional_in_epoch(leader_epoch, record_set, None, wait, now_ms)
+    }
+
+    /// Like [`Self::append_in_epoch`], for a batch that a coordinator writes in a producer's transaction.
+    pub fn append_transactional_in_epoch(
+        &self,
+        leader_epoch: i32,
+        record_set: Bytes,
+        guard: Option<VerificationGuard>,
+        wait: Wait<'_>,
+        now_ms: i64,
+    ) -> Result<LeaderAppended, ReplicaError> {
+        let record_set = Validated::new(record_set, &self.config_for_append(true)?, now_ms)?;
+        let record_set = record_set.with_guard(guard).without_sequences();
+        self.append_internal(Some(leader_epoch), wait, |log, epoch| {
+            log.append_validated(record_set, epoch, now_ms)
+        })
+    }
+
+    /// Appends a marker with acks=all, in the given leader epoch or in any.
+    pub fn append_marker(
+        &self,
+        leader_epoch: Option<i32>,
+        marker: &Marker,
+        wait: Wait<'_>,
+        now_ms: i64,
+    ) -> Result<LeaderAppended, ReplicaError> {
+        self.append_internal(leader_epoch, wait, |log, epoch| {
+            log.append_marker(marker, epoch, now_ms)
+        })
+    }
+
+    /// See [`Log::start_verification`].
+    pub fn start_verification(
+        &self,
+        write: &TransactionalWrite,
+        now_ms: i64,
+    ) -> Result<Option<VerificationGuard>, ReplicaError> {
+        self.with_leader_log(-1, |log, _| {
+            log.start_verification(write, now_ms)
+                .map_err(|error| append_failed(&self.disks, log, error))
+        })?
+    }
+
+    fn append_internal(
+        &self,
+        leader_epoch: Option<i32>,
+        wait: Wait<'_>,
+        write: impl FnOnce(&mut Log, i32) -> Result<Appended, AppendError>,
+    ) -> Result<LeaderAppended, ReplicaError> {
+        let mut state = self.lock();
+        if leader_epoch.is_some_and(|epoch| epoch != state.replica.leader_epoch()) {
+            return Err(ReplicaError::NotLeader);
+        }
+        let appended = self.disks.wait(|| state.append(&self.disks, true, wait, write))?;
+        drop(state);
+        self.count(&appended.appended, appended.appended.bytes);
+        Ok(appended)
+    }
+
+    fn count(&self, appended: &Appended, bytes: usize) {
+        if !appended.duplicate {
+            let records = appended.last_offset - appended.base_offset + 1;
+            self.traffic.messages_in.add(records.unsigned_abs());
+            self.traffic.bytes_in.add(bytes as u64);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+//! Reads of consumers, followers and coordinators, and how far each of them may read.
+
+use metadata::BrokerId;
+use mutants::Mutant;
+use partition_log::{AbortLookup, Log, Read, ReadError};
+use replica::Acknowledgement;
+
+use super::Partition;
+use super::state::{State, gone, perform, unreadable};
+use crate::replica::ReplicaError;
+
+/// What kind of reader fetches, and how far it may read.
+#[derive(Clone, Copy, Debug)]
+pub enum Reader {
+    /// Up to the high watermark, or the last stable offset.
+    Client { read_committed: bool, accepts_follower: bool },
+    /// This broker itself: up to the log end.
+    Local,
+    /// Up to the log end. The fetch acknowledges everything below its offset.
+    Follower { id: BrokerId, epoch: i64, compacted_offset: i64 },
+}
+
+impl Reader {
+    pub fn reads_committed(self) -> bool {
+        matches!(self, Self::Client { read_committed: true, .. })
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Fetch {
+    pub offset: i64,
+    pub max_bytes: usize,
+    /// -1: the client does not say.
+    pub current_leader_epoch: i32,
+    /// -1: the client does not say.
+    pub last_fetched_epoch: i32,
+    /// Where the log of the follower that reads begins.
+    pub log_start_offset: i64,
+    pub reader: Reader,
+    /// Return one batch even when it is larger than `max_bytes`.
+    pub at_least_one_batch: bool,
+}
+
+#[derive(Default)]
+pub struct Fetched {
+    pub high_watermark: i64,
+    pub last_stable_offset: i64,
+    pub log_start_offset: i64,
+    /// The reader's log differs from here: (epoch, end offset) of the largest common epoch.
+    pub diverging: Option<(i32, i64)>,
+    pub data: Option<Read>,
+    /// For a `read_committed` consumer: finds the aborted transactions in `data`.
+    pub aborts: AbortLookup,
+    /// For a follower of a compacted topic: how far all other replicas have compacted.
+    pub removal_bound: Option<i64>,
+    /// There are records from the fetch offset on that this reader may see, sent or not.
+    pub has_more: bool,
+    /// A fetch just made this follower fit to join the ISR.
+    pub may_join_isr: bool,
+}
+
+impl Partition {
+    /// Plans a read. A follower's fetch also acknowledges everything below its offset.
+    ///
+    /// `subscription` is the reader's, so that the next move wakes it again.
+    pub fn fetch(
+        &self,
+        fetch: &Fetch,
+        subscription: Option<usize>,
+        now_ms: i64,
+    ) -> Result<Fetched, ReplicaError> {
+        let mut state = self.lock();
+        if let Some(key) = subscription {
+            state.replica.looks(key);
+        }
+        let on_follower = state.admit(fetch)?;
+        let (log, high_watermark) =
+            (state.log.as_ref().ok_or_else(gone)?, state.replica.high_watermark());
+        let mut fetched = Fetched {
+            high_watermark,
+            last_stable_offset: log.last_stable_offset(high_watermark),
+            log_start_offset: log.log_start_offset(),
+            diverging: divergence(log, fetch)?,
+            ..Fetched::default()
+        };
+        if fetched.diverging.is_some() {
+            return Ok(fetched);
+        }
+        let read_committed = fetch.reader.reads_committed();
+        let is_active = |mutant| on_follower && mutants::active(mutant);
+        let limit = match fetch.reader {
+            Reader::Client { .. }
+                if read_committed && !is_active(Mutant::FollowerServesAboveLso) =>
+            {
+                fetched.last_stable_offset
+            }
+            Reader::Client { .. } if !is_active(Mutant::FollowerServesAboveHighWatermark) => {
+                high_watermark
+            }
+            _ => log.log_end_offset(),
+        };
+        fetched.has_more = fetch.offset < limit;
+        let planned: Result<(), ReadError> = log
+            .read(fetch.offset, fetch.max_bytes, limit, fetch.at_least_one_batch)
+            .and_then(|read| {
+                if read_committed {
+                    fetched.aborts = log.plan_abort_lookup(fetch.offset, &read)?;
+                }
+                fetched.data = Some(read);
+                Ok(())
+            });
+        planned.map_err(|error| unreadable(self, &mut state, fetch.offset, &error))?;
+        if let Reader::Follower { id, epoch, compacted_offset } = fetch.reader {
+            let leader = state.replica.leader(-1)?;
+            fetched.removal_bound = state
+                .compacted_offset()
+                .map(|own| own.min(leader.followers_compacted_offset(Some(id))));
+            let acknowledgement = Acknowledgement {
+                broker: id,
+                broker_epoch: epoch,
+                fetch_offset: fetch.offset,
+                log_start_offset: fetch.log_start_offset,
+                compacted_offset,
+            };
+            fetched.may_join_isr =
+                state.replica.acknowledge(&acknowledgement, limit, now_ms, perform);
+            state.record_high_watermark(&self.disks);
+            let offsets = state.offsets().ok_or_else(gone)?;
+            fetched.high_watermark = offsets.high_watermark;
+            fetched.last_stable_offset = offsets.last_stable_offset;
+        }
+        Ok(fetched)
+    }
+
+    /// See [`replica::Replica::read_replica`].
+    pub fn read_replica(
+        &self,
+        consumer: u64,
+        offset: i64,
+        candidates: &[BrokerId],
+    ) -> Option<BrokerId> {
+        self.look().replica.read_replica(consumer, offset, candidates)
+    }
+}
+
+impl State {
+    /// Checks that this replica may serve the fetch, and returns whether it does so as a follower.
+    fn admit(&self, fetch: &Fetch) -> Result<bool, ReplicaError> {
+        let accepts_follower =
+            matches!(fetch.reader, Reader::Client { accepts_follower: true, .. });
+        if !(accepts_follower && self.replica.is_readable_follower() && self.halt.is_none()) {
+            let leader = self.replica.leader(fetch.current_leader_epoch)?;
+            return match fetch.reader {
+                Reader::Follower { id, .. } if !leader.is_replica(id) => {
+                    Err(ReplicaError::UnknownTopicOrPartition)
+                }
+                _ => Ok(false),
+            };
+        }
+        self.replica.follows(fetch.current_leader_epoch)?;
+        let log = self.log.as_ref().ok_or_else(gone)?;
+        // Only the leader may declare a position invalid, because the consumer then resets it.
+        let has_position = (log.log_start_offset()..=log.log_end_offset()).contains(&fetch.offset)
+            && matches!(divergence(log, fetch), Ok(None));
+        if has_position { Ok(true) } else { Err(ReplicaError::NotLeader) }
+    }
+}
+
+/// The largest common epoch and its end offset, if the reader has records that this log lacks.
+fn divergence(log: &Log, fetch: &Fetch) -> Result<Option<(i32, i64)>, ReplicaError> {
+    if fetch.last_fetched_epoch < 0 || mutants::active(Mutant::IgnoreLeaderEpoch) {
+        return Ok(None);
+    }
+    let (epoch, end_offset) = log.end_offset_for_epoch(fetch.last_fetched_epoch);
+    if end_offset < 0 {
+        return Err(ReplicaError::OffsetOutOfRange);
+    }
+    Ok((epoch < fetch.last_fetched_epoch || end_offset < fetch.offset)
+        .then_some((epoch, end_offset)))
+}
