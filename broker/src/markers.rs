@@ -31,7 +31,7 @@ pub async fn write_markers(
     let mut codes = vec![ErrorCode::RequestTimedOut; count];
     let mut for_groups = Vec::new();
     for (slot, (marker, topic, index)) in targets(&request).enumerate() {
-        let known = image.topics.get(topic).filter(|_| image.partition(topic, index).is_some());
+        let known = image.topics.get(topic).filter(|it| image.partition(&it.name, index).is_some());
         let hosted = known
             .ok_or(ReplicaError::UnknownTopicOrPartition)
             .and_then(|it| replicas.find(it.id, index));

@@ -42,6 +42,7 @@ mod metadata;
 mod offsets_for_leader_epoch;
 mod produce;
 mod produce_validation;
+mod produce_verification;
 mod refusal;
 mod sasl;
 mod strays;
@@ -63,6 +64,7 @@ use kafka::{ApiKey, Chunks, Decoder, Message, RequestHeader};
 use self::access::Access;
 pub use self::caller::Caller;
 use self::context::Context;
+use self::produce_verification::Guards;
 use crate::broker::Broker;
 
 /// What dispatching one frame led to.
@@ -198,14 +200,30 @@ impl Asked {
         }
     }
 
-    /// Appends at once. What is answered at once needs no future.
+    /// Appends at once, unless the transaction coordinator must be asked first.
     fn produce(self) -> Reply {
         let (correlation_id, context, request) = match self.accept::<ProduceRequest>() {
             Ok(accepted) => accepted,
             Err(reply) => return reply,
         };
+        let mut guards = Guards::take(&context, &request);
+        if !guards.need_verification() {
+            return Self::append(correlation_id, context, request, &guards);
+        }
+        Reply::Deferred(Box::pin(async move {
+            guards.verify(&context).await;
+            Self::append(correlation_id, context, request, &guards)
+        }))
+    }
+
+    fn append(
+        correlation_id: i32,
+        context: Context,
+        request: ProduceRequest,
+        guards: &Guards,
+    ) -> Reply {
         let (version, is_answered) = (context.version, request.acks != 0);
-        match produce::produce(context, request) {
+        match produce::produce(context, request, guards) {
             Either::Left(response) if is_answered => {
                 now(correlation_id, version, &response.into_inner())
             }

@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout_at};
 use super::Context;
 use super::lookup::{find_topic, is_wrong_leader, node_endpoints};
 use super::produce_validation::{Validator, add_record_errors};
+use super::produce_verification::Guards;
 use crate::broker::Broker;
 use crate::clock::{monotonic_ms, now_ms};
 use crate::metrics::Traffic;
@@ -49,14 +50,11 @@ struct Pending {
 pub(super) fn produce(
     context: Context,
     request: ProduceRequest,
-) -> Either<Ready<ProduceResponse>, impl Future<Output = ProduceResponse> + Send + 'static> {
+    guards: &Guards,
+) -> Either<Ready<ProduceResponse>, impl Future<Output = ProduceResponse> + Send + use<>> {
     let acks = request.acks;
     if !(-1..=1).contains(&acks) {
         return Either::Left(ready(refuse_all(&request, ErrorCode::InvalidRequiredAcks)));
-    }
-    if request.transactional_id.is_some() {
-        let code = ErrorCode::TransactionalIdAuthorizationFailed;
-        return Either::Left(ready(refuse_all(&request, code)));
     }
     let broker = &*context.broker;
     let in_doubt = broker.may_have_been_replaced();
@@ -91,8 +89,8 @@ pub(super) fn produce(
                 let waits = acks == -1 || unproven && !partition.leads_alone();
                 let wait = waits.then_some((&completion, slot));
                 let appended = partition
-                    .append(records, acks == -1, wait, now_ms)
-                    .map_err(|error| too_early(partition, error))?;
+                    .append(guards.attach(slot, records)?, acks == -1, wait, now_ms)
+                    .map_err(|error| retry_unverified(too_early(partition, error)))?;
                 answer.log_start_offset = appended.log_start_offset;
                 if !waits {
                     completion.expect();
@@ -201,6 +199,22 @@ fn too_early(partition: &Partition, error: ReplicaError) -> ReplicaError {
     let leads_since_ms = partition.leads_since_ms().unwrap_or(i64::MIN / 2);
     let settled = monotonic_ms() - leads_since_ms > SETTLING_MS;
     if skips && !settled { ReplicaError::NotLeader } else { error }
+}
+
+/// A repeated marker or a leader change also voids a guard, and INVALID_TXN_STATE is fatal to a producer. Its retry is
+/// verified again, which tells whether the transaction has really ended.
+fn retry_unverified(error: ReplicaError) -> ReplicaError {
+    match &error {
+        ReplicaError::Append(append)
+            if matches!(
+                **append,
+                AppendError::InvalidTransactionState(ProducerError::Unverified { .. })
+            ) =>
+        {
+            ReplicaError::Unverifiable(ErrorCode::ConcurrentTransactions)
+        }
+        _ => error,
+    }
 }
 
 fn count_error(broker: &Broker, traffic: &Traffic, error: &ReplicaError) {

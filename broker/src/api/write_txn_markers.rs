@@ -2,7 +2,7 @@
 
 use kafka::ErrorCode;
 use kafka::messages::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
-use metadata::features::{JANUS_VERSION, TRANSACTIONS};
+use metadata::features::TRANSACTIONS;
 
 use super::Context;
 use crate::markers::{response, write_markers};
@@ -13,7 +13,7 @@ pub(super) async fn write_txn_markers(
 ) -> WriteTxnMarkersResponse {
     let (broker, image) = (&context.broker, context.broker.image());
     // Followers of an earlier release would not index an abort. Another broker may have learned of the level first.
-    if image.level(JANUS_VERSION) < TRANSACTIONS && context.caller.broker().is_none() {
+    if image.level() < TRANSACTIONS && context.caller.broker().is_none() {
         return response(&request, || ErrorCode::UnsupportedVersion);
     }
     write_markers(&broker.replicas, &broker.groups, &image, request).await

@@ -39,6 +39,12 @@ pub enum ReplicaError {
     /// Damaged here, and no other replica is in sync: asking again does not help.
     #[error("corrupt: {0}")]
     Corrupt(String),
+    /// The transaction coordinator does not allow the batch.
+    #[error("{}", .0.message())]
+    Transaction(ErrorCode),
+    /// Reported as `NOT_ENOUGH_REPLICAS`, which every client retries.
+    #[error("cannot verify that the partition is part of the transaction: {}", .0.name())]
+    Unverifiable(ErrorCode),
     /// Only fetchers see this.
     #[error("the follower is halted because its leader lacks committed records")]
     Halted,
@@ -82,7 +88,8 @@ impl ReplicaError {
             Self::UnknownLeaderEpoch => ErrorCode::UnknownLeaderEpoch,
             Self::OffsetOutOfRange => ErrorCode::OffsetOutOfRange,
             Self::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,
-            Self::NotEnoughReplicas => ErrorCode::NotEnoughReplicas,
+            Self::Transaction(code) => *code,
+            Self::NotEnoughReplicas | Self::Unverifiable(_) => ErrorCode::NotEnoughReplicas,
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
             Self::TimedOut => ErrorCode::RequestTimedOut,
             Self::InvalidRequest(_) => ErrorCode::InvalidRequest,

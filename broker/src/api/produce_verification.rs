@@ -1,0 +1,120 @@
+//! Before a Produce request opens a transaction in a partition, the coordinator must know of that partition (KIP-890).
+//!
+//! The connection dispatches nothing meanwhile, so that later batches cannot overtake. Batches of a transaction that is
+//! already open need no round trip.
+
+use kafka::ErrorCode;
+use kafka::messages::produce::ProduceRequest;
+use metadata::TopicPartition;
+use partition_log::{TransactionalWrite, Validated, VerificationGuard};
+use records::BatchHeader;
+
+use super::Context;
+use super::lookup::find_topic;
+use crate::clock::now_ms;
+use crate::replica::{ReplicaError, is_internal};
+use crate::transactions::Verification;
+
+/// From this version on, clients know TRANSACTION_ABORTABLE.
+const ABORTABLE_VERSION: i16 = 11;
+/// From this version on, Produce adds its partitions to the transaction, and each transaction has its own epoch.
+const EPOCH_BUMP_VERSION: i16 = 12;
+
+#[derive(Default)]
+pub(super) struct Guards {
+    /// One per partition of the request; none for a request without a transactional id.
+    results: Vec<Result<Option<VerificationGuard>, ReplicaError>>,
+    producer: Option<Verification>,
+    /// What the coordinator must confirm, with the index in `results`.
+    unconfirmed: Vec<(usize, TopicPartition)>,
+}
+
+impl Guards {
+    pub(super) fn take(context: &Context, request: &ProduceRequest) -> Self {
+        let mut guards = Self::default();
+        let Some(transactional_id) = &request.transactional_id else { return guards };
+        let (image, now_ms) = (context.broker.image(), now_ms());
+        let bumps_epoch = context.version >= EPOCH_BUMP_VERSION;
+        let all = request
+            .topic_data
+            .iter()
+            .flat_map(|topic| topic.partition_data.iter().map(move |data| (topic, data)));
+        guards.results.resize(all.clone().count(), Ok(None));
+        for (slot, (topic, data)) in all.enumerate() {
+            let header =
+                data.records.as_ref().and_then(|it| BatchHeader::parse(&it.to_bytes()).ok());
+            let Some(header) = header.filter(|it| it.is_transactional() && it.has_producer_id())
+            else {
+                continue;
+            };
+            let BatchHeader { producer_id, producer_epoch, base_sequence, .. } = header;
+            let producer = guards.producer.get_or_insert_with(|| Verification {
+                transactional_id: transactional_id.clone(),
+                producer_id,
+                producer_epoch,
+                add: bumps_epoch,
+                abortable: context.version >= ABORTABLE_VERSION,
+            });
+            if (producer.producer_id, producer.producer_epoch) != (producer_id, producer_epoch) {
+                guards
+                    .results
+                    .fill(Err(ReplicaError::Transaction(ErrorCode::InvalidProducerIdMapping)));
+                guards.unconfirmed.clear();
+                break;
+            }
+            // A negative sequence fails validation, and must not become the one that the log waits for.
+            let base_sequence = base_sequence.max(0);
+            let write =
+                TransactionalWrite { producer_id, producer_epoch, base_sequence, bumps_epoch };
+            guards.results[slot] = find_topic(&image, &topic.name, topic.topic_id).and_then(|id| {
+                let partition = context.broker.replicas.find(id, data.index)?;
+                if is_internal(&partition.id.topic) {
+                    return Err(ReplicaError::InternalTopic);
+                }
+                let guard = partition.start_verification(&write, now_ms)?;
+                guards.unconfirmed.extend(guard.map(|_| (slot, partition.id.clone())));
+                Ok(guard)
+            });
+        }
+        guards
+    }
+
+    /// Whether [`Self::verify`] must run before the append.
+    pub(super) fn need_verification(&self) -> bool {
+        !self.unconfirmed.is_empty()
+    }
+
+    pub(super) async fn verify(&mut self, context: &Context) {
+        let Some(producer) = &self.producer else { return };
+        let (slots, partitions): (Vec<_>, Vec<_>) = self.unconfirmed.drain(..).unzip();
+        let codes = context.broker.transactions.verify(producer, &partitions).await;
+        for (slot, code) in slots.into_iter().zip(codes) {
+            self.results[slot] = Err(match code {
+                ErrorCode::None => continue,
+                ErrorCode::ConcurrentTransactions if !producer.add => {
+                    ReplicaError::Unverifiable(code)
+                }
+                ErrorCode::NetworkException
+                | ErrorCode::CoordinatorLoadInProgress
+                | ErrorCode::CoordinatorNotAvailable
+                | ErrorCode::NotCoordinator => ReplicaError::Unverifiable(code),
+                code => ReplicaError::Transaction(code),
+            });
+        }
+    }
+
+    /// Gives the batch of a partition its guard, or rejects it.
+    pub(super) fn attach(
+        &self,
+        slot: usize,
+        records: Validated,
+    ) -> Result<Validated, ReplicaError> {
+        match self.results.get(slot) {
+            Some(result) => Ok(records.with_guard(result.clone()?)),
+            None if records.is_transactional() => {
+                Err(ReplicaError::Transaction(ErrorCode::TransactionalIdAuthorizationFailed))
+            }
+            None => Ok(records),
+        }
+    }
+}
