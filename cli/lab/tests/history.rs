@@ -254,6 +254,11 @@ fn the_file_form_gives_back_what_was_written() {
 {"process":0,"outcome":"info","transaction":[{"send":["x",null,9]},{"poll":[["y",[]]]}]}
 {"process":3,"outcome":"fail","send":["y",null,1]}
 {"process":3,"outcome":"ok","assign":["x"]}
+{"process":4,"outcome":"ok","init":["a",{"from_us":10,"to_us":25}]}
+{"process":4,"outcome":"ok","transaction":[{"poll":[]},{"offsets":"g"},{"commit":40}]}
+{"process":8,"outcome":"ok","poll_uncommitted":[["x",[[1,1]]]],"received_us":50,"rebalanced":["x"]}
+{"process":8,"outcome":"ok","stable_offset":["x",12,{"from_us":60,"to_us":70}]}
+{"process":8,"outcome":"ok","settled":{"key":"x","stable":13,"end":14}}
 {"process":3,"outcome":"ok","subscribe":[]}"#,
     );
     let first = history::read(text.as_bytes()).unwrap();
@@ -267,4 +272,82 @@ fn the_file_form_gives_back_what_was_written() {
 fn a_malformed_line_is_named() {
     let error = history::read("\n{\"process\":0}\n".as_bytes()).unwrap_err().to_string();
     assert!(error.contains("line 2"), "{error}");
+}
+
+#[test]
+fn only_read_uncommitted_may_see_aborted_records() {
+    let text = r#"{"process":0,"outcome":"ok","send":["x",0,1]}
+{"process":0,"outcome":"fail","transaction":[{"send":["x",1,2]}]}
+{"process":0,"outcome":"ok","send":["x",3,3]}
+{"process":1,"outcome":"ok","poll_uncommitted":[["x",[[0,1],[1,2],[3,3]]]]}
+{"process":2,"outcome":"ok","poll":[["x",[[0,1],[3,3]]]]}"#;
+    finds(text, &[]);
+    finds(&text.replace("poll_uncommitted", "poll"), &["aborted_read", "skipped"]);
+}
+
+#[test]
+fn read_uncommitted_must_agree_with_the_log() {
+    for (records, expected) in [
+        ("[1,1],[3,3]", &["skipped"][..]),
+        ("[2,2],[1,1]", &["reordered"]),
+        ("[5,4]", &["duplicated"]),
+        ("[4,7]", &["phantom", "inconsistent"]),
+    ] {
+        let poll = r#"{"process":1,"outcome":"ok","poll_uncommitted":[["x",[RECORDS]]]}"#;
+        finds(&four_sends_and(&poll.replace("RECORDS", records)), expected);
+    }
+}
+
+#[test]
+fn a_failed_commit_may_be_read_but_not_before_it_was_requested() {
+    let text = r#"{"process":0,"outcome":"fail","transaction":[{"send":["x",0,1]},{"commit":50}]}
+{"process":1,"outcome":"ok","poll":[["x",[[0,1]]]],"received_us":60}"#;
+    finds(text, &[]);
+    assert_eq!(check(text).unknown, 1);
+    finds(&text.replace("60", "40"), &["precommitted_read"]);
+}
+
+#[test]
+fn a_transaction_must_be_whole_only_in_the_final_read() {
+    let text = r#"{"process":0,"outcome":"info","transaction":[{"send":["x",0,1]},{"send":["y",0,2]},{"commit":5}]}
+{"process":1,"outcome":"ok","poll":[["x",[[0,1]]]]}"#;
+    finds(text, &[]);
+    let history = history::read(text.as_bytes()).unwrap();
+    assert_eq!(history::check(&history, FinalRead::Complete).lost.count, 1);
+}
+
+#[test]
+fn a_fenced_producer_must_not_commit() {
+    let text = r#"{"process":0,"outcome":"ok","init":["a",{"from_us":10,"to_us":20}]}
+{"process":0,"outcome":"ok","transaction":[{"send":["x",0,1]},{"commit":50}]}
+{"process":1,"outcome":"ok","init":["a",{"from_us":30,"to_us":40}]}"#;
+    finds(text, &["fenced_commit"]);
+    // The second initialization overlaps the first one, or the commit.
+    finds(&text.replace("30", "15"), &[]);
+    finds(&text.replace("40", "55"), &[]);
+}
+
+#[test]
+fn each_input_is_processed_exactly_once() {
+    let history = |transactions: &[(&str, u32)]| {
+        let lines = transactions.iter().zip(0..).map(|((outcome, input), output)| {
+            let steps = format!(r#"{{"poll":[["x",[[{input},{input}]]]]}},{{"send":["y",{output},{output}]}}"#);
+            format!(r#"{{"process":{output},"outcome":"{outcome}","transaction":[{steps},{{"offsets":"g"}}]}}"#)
+        });
+        let verdict = check(&four_sends_and(&lines.collect::<Vec<_>>().join("\n")));
+        (verdict.reprocessed.count, verdict.unprocessed.count)
+    };
+    assert_eq!(history(&[("fail", 1), ("ok", 1), ("info", 2), ("ok", 3)]), (0, 0));
+    assert_eq!(history(&[("ok", 1), ("ok", 1)]), (1, 0));
+    assert_eq!(history(&[("fail", 1), ("ok", 2)]), (0, 1));
+}
+
+#[test]
+fn the_last_stable_offset_never_falls_and_reaches_the_end() {
+    let text = r#"{"process":0,"outcome":"ok","stable_offset":["x",7,{"from_us":10,"to_us":20}]}
+{"process":1,"outcome":"ok","stable_offset":["x",6,{"from_us":15,"to_us":40}]}
+{"process":1,"outcome":"ok","settled":{"key":"x","stable":9,"end":9}}"#;
+    finds(text, &[]);
+    finds(&text.replace("15", "30"), &["stable_offset_regression"]);
+    finds(&text.replacen('9', "8", 1), &["hanging_transaction"]);
 }

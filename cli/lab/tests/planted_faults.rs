@@ -41,6 +41,7 @@ fn clean(random: &mut StdRng) -> History {
                 .map(|key| Poll {
                     key: *key,
                     rebalanced: false,
+                    received_us: None,
                     records: (from..to).map(|offset| (offset, value_at(*key, offset))).collect(),
                 })
                 .collect();

@@ -41,6 +41,7 @@ const MORE: &[BuiltIn] = experiments![
     "broker-replace",
     "mode-switch",
     "switch-kills",
+    "transactions",
     "zombie",
     "mute",
     "deaf",

@@ -119,6 +119,9 @@ pub struct Load {
     /// Members of one consumer group.
     #[serde(deserialize_with = "within::<_, 0, 10>")]
     pub members: u32,
+    /// The interval at which each producer ends a transaction. 0: producers are not transactional.
+    #[serde(deserialize_with = "within::<_, 0, 10_000>")]
+    pub transaction_ms: u32,
 }
 
 /// What may happen at most. Lost, duplicated, reordered and invented records fail every run.
@@ -144,7 +147,7 @@ impl Default for Cluster {
 
 impl Default for Load {
     fn default() -> Self {
-        Self { partitions: 12, rate: 100, bytes: 200, readers: 1, members: 2 }
+        Self { partitions: 12, rate: 100, bytes: 200, readers: 1, members: 2, transaction_ms: 0 }
     }
 }
 

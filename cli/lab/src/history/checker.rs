@@ -28,6 +28,8 @@ pub fn check(history: &History, final_read: FinalRead) -> Verdict {
     find_impossible_reads(history, &keys, &mut verdict);
     find_broken_order(history, &keys, &mut verdict);
     find_circles(history, &keys, &mut verdict);
+    super::transactions::check(history, &keys, final_read, &mut verdict);
+    super::uncommitted::check(history, &keys, &mut verdict);
     verdict.judge(final_read);
     verdict
 }
@@ -176,6 +178,7 @@ fn find_broken_order(history: &History, keys: &[KeyVersions], verdict: &mut Verd
                 follow_reads(history, keys, operation, position, verdict);
                 follow_sends(history, keys, operation, position, verdict);
             }
+            _ => {}
         }
     }
 }
@@ -277,7 +280,7 @@ fn find_circles(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) 
         let Action::Transaction(steps) = &operation.action else { continue };
         let polls = steps.iter().filter_map(|step| match step {
             Step::Poll(polls) => Some(polls),
-            Step::Send(_) => None,
+            _ => None,
         });
         for poll in polls.flatten() {
             for (_, value) in &poll.records {

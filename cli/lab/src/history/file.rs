@@ -5,6 +5,11 @@
 //! {"process":9,"outcome":"ok","poll":[["orders-0",[[12,7],[13,8]]]],"rebalanced":["orders-0"]}
 //! {"process":4,"outcome":"info","transaction":[{"send":["orders-0",null,9]},{"poll":[]}]}
 //! {"process":9,"outcome":"ok","assign":["orders-0"]}
+//! {"process":4,"outcome":"ok","init":["billing",{"from_us":10,"to_us":25}]}
+//! {"process":4,"outcome":"ok","transaction":[{"poll":[]},{"offsets":"billing"},{"commit":40}]}
+//! {"process":8,"outcome":"ok","poll_uncommitted":[["orders-0",[[12,7]]]],"received_us":50}
+//! {"process":8,"outcome":"ok","stable_offset":["orders-0",12,{"from_us":60,"to_us":70}]}
+//! {"process":8,"outcome":"ok","settled":{"key":"orders-0","stable":14,"end":14}}
 //! ```
 //!
 //! A send is `[key, offset or null, value]`, a poll a list of `[key, [[offset, value], ...]]`.
@@ -13,7 +18,7 @@ use std::io::{BufRead, Write};
 
 use serde::{Deserialize, Serialize};
 
-use super::{Action, History, Operation, Outcome, Poll, Send, Step};
+use super::{Action, History, Operation, Outcome, Poll, Send, Span, Step};
 
 /// Why a history could not be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -47,16 +52,22 @@ type PollForm = Vec<(String, Vec<(i64, u64)>)>;
 enum StepForm {
     Send(SendForm),
     Poll(PollForm),
+    Offsets(String),
+    Commit(u64),
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
+#[serde(rename_all = "snake_case")]
 enum ActionForm {
     Send(SendForm),
     Poll(PollForm),
     Transaction(Vec<StepForm>),
     Assign(Vec<String>),
     Subscribe(Vec<String>),
+    PollUncommitted(PollForm),
+    Init(Box<str>, Span),
+    StableOffset(String, i64, Span),
+    Settled { key: String, stable: i64, end: i64 },
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,6 +78,8 @@ struct OperationForm {
     action: ActionForm,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     rebalanced: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    received_us: Option<u64>,
 }
 
 /// Writes a history, one operation a line.
@@ -77,6 +90,11 @@ pub fn write(history: &History, mut into: impl Write) -> Result<(), HistoryFileE
     };
     let names = |keys: &[u32]| keys.iter().map(|key| history.name(*key).to_owned()).collect();
     for operation in history.operations() {
+        let uncommitted = match &operation.action {
+            Action::PollUncommitted(polls) => polls.as_slice(),
+            _ => &[],
+        };
+        let polls = || operation.polls().chain(uncommitted);
         let form = OperationForm {
             process: operation.process,
             outcome: match operation.outcome {
@@ -93,14 +111,24 @@ pub fn write(history: &History, mut into: impl Write) -> Result<(), HistoryFileE
                         .map(|step| match step {
                             Step::Send(send) => StepForm::Send(send_form(send)),
                             Step::Poll(polls) => StepForm::Poll(poll_form(polls)),
+                            Step::Offsets(group) => StepForm::Offsets(group.clone()),
+                            Step::Commit(at_us) => StepForm::Commit(*at_us),
                         })
                         .collect(),
                 ),
                 Action::Assign(keys) => ActionForm::Assign(names(keys)),
                 Action::Subscribe(keys) => ActionForm::Subscribe(names(keys)),
+                Action::PollUncommitted(polls) => ActionForm::PollUncommitted(poll_form(polls)),
+                Action::Init(id, span) => ActionForm::Init(id.clone(), *span),
+                &Action::StableOffset(key, offset, span) => {
+                    ActionForm::StableOffset(history.name(key).to_owned(), offset, span)
+                }
+                &Action::Settled { key, stable, end } => {
+                    ActionForm::Settled { key: history.name(key).to_owned(), stable, end }
+                }
             },
-            rebalanced: operation
-                .polls()
+            received_us: polls().filter_map(|poll| poll.received_us).max(),
+            rebalanced: polls()
                 .filter(|poll| poll.rebalanced)
                 .map(|poll| history.name(poll.key).to_owned())
                 .collect(),
@@ -130,7 +158,7 @@ pub fn read(from: impl BufRead) -> Result<History, HistoryFileError> {
 }
 
 fn operation(form: OperationForm, history: &mut History) -> Operation {
-    let rebalanced = form.rebalanced;
+    let (rebalanced, received_us) = (form.rebalanced, form.received_us);
     let send = |(name, offset, value): SendForm, history: &mut History| Send {
         key: history.key(&name),
         offset,
@@ -142,6 +170,7 @@ fn operation(form: OperationForm, history: &mut History) -> Operation {
                 key: history.key(&name),
                 rebalanced: rebalanced.contains(&name),
                 records,
+                received_us,
             })
             .collect()
     };
@@ -164,11 +193,21 @@ fn operation(form: OperationForm, history: &mut History) -> Operation {
                     .map(|step| match step {
                         StepForm::Send(form) => Step::Send(send(form, history)),
                         StepForm::Poll(form) => Step::Poll(poll(form, history)),
+                        StepForm::Offsets(group) => Step::Offsets(group),
+                        StepForm::Commit(at_us) => Step::Commit(at_us),
                     })
                     .collect(),
             ),
             ActionForm::Assign(names) => Action::Assign(keys(names, history)),
             ActionForm::Subscribe(names) => Action::Subscribe(keys(names, history)),
+            ActionForm::PollUncommitted(form) => Action::PollUncommitted(poll(form, history)),
+            ActionForm::Init(id, span) => Action::Init(id, span),
+            ActionForm::StableOffset(name, offset, span) => {
+                Action::StableOffset(history.key(&name), offset, span)
+            }
+            ActionForm::Settled { key, stable, end } => {
+                Action::Settled { key: history.key(&key), stable, end }
+            }
         },
     }
 }

@@ -7,6 +7,8 @@
 mod checker;
 mod cycles;
 mod file;
+mod transactions;
+mod uncommitted;
 mod versions;
 
 pub use checker::{FinalRead, check};
@@ -54,6 +56,17 @@ pub struct Poll {
     pub rebalanced: bool,
     /// Offsets and values.
     pub records: Vec<(i64, Value)>,
+    /// When the last record arrived, if that was recorded.
+    pub received_us: Option<u64>,
+}
+
+/// When a request was first sent, and when its response arrived. All times of a history are from one clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+pub struct Span {
+    /// No attempt was sent before this time.
+    pub from_us: u64,
+    /// The result was known by this time.
+    pub to_us: u64,
 }
 
 /// One step of a transaction.
@@ -63,6 +76,10 @@ pub enum Step {
     Send(Send),
     /// A poll of the transaction.
     Poll(Vec<Poll>),
+    /// The transaction commits the offsets of its polls for this consumer group.
+    Offsets(String),
+    /// The producer first requested the commit at this time, in microseconds.
+    Commit(u64),
 }
 
 /// What a process did.
@@ -70,8 +87,23 @@ pub enum Step {
 pub enum Action {
     /// It sent one record.
     Send(Send),
-    /// It polled once.
+    /// It polled once, with `read_committed`.
     Poll(Vec<Poll>),
+    /// It polled once, with `read_uncommitted`.
+    PollUncommitted(Vec<Poll>),
+    /// It initialized a producer with this transactional id, which fences the earlier ones.
+    Init(Box<str>, Span),
+    /// It listed the last stable offset of a key.
+    StableOffset(Key, i64, Span),
+    /// It listed the offsets of a key after all faults, producers and transaction timeouts had ended.
+    Settled {
+        /// The partition.
+        key: Key,
+        /// The last stable offset.
+        stable: i64,
+        /// The high watermark, which was listed first.
+        end: i64,
+    },
     /// It did several things that take place together or not at all.
     Transaction(Vec<Step>),
     /// It chose its keys itself; positions of keys that it kept go on.
@@ -101,12 +133,28 @@ impl Operation {
         };
         let many = many.iter().filter_map(|step| match step {
             Step::Send(send) => Some(send),
-            Step::Poll(_) => None,
+            _ => None,
         });
         one.into_iter().chain(many)
     }
 
-    /// Everything it read, in order.
+    /// The steps of a transaction. Other operations have none.
+    fn steps(&self) -> &[Step] {
+        match &self.action {
+            Action::Transaction(steps) => steps,
+            _ => &[],
+        }
+    }
+
+    /// When the commit of this transaction was requested, if that was recorded.
+    fn commit_requested_us(&self) -> Option<u64> {
+        self.steps().iter().find_map(|step| match step {
+            Step::Commit(at_us) => Some(*at_us),
+            _ => None,
+        })
+    }
+
+    /// Everything it read with `read_committed`, in order.
     pub fn polls(&self) -> impl Iterator<Item = &Poll> {
         let (one, many) = match &self.action {
             Action::Poll(polls) => (polls.as_slice(), [].as_slice()),
@@ -115,7 +163,7 @@ impl Operation {
         };
         let many = many.iter().flat_map(|step| match step {
             Step::Poll(polls) => polls.as_slice(),
-            Step::Send(_) => &[],
+            _ => &[],
         });
         one.iter().chain(many)
     }
@@ -157,7 +205,12 @@ impl History {
     }
 
     /// Appends an operation, whose keys come from [`History::key`].
-    pub fn push(&mut self, operation: Operation) {
+    ///
+    /// A commit that returned an error may still take effect, even if an abort follows. Its outcome becomes unknown.
+    pub fn push(&mut self, mut operation: Operation) {
+        if operation.outcome == Outcome::Fail && operation.commit_requested_us().is_some() {
+            operation.outcome = Outcome::Info;
+        }
         debug_assert!(
             operation
                 .sends()

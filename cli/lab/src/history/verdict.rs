@@ -87,10 +87,20 @@ pub struct Verdict {
     pub aborted_read: Finding,
     /// Readers that jumped over records that others read.
     pub skipped: Finding,
-    /// Transactions that read their own writes before they committed.
+    /// Values read before their commit was requested, by their own transaction or by a consumer.
     pub precommitted_read: Finding,
     /// Transactions that each read what another of the same circle wrote.
     pub circular: Finding,
+    /// Transactions that committed although a newer producer had taken over their transactional id.
+    pub fenced_commit: Finding,
+    /// Input records that more than one committed transaction of a group consumed.
+    pub reprocessed: Finding,
+    /// Input records that a group passed although no committed transaction consumed them.
+    pub unprocessed: Finding,
+    /// Last stable offsets that were lower than an earlier one.
+    pub stable_offset_regression: Finding,
+    /// Partitions in which a transaction stayed open beyond its timeout.
+    pub hanging_transaction: Finding,
 
     /// Acknowledged values that no poll returned; part of `lost` once the final read is complete.
     pub unseen: Finding,
@@ -121,6 +131,11 @@ impl Verdict {
             skipped: Finding::default(),
             precommitted_read: Finding::default(),
             circular: Finding::default(),
+            fenced_commit: Finding::default(),
+            reprocessed: Finding::default(),
+            unprocessed: Finding::default(),
+            stable_offset_regression: Finding::default(),
+            hanging_transaction: Finding::default(),
             unseen: Finding::default(),
             redelivered: Finding::default(),
             group_skipped: Finding::default(),
@@ -146,6 +161,11 @@ impl Verdict {
             ("skipped", &self.skipped),
             ("precommitted_read", &self.precommitted_read),
             ("circular", &self.circular),
+            ("fenced_commit", &self.fenced_commit),
+            ("reprocessed", &self.reprocessed),
+            ("unprocessed", &self.unprocessed),
+            ("stable_offset_regression", &self.stable_offset_regression),
+            ("hanging_transaction", &self.hanging_transaction),
         ]
         .into_iter()
         .filter(|(_, finding)| finding.count > 0)

@@ -135,9 +135,8 @@ pub(super) fn versions(history: &History, verdict: &mut Verdict) -> Vec<KeyVersi
 
 /// The process whose read stands last in the history. What it does not get may have been there once; now it is gone.
 fn last_reader(history: &History) -> Option<u32> {
-    let reads = |operation: &&Operation| match operation.action {
-        Action::Poll(_) | Action::Assign(_) | Action::Subscribe(_) => true,
-        Action::Send(_) | Action::Transaction(_) => false,
+    let reads = |operation: &&Operation| {
+        matches!(operation.action, Action::Poll(_) | Action::Assign(_) | Action::Subscribe(_))
     };
     history.operations().iter().rfind(reads).map(|operation| operation.process)
 }

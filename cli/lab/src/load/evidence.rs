@@ -15,6 +15,8 @@ pub(super) struct SendLog {
     pub outcomes: Vec<SendOutcome>,
     pub acknowledged: u64,
     pub acknowledgements: Vec<Acknowledgement>,
+    /// The history of a transactional producer. It replaces the single sends.
+    pub transactions: Vec<Operation>,
 }
 
 /// When a record was due, and when it was acknowledged, in microseconds of the run.
@@ -109,6 +111,11 @@ impl Evidence<'_> {
             history.key(&format!("{}-{partition}", self.topic));
         }
         for (producer, log) in self.run.sends.iter().enumerate() {
+            let transactions = std::mem::take(&mut lock(log).transactions);
+            if !transactions.is_empty() {
+                transactions.into_iter().for_each(|it| history.push(it));
+                continue;
+            }
             for (sequence, outcome) in lock(log).outcomes.iter().enumerate() {
                 let sequence = sequence as u64;
                 let (outcome, offset) = match *outcome {

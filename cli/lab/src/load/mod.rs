@@ -19,6 +19,7 @@ mod evidence;
 mod payload;
 mod producer;
 mod reader;
+mod transactional;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,6 +42,7 @@ pub use payload::HEADER_BYTES;
 use evidence::{Evidence, SendLog};
 use producer::ProducerTask;
 use reader::{ReadLog, ReaderTask, Role};
+use transactional::TransactionalTask;
 
 /// The most records that one load sends: they take 500 MB.
 pub const RECORDS_MAX: u64 = 5_000_000;
@@ -64,6 +66,8 @@ pub struct LoadOptions {
     pub value_bytes: usize,
     /// Idempotent producers.
     pub producers: usize,
+    /// Makes the producers transactional: each ends a transaction at this interval.
+    pub transaction_interval: Option<Duration>,
     /// Live readers that assign all partitions to themselves.
     pub readers: usize,
     /// Members of one consumer group.
@@ -90,6 +94,7 @@ impl LoadOptions {
             rate: 1000,
             value_bytes: 100,
             producers: 2,
+            transaction_interval: None,
             readers: 1,
             group_members: 2,
             client: client::prompt_settings(3000),
@@ -221,8 +226,12 @@ impl Load {
         }
         let mut producers = Vec::new();
         for index in 0..options.producers {
-            let task = ProducerTask::new(&options, run.clone(), index)?;
-            producers.push(tokio::spawn(task.run()));
+            producers.push(match options.transaction_interval {
+                Some(interval) => tokio::spawn(
+                    TransactionalTask::new(&options, run.clone(), index).await?.run(interval),
+                ),
+                None => tokio::spawn(ProducerTask::new(&options, run.clone(), index)?.run()),
+            });
         }
         let load = Load { options, run, first_offsets, producers, readers, _clients: clients };
         load.warm_up().await?;
@@ -295,6 +304,10 @@ impl Load {
         };
         let write_gaps = finish(&run.write_gaps);
 
+        let settled = match options.transaction_interval {
+            Some(_) => transactional::settle(&options, run.partitions).await?,
+            None => Vec::new(),
+        };
         run.stop_reading.store(true, Ordering::Relaxed);
         let mut logs = Vec::new();
         for reader in readers {
@@ -302,8 +315,10 @@ impl Load {
         }
         let read_gaps = finish(&run.read_gaps);
 
-        let (final_log, end) = final_read(&options, &run, &first_offsets).await?;
+        let (mut final_log, end) = final_read(&options, &run, &first_offsets).await?;
         let final_read = match &end {
+            // A hanging transaction hides the records behind it. They are not lost.
+            ReadEnd::Complete if settled.iter().any(transactional::hangs) => FinalRead::Partial,
             ReadEnd::Complete => FinalRead::Complete,
             ReadEnd::Partial { partitions, last_error } => {
                 remarks.push(format!(
@@ -313,6 +328,7 @@ impl Load {
                 FinalRead::Partial
             }
         };
+        settled.into_iter().for_each(|it| final_log.push(it));
         logs.push(final_log);
         remarks.extend(logs.iter().flat_map(|log| log.remarks.iter().cloned()));
         let redelivered = evidence::redelivered(&logs);
@@ -362,7 +378,7 @@ async fn final_read(
     let config = client::config(&options.bootstrap, &options.client);
     let topic = options.topic.clone();
     let limit = Duration::from_millis(u64::from(options.final_read_timeout_ms));
-    let mut log = ReadLog::new(Role::Final, run.id);
+    let mut log = ReadLog::new(Role::Final, run);
     // The checker takes the last reader in a history for this one, so it is named even if there is nothing to read.
     log.push(Action::Assign(first_offsets.keys().map(|partition| *partition as Key).collect()));
     tokio::task::spawn_blocking(move || {

@@ -12,7 +12,7 @@ use rdkafka::{ClientContext, Offset, TopicPartitionList};
 
 use crate::client;
 use crate::history::{Action, Key, Operation, Outcome, Poll};
-use crate::publisher::lock;
+use crate::publisher::{RunClock, lock};
 
 use super::payload::{Payload, decode};
 use super::{LoadOptions, Run, evidence};
@@ -43,6 +43,7 @@ pub(super) struct ReadLog {
     pub of_other_runs: u64,
     pub remarks: Vec<String>,
     run_id: u64,
+    clock: RunClock,
     polls: BTreeMap<Key, Poll>,
     polled: usize,
     /// One more than the highest offset received, per partition. Members of a group share them.
@@ -50,13 +51,14 @@ pub(super) struct ReadLog {
 }
 
 impl ReadLog {
-    pub(super) fn new(role: Role, run_id: u64) -> ReadLog {
+    pub(super) fn new(role: Role, run: &Run) -> ReadLog {
         ReadLog {
             role,
             operations: Vec::new(),
             of_other_runs: 0,
             remarks: Vec::new(),
-            run_id,
+            run_id: run.id,
+            clock: run.clock,
             polls: BTreeMap::new(),
             polled: 0,
             positions: Arc::default(),
@@ -96,7 +98,9 @@ impl ReadLog {
             key,
             rebalanced: false,
             records: Vec::new(),
+            received_us: None,
         });
+        poll.received_us = Some(self.clock.now_us());
         poll.records.push((message.offset(), value));
         self.polled += 1;
         if self.polled >= OPERATION_RECORDS_MAX {
@@ -156,7 +160,7 @@ impl ReaderTask {
         let consumer: BaseConsumer<Assignments> = config
             .create_with_context(assignments.clone())
             .context("cannot create a Kafka consumer")?;
-        let mut log = ReadLog::new(role, run.id);
+        let mut log = ReadLog::new(role, &run);
         match log.role.clone() {
             Role::Reader { first_offsets, .. } => {
                 let mut list = TopicPartitionList::new();

@@ -296,9 +296,11 @@ impl Single<'_> {
             (
                 "Clients",
                 format!(
-                    "idempotent producers with <code>acks=all</code>; consumers: {} with manual \
+                    "{} producers with <code>acks=all</code>; consumers: {} with manual \
                      assignment, {} in a group",
-                    load.readers, load.members
+                    if load.transaction_ms > 0 { "transactional" } else { "idempotent" },
+                    load.readers,
+                    load.members
                 ),
             ),
             ("Failure detection", session.into()),

@@ -72,7 +72,7 @@ mod tests {
             history.push(ok(1, Action::Send(send)));
         }
         let records = (0..50).map(|value| (value as i64, value)).collect();
-        let poll = Poll { key, rebalanced: false, records };
+        let poll = Poll { key, rebalanced: false, records, received_us: None };
         history.push(ok(9, Action::Poll(vec![poll])));
         let verdict = check(&history, FinalRead::Complete);
         for chance in [0, 17, 49] {

@@ -161,6 +161,8 @@ impl Repeat<'_> {
             value_bytes: load.bytes as usize,
             readers: load.readers as usize,
             group_members: load.members as usize,
+            transaction_interval: (load.transaction_ms > 0)
+                .then(|| Duration::from_millis(load.transaction_ms.into())),
             client: prompt_settings(self.system.session_ms()),
             ..LoadOptions::new(&self.system.bootstrap()?, topic)
         })

@@ -1,0 +1,160 @@
+//! The guarantees of transactions that need times or offsets: isolation, fencing, exactly-once processing and progress.
+//!
+//! Atomicity needs no rule here. A transaction counts as committed once any of its records is read, so the others are
+//! reported as lost. Partitions become visible at different moments, so no rule compares them before the final read.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use super::versions::{KeyVersions, committed};
+use super::{Action, FinalRead, History, Key, Operation, Outcome, Span, Step, Value, Verdict};
+
+pub(super) fn check(
+    history: &History,
+    keys: &[KeyVersions],
+    final_read: FinalRead,
+    verdict: &mut Verdict,
+) {
+    find_early_reads(history, keys, verdict);
+    find_fenced_commits(history, keys, verdict);
+    find_inexact_processing(history, keys, final_read, verdict);
+    check_stable_offsets(history, verdict);
+}
+
+fn find_early_reads(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+    let operations = (0..).zip(history.operations());
+    let requests: HashMap<u32, u64> =
+        operations.filter_map(|(index, it)| Some((index, it.commit_requested_us()?))).collect();
+    if requests.is_empty() {
+        return;
+    }
+    for poll in history.operations().iter().flat_map(Operation::polls) {
+        let Some(received_us) = poll.received_us else { continue };
+        for (offset, value) in &poll.records {
+            let writer = keys[poll.key as usize].values[value].writer;
+            if writer.and_then(|it| requests.get(&it)).is_some_and(|at_us| received_us < *at_us) {
+                let name = history.name(poll.key);
+                verdict.precommitted_read.add(|| {
+                    format!("{name}: value {value} at offset {offset} was read before its commit was requested")
+                });
+            }
+        }
+    }
+}
+
+/// A producer is fenced by an initialization that starts after its own has completed.
+fn find_fenced_commits(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+    let mut inits: HashMap<&str, Vec<Span>> = HashMap::new();
+    for operation in history.operations() {
+        if let (Action::Init(id, span), Outcome::Ok) = (&operation.action, operation.outcome) {
+            inits.entry(id).or_default().push(*span);
+        }
+    }
+    let mut fenced_us: HashMap<u32, Option<u64>> = HashMap::new();
+    for operation in history.operations() {
+        let process = operation.process;
+        if let (Action::Init(id, own), Outcome::Ok) = (&operation.action, operation.outcome) {
+            let later = inits[&**id].iter().filter(|it| it.from_us > own.to_us);
+            fenced_us.insert(process, later.map(|it| it.to_us).min());
+        }
+        // Clients commit an empty transaction without a request.
+        if let Some(requested_us) = operation.commit_requested_us()
+            && fenced_us.get(&process).copied().flatten().is_some_and(|it| it < requested_us)
+            && let Some(send) = operation.sends().next()
+            && committed(operation, keys)
+        {
+            let (name, value) = (history.name(send.key), send.value);
+            verdict.fenced_commit.add(|| {
+                format!("{name}: process {process} committed value {value} after it was fenced")
+            });
+        }
+    }
+}
+
+/// What the transactions of one group consumed from one key.
+#[derive(Default)]
+struct Consumed {
+    committed: HashSet<Value>,
+    /// By transactions whose outcome the history does not reveal.
+    possibly: HashSet<Value>,
+    /// The lowest offset that any transaction polled.
+    first: Option<i64>,
+    /// The highest offset that a committed transaction polled.
+    last: Option<i64>,
+}
+
+fn find_inexact_processing(
+    history: &History,
+    keys: &[KeyVersions],
+    final_read: FinalRead,
+    verdict: &mut Verdict,
+) {
+    let mut inputs: BTreeMap<(&str, Key), Consumed> = BTreeMap::new();
+    for operation in history.operations() {
+        let group = operation.steps().iter().find(|it| matches!(it, Step::Offsets(_)));
+        let Some(Step::Offsets(group)) = group else { continue };
+        let is_committed = committed(operation, keys);
+        let is_unknown = operation.outcome == Outcome::Info
+            && (final_read == FinalRead::Partial || operation.sends().next().is_none());
+        for poll in operation.polls() {
+            let (name, consumed) =
+                (history.name(poll.key), inputs.entry((group, poll.key)).or_default());
+            for &(offset, value) in &poll.records {
+                consumed.first = Some(consumed.first.map_or(offset, |it| it.min(offset)));
+                if is_committed {
+                    consumed.last = consumed.last.max(Some(offset));
+                    if !consumed.committed.insert(value) {
+                        verdict.reprocessed.add(|| {
+                            format!("{name}: group {group} processed offset {offset} twice")
+                        });
+                    }
+                } else if is_unknown {
+                    consumed.possibly.insert(value);
+                }
+            }
+        }
+    }
+    for ((group, key), consumed) in inputs {
+        let (name, versions) = (history.name(key), &keys[key as usize]);
+        for value in &versions.order {
+            let is_passed = (consumed.first..consumed.last).contains(&versions.offset(*value));
+            if is_passed
+                && !consumed.committed.contains(value)
+                && !consumed.possibly.contains(value)
+            {
+                verdict.unprocessed.add(|| format!("{name}: group {group} skipped value {value}"));
+            }
+        }
+    }
+}
+
+fn check_stable_offsets(history: &History, verdict: &mut Verdict) {
+    // (time, is the response, key, offset). At equal times a request sorts first, so it counts as concurrent.
+    let mut events = Vec::new();
+    for operation in history.operations().iter().filter(|it| it.outcome == Outcome::Ok) {
+        match operation.action {
+            Action::StableOffset(key, offset, span) => {
+                events
+                    .extend([(span.from_us, false, key, offset), (span.to_us, true, key, offset)]);
+            }
+            Action::Settled { key, stable, end } if stable < end => {
+                let name = history.name(key);
+                verdict
+                    .hanging_transaction
+                    .add(|| format!("{name}: the last stable offset stays at {stable} of {end}"));
+            }
+            _ => {}
+        }
+    }
+    events.sort_unstable();
+    let mut highest = vec![i64::MIN; history.key_count()];
+    for (_, is_response, key, offset) in events {
+        let (name, highest) = (history.name(key), &mut highest[key as usize]);
+        if is_response {
+            *highest = offset.max(*highest);
+        } else if offset < *highest {
+            verdict
+                .stable_offset_regression
+                .add(|| format!("{name}: the last stable offset fell from {highest} to {offset}"));
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Checks `read_uncommitted` consumers.
+//!
+//! They may see open and aborted transactions, so their reads prove no commit and stay out of the version order. They
+//! must still agree with it: one value per offset, in order, and no committed record left out.
+
+use std::collections::{BTreeMap, HashMap};
+
+use super::versions::KeyVersions;
+use super::{Action, History, Key, Outcome, Poll, Value, Verdict};
+
+/// One key as `read_uncommitted` consumers see it.
+struct Log<'a> {
+    name: &'a str,
+    versions: &'a KeyVersions,
+    committed: BTreeMap<i64, Value>,
+    values: HashMap<i64, Value>,
+    offsets: HashMap<Value, i64>,
+}
+
+#[derive(Default)]
+struct Consumer {
+    last_offsets: HashMap<Key, i64>,
+    subscribed: bool,
+}
+
+pub(super) fn check(history: &History, keys: &[KeyVersions], verdict: &mut Verdict) {
+    let mut logs: HashMap<Key, Log<'_>> = HashMap::new();
+    let mut consumers: HashMap<u32, Consumer> = HashMap::new();
+    for operation in history.operations().iter().filter(|it| it.outcome == Outcome::Ok) {
+        match &operation.action {
+            Action::Assign(kept) | Action::Subscribe(kept) => {
+                let consumer = consumers.entry(operation.process).or_default();
+                consumer.last_offsets.retain(|key, _| kept.contains(key));
+                consumer.subscribed = matches!(operation.action, Action::Subscribe(_));
+            }
+            Action::PollUncommitted(polls) => {
+                for poll in polls {
+                    let new = || Log::new(history.name(poll.key), &keys[poll.key as usize]);
+                    let log = logs.entry(poll.key).or_insert_with(new);
+                    log.check_records(poll, verdict);
+                    log.check_order(poll, consumers.entry(operation.process).or_default(), verdict);
+                }
+            }
+            _ => {}
+        }
+    }
+}
+
+impl<'a> Log<'a> {
+    fn new(name: &'a str, versions: &'a KeyVersions) -> Self {
+        let records = versions.order.iter().filter_map(|it| Some((versions.offset(*it)?, *it)));
+        Self {
+            name,
+            versions,
+            committed: records.clone().collect(),
+            values: records.clone().collect(),
+            offsets: records.map(|(offset, value)| (value, offset)).collect(),
+        }
+    }
+
+    fn check_records(&mut self, poll: &Poll, verdict: &mut Verdict) {
+        let name = self.name;
+        verdict.records_read += poll.records.len() as u64;
+        for &(offset, value) in &poll.records {
+            if self.versions.values.get(&value).is_none_or(|it| it.writer.is_none()) {
+                verdict
+                    .phantom
+                    .add(|| format!("{name}: value {value} at offset {offset} was never sent"));
+            }
+            let other = *self.values.entry(offset).or_insert(value);
+            if other != value {
+                verdict.inconsistent.add(|| {
+                    format!("{name}: offset {offset} has conflicting values [{other}, {value}]")
+                });
+            }
+            let other = *self.offsets.entry(value).or_insert(offset);
+            if other != offset {
+                verdict.duplicated.add(|| {
+                    format!("{name}: value {value} appears at offsets {other} and {offset}")
+                });
+            }
+        }
+    }
+
+    fn check_order(&self, poll: &Poll, consumer: &mut Consumer, verdict: &mut Verdict) {
+        if consumer.subscribed {
+            consumer.last_offsets.remove(&poll.key);
+        }
+        for &(offset, _) in &poll.records {
+            let last = consumer.last_offsets.insert(poll.key, offset);
+            let Some(last) = last.filter(|_| !poll.rebalanced) else { continue };
+            let example =
+                || format!("{}: offset {offset} was read directly after {last}", self.name);
+            if offset <= last {
+                verdict.reordered.add(example);
+            } else if self.committed.range(last + 1..offset).next().is_some() {
+                verdict.skipped.add(example);
+            }
+        }
+    }
+}

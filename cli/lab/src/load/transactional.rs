@@ -1,0 +1,246 @@
+//! A transactional producer of the workload. Each transaction holds the records that became due since the last one.
+//!
+//! A record counts as acknowledged when its transaction has committed. After any error the producer is replaced, as a
+//! restarted application would do, and the new one makes the coordinator complete or abort the open transaction.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::producer::{FutureProducer, FutureRecord, Producer};
+
+use super::evidence::{Acknowledgement, SendOutcome, partition_of};
+use super::payload::{encode, producer_of, value_of};
+use super::{LoadOptions, Run};
+use crate::client;
+use crate::history::{Action, Key, Operation, Outcome, Send, Span, Step};
+use crate::publisher::{Schedule, lock};
+
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(20);
+/// Of one blocking call, so that an interrupted run exits soon.
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const ABORT_ONE_IN: u32 = 5;
+/// A backlog is split into transactions that fit into the client's queue.
+const TRANSACTION_RECORDS_MAX: usize = 50_000;
+const TRANSACTION_BYTES_MAX: usize = 64 << 20;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum End {
+    Commit,
+    Abort,
+}
+
+pub(super) struct TransactionalTask {
+    index: usize,
+    run: Run,
+    options: LoadOptions,
+    schedule: Schedule,
+    producer: FutureProducer,
+}
+
+impl TransactionalTask {
+    /// Fails if the cluster does not support transactions.
+    pub(super) async fn new(options: &LoadOptions, run: Run, index: usize) -> anyhow::Result<Self> {
+        let interval_us = 1e6 * options.producers as f64 / f64::from(options.rate);
+        let schedule = Schedule { clock: run.clock, first_us: 0.0, interval_us };
+        let producer = create(options, index)?;
+        let mut task = Self { index, run, options: options.clone(), schedule, producer };
+        task.init().await?;
+        task.schedule.first_us = task.run.clock.now_us() as f64;
+        Ok(task)
+    }
+
+    pub(super) async fn run(mut self, interval: Duration) -> anyhow::Result<()> {
+        let records_max = self.options.records_max / self.options.producers as u64;
+        let limit =
+            (TRANSACTION_BYTES_MAX / self.options.value_bytes).clamp(1, TRANSACTION_RECORDS_MAX);
+        let mut ticks = tokio::time::interval(interval);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut next = 0;
+        while next < records_max
+            && self.schedule.wait_for(next, &self.run.stop_sending).await.is_some()
+        {
+            ticks.tick().await;
+            let now_us = self.run.clock.now_us();
+            let due = (next..records_max)
+                .take(limit)
+                .take_while(|it| self.schedule.due_us(*it) <= now_us);
+            let sequences = next..next + due.count() as u64;
+            next = sequences.end;
+            let aborts = rand::random_ratio(1, ABORT_ONE_IN);
+            if self
+                .transact(sequences, if aborts { End::Abort } else { End::Commit })
+                .await
+                .is_err()
+            {
+                self.producer = create(&self.options, self.index)?;
+                self.init().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn init(&self) -> anyhow::Result<()> {
+        let (id, from_us) = (transactional_id(&self.options, self.index), self.run.clock.now_us());
+        let result = self.call(|it| it.init_transactions(CALL_TIMEOUT)).await;
+        result.with_context(|| format!("cannot initialize the transactional producer {id}"))?;
+        self.record(
+            Outcome::Ok,
+            Action::Init(id.into(), Span { from_us, to_us: self.run.clock.now_us() }),
+        );
+        Ok(())
+    }
+
+    async fn transact(&self, sequences: Range<u64>, end: End) -> KafkaResult<()> {
+        lock(&self.run.sends[self.index])
+            .outcomes
+            .resize(sequences.end as usize, SendOutcome::UNKNOWN);
+        let send = |sequence| Send {
+            key: partition_of(self.index, sequence, self.run.partitions) as Key,
+            offset: None,
+            value: value_of(self.index, sequence),
+        };
+        let mut sends: Vec<Send> = sequences.map(send).collect();
+        if end == End::Commit {
+            for gaps in [&self.run.write_gaps, &self.run.read_gaps] {
+                sends.iter().for_each(|it| lock(gaps).sent(it.key as usize, self.due_us(it)));
+            }
+        }
+        let produced = self.produce(&mut sends).await;
+        let mut steps: Vec<Step> = sends.iter().copied().map(Step::Send).collect();
+        let (outcome, result) = match (produced, end) {
+            (Err(error), _) => (Outcome::Fail, Err(error)),
+            (Ok(()), End::Abort) => {
+                (Outcome::Fail, self.call(|it| it.abort_transaction(CALL_TIMEOUT)).await)
+            }
+            (Ok(()), End::Commit) => {
+                steps.push(Step::Commit(self.run.clock.now_us()));
+                let result = self.call(|it| it.commit_transaction(CALL_TIMEOUT)).await;
+                (if result.is_ok() { Outcome::Ok } else { Outcome::Info }, result)
+            }
+        };
+        if end == End::Commit {
+            sends.iter().for_each(|send| self.measure(send, outcome));
+        }
+        self.record(outcome, Action::Transaction(steps));
+        result
+    }
+
+    /// Begins a transaction, sends the records and fills in their offsets.
+    async fn produce(&self, sends: &mut [Send]) -> KafkaResult<()> {
+        self.producer.begin_transaction()?;
+        let (mut bytes, mut deliveries) = (Vec::new(), Vec::new());
+        for send in &*sends {
+            encode(
+                &mut bytes,
+                self.run.id,
+                send.value,
+                self.due_us(send),
+                self.options.value_bytes,
+            );
+            let record = FutureRecord::<(), _>::to(&self.options.topic)
+                .partition(send.key as i32)
+                .payload(&bytes);
+            deliveries.push(self.producer.send_result(record).map_err(|(error, _)| error)?);
+        }
+        for (send, delivery) in sends.iter_mut().zip(deliveries) {
+            let delivery = delivery.await.map_err(|_| KafkaError::Canceled)?;
+            send.offset = Some(delivery.map_err(|(error, _)| error)?.offset).filter(|it| *it >= 0);
+        }
+        Ok(())
+    }
+
+    /// Runs a blocking call of the client, and repeats it after a retriable error.
+    async fn call(&self, call: fn(&FutureProducer) -> KafkaResult<()>) -> KafkaResult<()> {
+        let deadline =
+            Instant::now() + Duration::from_millis(self.options.delivery_timeout_ms.into());
+        loop {
+            let producer = self.producer.clone();
+            let result = tokio::task::spawn_blocking(move || call(&producer)).await;
+            let result = result.unwrap_or(Err(KafkaError::Canceled));
+            let is_retriable =
+                matches!(&result, Err(KafkaError::Transaction(it)) if it.is_retriable());
+            if !is_retriable
+                || Instant::now() >= deadline
+                || self.run.abandoned.load(Ordering::Relaxed)
+            {
+                return result;
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    fn measure(&self, send: &Send, outcome: Outcome) {
+        let (partition, due_us, at_us) =
+            (send.key as usize, self.due_us(send), self.run.clock.now_us());
+        if outcome != Outcome::Ok {
+            lock(&self.run.write_gaps).gave_up(partition, due_us);
+            lock(&self.run.read_gaps).withdrawn(partition, due_us);
+            return;
+        }
+        lock(&self.run.write_gaps).acknowledged(partition, due_us, at_us);
+        let mut log = lock(&self.run.sends[self.index]);
+        log.outcomes[producer_of(send.value).1 as usize] = SendOutcome::acknowledged(send.offset);
+        log.acknowledged += 1;
+        log.acknowledgements.push(Acknowledgement {
+            value: send.value,
+            partition: partition as i32,
+            due_us,
+            at_us,
+        });
+    }
+
+    fn record(&self, outcome: Outcome, action: Action) {
+        let operation = Operation { process: self.index as u32, outcome, action };
+        lock(&self.run.sends[self.index]).transactions.push(operation);
+    }
+
+    fn due_us(&self, send: &Send) -> u64 {
+        self.schedule.due_us(producer_of(send.value).1)
+    }
+}
+
+fn transactional_id(options: &LoadOptions, index: usize) -> String {
+    format!("{}-load-{index}", options.topic)
+}
+
+fn create(options: &LoadOptions, index: usize) -> anyhow::Result<FutureProducer> {
+    client::config(&options.bootstrap, &options.client)
+        .set("allow.auto.create.topics", "false")
+        .set("client.id", format!("janus-load-{index}"))
+        .set("transactional.id", transactional_id(options, index))
+        .set("transaction.timeout.ms", TRANSACTION_TIMEOUT.as_millis().to_string())
+        .set("linger.ms", "1")
+        .create()
+        .context("cannot create a Kafka producer")
+}
+
+/// Waits until no transaction is open, or all have timed out. Returns an [`Action::Settled`] for each partition.
+pub(super) async fn settle(options: &LoadOptions, partitions: i32) -> anyhow::Result<Vec<Action>> {
+    let deadline = Instant::now()
+        + TRANSACTION_TIMEOUT
+        + Duration::from_millis(options.final_read_timeout_ms.into());
+    let list = |isolation: &'static str| async move {
+        let mut settings = options.client.clone();
+        settings.push(("isolation.level".into(), isolation.into()));
+        client::log_ends(&options.bootstrap, &settings, &options.topic, partitions).await
+    };
+    let ends = list("read_uncommitted").await?;
+    loop {
+        let offsets = list("read_committed").await?.into_iter();
+        let settled: Vec<Action> = offsets
+            .map(|(index, stable)| Action::Settled { key: index as Key, stable, end: ends[&index] })
+            .collect();
+        if !settled.iter().any(hangs) || Instant::now() >= deadline {
+            return Ok(settled);
+        }
+        tokio::time::sleep(RETRY_BACKOFF).await;
+    }
+}
+
+pub(super) fn hangs(settled: &Action) -> bool {
+    matches!(settled, Action::Settled { stable, end, .. } if stable < end)
+}
