@@ -14,7 +14,8 @@ use crate::faults::Faults;
 use crate::history::{History, Kind, Operation, Partition, Place, Producer, Step, Trouble};
 use crate::judge::{
     self, Event, Evidence, LAST_READER, OPERATOR, PATIENCE, Violation, check_compacted,
-    check_deletions, check_evidence, check_last_copies, check_replicas, now,
+    check_deletions, check_evidence, check_last_copies, check_replicas, check_transactions,
+    check_users, now,
 };
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::logs;
@@ -107,6 +108,8 @@ impl Play {
         check_deletions(&self.cluster.metadata.deletions(), evidence);
         check_replicas(&self.history, &self.cluster, &image, evidence);
         check_compacted(&self.history, &self.cluster, &image, evidence);
+        check_users(&image, evidence);
+        check_transactions(&self.history, &self.cluster, evidence);
     }
 
     /// Runs another cluster with the same cluster id and topic names on the same machines. Returns its disks.
@@ -359,7 +362,9 @@ impl Play {
         let finished = Rc::new(Cell::new(false));
         let tell_finished = finished.clone();
         self.cluster.world.start(self.cluster.layout.client_node(), async move {
-            new_client(LAST_READER, Producer::Once).take(&steps).await;
+            let mut client = new_client(LAST_READER, Producer::Once);
+            client.settle_transactions().await;
+            client.take(&steps).await;
             tell_finished.set(true);
         });
         if !self.cluster.world.run_until(4 * PATIENCE, || finished.get()) {

@@ -4,11 +4,16 @@
 //! with the cluster for a while and there is still no answer, that is a violation by itself.
 
 mod administration;
+mod features;
 mod groups;
 mod membership;
+mod polling;
 mod reading;
 mod runbook;
+mod security;
+mod subscription;
 mod switching;
+mod transactions;
 mod wire;
 mod writing;
 
@@ -26,7 +31,7 @@ use self::writing::Session;
 pub use self::{reading::BATCH_BYTES_MAX, runbook::Runbook, writing::decode};
 use crate::cluster::Metadata;
 use crate::history::{History, Operation, Producer, Step};
-use crate::judge::{Evidence, LAST_READER, OPERATOR, now};
+use crate::judge::{Access, Evidence, LAST_READER, OPERATOR, now};
 use crate::kernel::{MILLISECOND, Time};
 
 /// The pause between two attempts.
@@ -98,11 +103,17 @@ impl Client {
             Operation::Commit { group, of } => self.commit(group, of).await,
             Operation::Committed { group, of } => self.ask_committed(group, of).await,
             Operation::Join { group, stay_ms } => self.join(group, *stay_ms).await,
+            Operation::Transact(producer) => Box::pin(self.transact(producer)).await,
+            Operation::Poll(consumer) => self.poll(consumer).await,
+            Operation::Subscribe(member) => self.subscribe(member).await,
+            Operation::AddPartitions { topic, count } => self.add_partitions(topic, *count).await,
             Operation::Create { topic } => self.create(topic).await,
             Operation::Delete { topic } => self.delete(topic).await,
             Operation::Trim { of, keep } => self.trim(of, *keep).await,
             Operation::Alter { topic, setting } => self.alter(topic, setting).await,
             Operation::Move { of, to } => self.reassign(of, to).await,
+            Operation::Grant { user } => self.change_access(user, Access::Granted).await,
+            Operation::Revoke { user } => self.change_access(user, Access::Revoked).await,
             Operation::Finalize => self.finalize().await,
             Operation::Switch => self.switch().await,
             Operation::Wait { until_ms } => {

@@ -159,7 +159,7 @@ impl Client {
             header.check_crc(&set[range.clone()]).map_err(damaged)?;
             for record in RecordIter::new(&set.slice(range), BATCH_BYTES_MAX).map_err(damaged)? {
                 let record = record.map_err(damaged)?;
-                if record.offset >= position {
+                if record.offset >= position && !header.is_control() {
                     // No client sends this number: the checker reports such a record as a phantom.
                     let read = decode(&record);
                     let phantom = Record { number: u64::MAX, key: None, tombstone: false };

@@ -1,6 +1,6 @@
-//! Requests of a client: one connection to each broker, one request at a time, and what it remembers of leaders.
+//! Requests of a client: one connection to each broker, and what it remembers of leaders.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::time::Duration;
 
@@ -17,6 +17,7 @@ use crate::history::Partition;
 
 /// How long a client waits for one answer. That is longer than the timeout that it gives to brokers.
 const ANSWER: Duration = Duration::from_secs(4);
+const ABANDONED_MAX: usize = 4;
 /// The timeout that requests give to brokers.
 pub const SERVER_TIMEOUT_MS: i32 = 3000;
 
@@ -57,7 +58,16 @@ pub fn accept(code: i16) -> Result<(), Failure> {
     }
 }
 
+/// The only entry of a response.
+pub fn first<T>(entries: impl IntoIterator<Item = T>) -> Result<T, Failure> {
+    entries.into_iter().next().ok_or_else(|| Failure::Silence("empty response".into()))
+}
+
 pub struct Wire {
+    /// Replaces the default request timeout. A connection that exceeds it stays open for a while, as it would behind a
+    /// proxy, so that the broker still completes the request.
+    pub timeout: Option<Duration>,
+    abandoned: VecDeque<TcpStream>,
     /// The addresses of broker 1, 2 and so on.
     addresses: Vec<String>,
     connections: BTreeMap<i32, TcpStream>,
@@ -77,6 +87,8 @@ struct Topic {
 impl Wire {
     pub fn new(addresses: Vec<String>) -> Self {
         Self {
+            timeout: None,
+            abandoned: VecDeque::new(),
             addresses,
             connections: BTreeMap::new(),
             topics: BTreeMap::new(),
@@ -93,26 +105,51 @@ impl Wire {
         request: &R,
         version: i16,
     ) -> Result<R::Response, Failure> {
-        self.correlation_id += 1;
-        let id = self.correlation_id;
-        // After an error the connection is not used again: the next answer on it would belong to an old request.
-        let connection = self.connections.remove(&broker);
+        first(self.pipeline(broker, std::slice::from_ref(request), version).await?)
+    }
+
+    /// Sends all requests before it reads the first response.
+    pub async fn pipeline<R: Request>(
+        &mut self,
+        broker: i32,
+        requests: &[R],
+        version: i16,
+    ) -> Result<Vec<R::Response>, Failure> {
+        let first_id = self.correlation_id + 1;
+        self.correlation_id += requests.len() as i32;
+        // After an error the connection is not used again: the next response would belong to an old request.
+        let mut connection = self.connections.remove(&broker);
         let address = self.addresses.get(broker as usize - 1).cloned().unwrap_or_default();
-        let asked = async {
-            let mut stream = match connection {
+        let exchanged = async {
+            let stream = match connection.take() {
                 Some(stream) => stream,
                 None => TcpStream::connect(address).await?,
             };
-            let answer = exchange(&mut stream, id, request, version).await?;
-            Ok::<_, io::Error>((stream, answer))
+            exchange(connection.insert(stream), first_id, requests, version).await
         };
-        let (stream, answer) = match timeout(ANSWER, asked).await {
-            Ok(Ok(answered)) => answered,
-            Ok(Err(error)) => return Err(Failure::Silence(error.to_string())),
-            Err(_) => return Err(Failure::Silence("timed out".into())),
+        let Ok(result) = timeout(self.timeout.unwrap_or(ANSWER), exchanged).await else {
+            self.abandoned.extend(connection.filter(|_| self.timeout.is_some()));
+            self.abandoned.drain(..self.abandoned.len().saturating_sub(ABANDONED_MAX));
+            return Err(Failure::Silence("timed out".into()));
         };
-        self.connections.insert(broker, stream);
-        Ok(answer)
+        let responses = result.map_err(|error| Failure::Silence(error.to_string()))?;
+        self.connections.extend(connection.map(|it| (broker, it)));
+        Ok(responses)
+    }
+
+    /// Sends a request to the coordinator of a group, which is looked up again after any error.
+    pub async fn ask_coordinator<R: Request>(
+        &mut self,
+        group: &str,
+        request: &R,
+        version: i16,
+        code: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Failure> {
+        let coordinator = self.coordinator(group).await?;
+        let response = self.ask(coordinator, request, version).await;
+        response
+            .and_then(|it| accept(code(&it)).map(|()| it))
+            .inspect_err(|_| self.forget_coordinator(group))
     }
 
     /// Asks a broker, and another one the next time if this one does not answer.
@@ -189,17 +226,24 @@ impl Wire {
 
 async fn exchange<R: Request>(
     stream: &mut TcpStream,
-    id: i32,
-    request: &R,
+    first_id: i32,
+    requests: &[R],
     version: i16,
-) -> io::Result<R::Response> {
-    let frame = kafka::encode_request(id, Some("simulation".into()), request, version)
-        .map_err(io::Error::other)?;
-    for chunk in frame.0 {
-        stream.write_all(&chunk).await?;
+) -> io::Result<Vec<R::Response>> {
+    for (id, request) in (first_id..).zip(requests) {
+        let frame = kafka::encode_request(id, Some("simulation".into()), request, version)
+            .map_err(io::Error::other)?;
+        for chunk in frame.0 {
+            stream.write_all(&chunk).await?;
+        }
     }
-    let length = stream.read_i32().await?;
-    let mut answer = BytesMut::zeroed(length as usize);
-    stream.read_exact(&mut answer).await?;
-    kafka::decode_response::<R>(answer.freeze(), id, version).map_err(io::Error::other)
+    let mut responses = Vec::new();
+    for id in (first_id..).take(requests.len()) {
+        let mut frame = BytesMut::zeroed(stream.read_i32().await? as usize);
+        stream.read_exact(&mut frame).await?;
+        responses.push(
+            kafka::decode_response::<R>(frame.freeze(), id, version).map_err(io::Error::other)?,
+        );
+    }
+    Ok(responses)
 }

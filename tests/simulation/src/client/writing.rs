@@ -204,7 +204,7 @@ impl Client {
     }
 
     /// A producer id must be unique: brokers would drop the batches of its second owner as duplicates.
-    fn check_producer_id(&self, id: i64) -> Result<(), Failure> {
+    pub(super) fn check_producer_id(&self, id: i64) -> Result<(), Failure> {
         let mut evidence = self.evidence.borrow_mut();
         if evidence.producer_ids.insert(id) {
             return Ok(());
@@ -232,8 +232,15 @@ impl Client {
 
 /// The header that holds a record's number, also that of a tombstone.
 const NUMBER: &[u8] = b"number";
+/// The prefix of the keys that transactions write. Their values depend on the outcome, so they have their own checker.
+pub(super) const TRANSACTIONAL_KEY: &str = "t";
 
-fn encode(offset: i64, timestamp: i64, record: &Record, bytes: usize) -> records::Record {
+pub(super) fn encode(
+    offset: i64,
+    timestamp: i64,
+    record: &Record,
+    bytes: usize,
+) -> records::Record {
     records::Record {
         offset,
         timestamp,
@@ -251,6 +258,7 @@ pub fn decode(record: &records::Record) -> Option<Record> {
     let (name, number) = record.headers.first()?;
     let number = number.as_deref().filter(|_| name == NUMBER)?;
     let key = match &record.key {
+        Some(key) if key.starts_with(TRANSACTIONAL_KEY.as_bytes()) => None,
         Some(key) => Some(std::str::from_utf8(key).ok()?.parse().ok()?),
         None => None,
     };

@@ -118,6 +118,14 @@ pub fn id_of(node: NodeId) -> i32 {
     node as i32 + 1
 }
 
+/// The listeners on which a fault delays `api`.
+pub fn ports_of(api: kafka::ApiKey) -> &'static [u16] {
+    match api {
+        kafka::ApiKey::Fetch => &[REPLICATION_PORT],
+        _ => &[CLIENT_PORT, REPLICATION_PORT],
+    }
+}
+
 pub struct Cluster {
     pub world: World,
     pub layout: Layout,
@@ -134,6 +142,7 @@ pub struct Cluster {
     persistent: stores::Persistent,
     two_log_directories: bool,
     switches: bool,
+    has_racks: bool,
     folder: PathBuf,
     /// The history's settings, for every server: `key=value`.
     settings: Vec<String>,
@@ -170,6 +179,7 @@ impl Cluster {
             metadata: Metadata::default(),
             coordination,
             switches,
+            has_racks: history.has_follower_reads(),
             folder: folder.to_owned(),
             settings: history
                 .settings
@@ -308,12 +318,13 @@ impl Cluster {
         let (id, address) = (id_of(node), address_of(node));
         let endpoints = self.layout.controller_endpoints();
         let bootstrap: Vec<&str> = endpoints.iter().map(|(_, endpoint)| &**endpoint).collect();
+        let rack = if self.has_racks { format!("broker.rack={id}\n") } else { String::new() };
         let own = match role {
             Role::Broker => format!(
                 "listeners=PLAINTEXT://{address}:{CLIENT_PORT},REPLICATION://{address}:{REPLICATION_PORT}\n\
                  listener.security.protocol.map=PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT\n\
                  offsets.topic.num.partitions=2\nlog.cleaner.dedupe.buffer.size=1048576\n\
-                 group.initial.rebalance.delay.ms=100\n",
+                 group.initial.rebalance.delay.ms=100\n{rack}",
             ),
             Role::Controller => format!(
                 "listeners=CONTROLLER://{address}:{CONTROLLER_PORT}\n{}",

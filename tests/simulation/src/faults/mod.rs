@@ -13,10 +13,10 @@ use std::path::Path;
 use metadata::ClusterImage;
 
 use self::operator::Incident;
-use crate::cluster::{Backup, Cluster, Layout, id_of};
+use crate::cluster::{Backup, Cluster, Layout, id_of, ports_of};
 use crate::history::{Fault, History, Kind, Partition, Place, RESTART_PAUSE_MS, Trouble};
 use crate::judge::{Evidence, now};
-use crate::kernel::{DiskFaults, MILLISECOND, NodeId, SECOND, Time};
+use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
 use crate::world::World;
 
 /// Between machines, while nothing is wrong.
@@ -257,6 +257,14 @@ impl Faults {
                     cluster.world.cut(other, node);
                 }
             }
+            Trouble::DelayConnections(it) => cluster.world.delay_connections(ConnectionDelay {
+                count: it.count,
+                api_key: it.api as i16,
+                responses: it.responses,
+                server: it.on.as_ref().map(place),
+                ports: ports_of(it.api),
+                until,
+            }),
             Trouble::Losses { per_mille } => cluster.world.lose_packets(*per_mille),
             Trouble::Delays { up_to_ms } => {
                 cluster.world.set_latency((LATENCY.0, up_to_ms * MILLISECOND));
@@ -316,6 +324,7 @@ impl Faults {
             Trouble::SwapAddresses(..) => cluster.world.restore_addresses(),
             Trouble::Freeze(at) => cluster.freeze(place(at), false),
             Trouble::Cut { .. } | Trouble::Isolate { .. } => cluster.world.heal(),
+            Trouble::DelayConnections(_) => {}
             Trouble::Losses { .. } => cluster.world.lose_packets(0),
             Trouble::Delays { .. } => cluster.world.set_latency(LATENCY),
             Trouble::Clock { of, ahead_ms } => cluster.world.move_wall_clock(place(of), -ahead_ms),
@@ -383,6 +392,7 @@ fn silences(trouble: &Trouble) -> bool {
             | Trouble::Isolate { .. }
             | Trouble::Losses { .. }
             | Trouble::Delays { .. }
+            | Trouble::DelayConnections(_)
             | Trouble::Freeze(_)
             | Trouble::SwapAddresses(..)
             | Trouble::SlowDisk { .. }
@@ -394,6 +404,7 @@ fn subject_of(trouble: &Trouble, layout: &Layout) -> (&'static str, Option<NodeI
     let (what, place) = match trouble {
         Trouble::Cut { .. } | Trouble::Isolate { .. } => ("links", None),
         Trouble::SwapAddresses(one, _) => ("addresses", Some(*one)),
+        Trouble::DelayConnections(it) => ("connections", it.on),
         Trouble::Losses { .. } => ("losses", None),
         Trouble::Delays { .. } => ("delays", None),
         Trouble::Clock { of, .. } => ("clock", Some(*of)),

@@ -3,6 +3,8 @@
 //! A seed draws one (`generate`), or a text file holds one (`text`). The same history always goes the same way, down
 //! to each packet. Histories that failed are kept as files: from their seeds, a later generator would draw others.
 
+mod application_text;
+mod applications;
 mod generate;
 mod incidents;
 mod situations;
@@ -10,6 +12,9 @@ mod switches;
 mod text;
 mod upgrades;
 
+pub use applications::{
+    Consumer, DelayedConnections, Member, MemberKind, REPLICA_SELECTOR, TransactionalProducer,
+};
 pub use generate::generate;
 pub use text::parse;
 
@@ -126,6 +131,14 @@ pub enum Operation {
         group: String,
         stay_ms: u64,
     },
+    Transact(TransactionalProducer),
+    Poll(Consumer),
+    Subscribe(Member),
+    /// Raises the number of partitions to `count`.
+    AddPartitions {
+        topic: String,
+        count: i32,
+    },
     Create {
         topic: String,
     },
@@ -140,6 +153,13 @@ pub enum Operation {
     Alter {
         topic: String,
         setting: Setting,
+    },
+    /// Gives a user an ACL, a SCRAM credential and a quota.
+    Grant {
+        user: String,
+    },
+    Revoke {
+        user: String,
     },
     /// Reassigns a partition.
     Move {
@@ -193,6 +213,7 @@ pub enum Trouble {
     Delays {
         up_to_ms: u64,
     },
+    DelayConnections(DelayedConnections),
     /// The wall clock goes ahead by this, and back at the end.
     Clock {
         of: Place,

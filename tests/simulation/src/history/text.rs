@@ -97,6 +97,10 @@ impl Display for Operation {
             Self::Commit { group, of } => write!(f, "commit {of} group {group}"),
             Self::Committed { group, of } => write!(f, "committed {of} group {group}"),
             Self::Join { group, stay_ms } => write!(f, "join {group} stay {stay_ms}"),
+            Self::Transact(producer) => producer.fmt(f),
+            Self::Poll(consumer) => consumer.fmt(f),
+            Self::Subscribe(member) => member.fmt(f),
+            Self::AddPartitions { topic, count } => write!(f, "add-partitions {topic} to {count}"),
             Self::Create { topic } => write!(f, "create {topic}"),
             Self::Delete { topic } => write!(f, "delete {topic}"),
             Self::Trim { of, keep } => write!(f, "trim {of} keep {keep}"),
@@ -105,6 +109,8 @@ impl Display for Operation {
                 write!(f, "move {of} to ")?;
                 write_list(f, to)
             }
+            Self::Grant { user } => write!(f, "grant {user}"),
+            Self::Revoke { user } => write!(f, "revoke {user}"),
             Self::Finalize => f.write_str("finalize"),
             Self::Switch => f.write_str("switch"),
             Self::Wait { until_ms } => write!(f, "wait until {until_ms}"),
@@ -123,6 +129,7 @@ impl Display for Trouble {
             Self::Isolate { of, from } => write!(f, "isolate {of} from {from}"),
             Self::Losses { per_mille } => write!(f, "losses {per_mille}"),
             Self::Delays { up_to_ms } => write!(f, "delays {up_to_ms}"),
+            Self::DelayConnections(delayed) => delayed.fmt(f),
             Self::Clock { of, ahead_ms } => write!(f, "clock {of} ahead {ahead_ms}"),
             Self::FullDisk { of, room_bytes } => write!(f, "full-disk {of} room {room_bytes}"),
             Self::BrokenDisk(place) => write!(f, "broken-disk {place}"),
@@ -260,32 +267,32 @@ fn read_line(history: &mut History, line: &str) -> Result<(), String> {
 }
 
 /// The rest of a line.
-struct Words<'a>(SplitWhitespace<'a>);
+pub(super) struct Words<'a>(SplitWhitespace<'a>);
 
 impl<'a> Words<'a> {
     fn word(&mut self) -> Result<&'a str, String> {
         self.0.next().ok_or_else(|| "missing argument".to_owned())
     }
 
-    fn read<T: FromStr>(&mut self) -> Result<T, String> {
+    pub(super) fn read<T: FromStr>(&mut self) -> Result<T, String> {
         let word = self.word()?;
         word.parse().map_err(|_| format!("invalid value {word}"))
     }
 
-    fn expect(&mut self, wanted: &str) -> Result<(), String> {
+    pub(super) fn expect(&mut self, wanted: &str) -> Result<(), String> {
         match self.word()? {
             word if word == wanted => Ok(()),
             word => Err(format!("expected {wanted}, found {word}")),
         }
     }
 
-    fn after<T: FromStr>(&mut self, name: &str) -> Result<T, String> {
+    pub(super) fn after<T: FromStr>(&mut self, name: &str) -> Result<T, String> {
         self.expect(name)?;
         self.read()
     }
 
     /// Whether the next word is this one, which is then passed over.
-    fn skip(&mut self, wanted: &str) -> bool {
+    pub(super) fn skip(&mut self, wanted: &str) -> bool {
         let found = self.0.clone().next() == Some(wanted);
         if found {
             self.0.next();
@@ -318,6 +325,12 @@ impl<'a> Words<'a> {
             "commit" => Operation::Commit { of: self.read()?, group: self.after("group")? },
             "committed" => Operation::Committed { of: self.read()?, group: self.after("group")? },
             "join" => Operation::Join { group: self.read()?, stay_ms: self.after("stay")? },
+            "transact" => Operation::Transact(self.transactional_producer()?),
+            "poll" => Operation::Poll(self.consumer()?),
+            "subscribe" => Operation::Subscribe(self.member()?),
+            "add-partitions" => {
+                Operation::AddPartitions { topic: self.read()?, count: self.after("to")? }
+            }
             "create" => Operation::Create { topic: self.read()? },
             "delete" => Operation::Delete { topic: self.read()? },
             "trim" => Operation::Trim { of: self.read()?, keep: self.after("keep")? },
@@ -331,6 +344,8 @@ impl<'a> Words<'a> {
                 self.expect("to")?;
                 Operation::Move { of, to: self.list()? }
             }
+            "grant" => Operation::Grant { user: self.read()? },
+            "revoke" => Operation::Revoke { user: self.read()? },
             "finalize" => Operation::Finalize,
             "switch" => Operation::Switch,
             "wait" => Operation::Wait { until_ms: self.after("until")? },
@@ -348,6 +363,7 @@ impl<'a> Words<'a> {
             "isolate" => Trouble::Isolate { of: self.read()?, from: self.after("from")? },
             "losses" => Trouble::Losses { per_mille: self.read()? },
             "delays" => Trouble::Delays { up_to_ms: self.read()? },
+            "delay-connections" => Trouble::DelayConnections(self.delayed_connections()?),
             "clock" => Trouble::Clock { of: self.read()?, ahead_ms: self.after("ahead")? },
             "full-disk" => Trouble::FullDisk { of: self.read()?, room_bytes: self.after("room")? },
             "broken-disk" => Trouble::BrokenDisk(self.read()?),

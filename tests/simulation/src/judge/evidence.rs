@@ -7,6 +7,9 @@ use lab::history::{Action, Key, Operation, Outcome, Poll, Send};
 use metadata::Uuid;
 
 use super::Violation;
+use super::ownership::Ownership;
+use super::transactions::Transactions;
+use super::users::AccessChange;
 use crate::history::Partition;
 use crate::kernel::{SECOND, Time};
 use crate::system_calls::kernel;
@@ -58,6 +61,10 @@ pub struct Evidence {
     pub longest_fencing_ms: u64,
     /// Every id that a broker has assigned.
     pub producer_ids: BTreeSet<i64>,
+    pub transactions: Transactions,
+    pub users: BTreeMap<String, AccessChange>,
+    /// By group id.
+    pub groups: BTreeMap<String, Ownership>,
     /// By the number that stands in the offset's metadata: the topic that it was committed for, once that is certain.
     commits: Vec<Option<Uuid>>,
     records: u64,
@@ -207,7 +214,12 @@ impl Evidence {
             push(Action::Assign(Vec::new()));
         }
         let values = records.iter().map(|(offset, record)| (*offset, record.number)).collect();
-        push(Action::Poll(vec![Poll { key: log.key, rebalanced: false, records: values }]));
+        push(Action::Poll(vec![Poll {
+            key: log.key,
+            rebalanced: false,
+            records: values,
+            received_us: None,
+        }]));
     }
 
     /// A request to delete a topic is about to be sent. `topic`: what has the name now.

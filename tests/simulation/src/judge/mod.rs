@@ -3,9 +3,13 @@
 //! Some violations are found while the history runs, by clients and the player, and reported to `evidence`. This file
 //! judges the rest when the history is over.
 
+mod committed_view;
 mod evidence;
 mod last_copy;
+mod ownership;
 mod replicas;
+mod transactions;
+mod users;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,6 +20,8 @@ use metadata::{ClusterImage, Uuid};
 pub use evidence::{Event, Evidence, LAST_READER, OPERATOR, PATIENCE, Record, now};
 pub use last_copy::check_last_copies;
 pub use replicas::{check_compacted, check_replicas};
+pub use transactions::{LogId, Read, Transaction, Write, check_transactions};
+pub use users::{Access, check_users};
 
 use crate::history::{History, Operation};
 use evidence::Log;

@@ -25,7 +25,9 @@ pub fn check_replicas(
     let compacted: Vec<&str> = evidence
         .logs
         .values()
-        .filter(|log| !log.keys.is_empty())
+        .filter(|log| {
+            !log.keys.is_empty() || Policy::of(history, evidence, &log.partition.topic).compacts
+        })
         .map(|log| &*log.partition.topic)
         .collect();
     let is_sound = |broker: i32| !evidence.damaged.contains(&broker);
@@ -132,6 +134,9 @@ fn read_records(directory: &Path) -> Option<BTreeMap<i64, Record>> {
         for batch in batches(&bytes) {
             let (range, header) = batch.ok()?;
             header.check_crc(&bytes[range.clone()]).ok()?;
+            if header.is_control() {
+                continue;
+            }
             for record in RecordIter::new(&bytes.slice(range), BATCH_BYTES_MAX).ok()? {
                 let record = record.ok()?;
                 found.insert(record.offset, decode(&record)?);

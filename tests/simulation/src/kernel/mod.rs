@@ -7,6 +7,7 @@
 //! While `system_calls::kernel` runs this code, system calls go to the real kernel: it uses files as any
 //! other code does.
 
+mod delays;
 mod disk;
 mod names;
 mod network;
@@ -23,6 +24,7 @@ use std::task::Waker;
 use libc::c_int;
 pub use rustix::io::Errno;
 
+pub use self::delays::ConnectionDelay;
 use self::disk::Disk;
 pub use self::disk::DiskFaults;
 pub use self::names::Place;

@@ -19,6 +19,7 @@ pub struct Network {
     pub cuts: BTreeSet<(NodeId, NodeId)>,
     /// The node that a new connection reaches instead of the intended one, by (from, to).
     pub redirects: BTreeMap<(NodeId, NodeId), NodeId>,
+    pub delays: Vec<super::ConnectionDelay>,
     /// JANUS_PACKETS=1 prints each packet when it arrives.
     shows_packets: bool,
     /// Stopped by a cut, until it ends.
@@ -51,6 +52,7 @@ impl Default for Network {
         Self {
             latency: (100_000, 2 * MILLISECOND),
             losses: 0,
+            delays: Vec::new(),
             cuts: BTreeSet::new(),
             redirects: BTreeMap::new(),
             shows_packets: std::env::var_os("JANUS_PACKETS").is_some(),

@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use libc::{EPOLLERR, EPOLLHUP, EPOLLIN, EPOLLOUT, EPOLLRDHUP, c_int};
 
+use super::delays::{Request, api_key};
 use super::network::Content;
 use super::{Errno, Kernel, NodeId, Time, address_of, node_at};
 
@@ -44,6 +45,8 @@ struct Socket {
     closed_for_writing: bool,
     /// TCP keeps the order.
     last_arrival: Time,
+    /// Of the last request that it sent, if it is a Kafka client.
+    api_key: Option<i16>,
 }
 
 /// What programs ask for.
@@ -125,6 +128,8 @@ impl Kernel {
             return Err(Errno::AGAIN);
         }
         socket.unread += count;
+        socket.api_key = api_key(bytes).or(socket.api_key);
+        self.apply_delays(id, peer);
         let bytes = bytes[..count].to_vec();
         self.send_from(id, Content::Data { socket: peer, sender: id, bytes });
         Ok(count)
@@ -229,6 +234,20 @@ impl Kernel {
         }
     }
 
+    fn apply_delays(&mut self, id: SocketId, peer: SocketId) {
+        for delay in &mut self.network.delays {
+            let client = self.sockets.open.get(if delay.responses { &peer } else { &id });
+            let Some(&Socket { api_key: Some(api_key), remote, remote_node, .. }) = client else {
+                continue;
+            };
+            let request = Request { api_key, server: remote_node, port: remote.port() };
+            let socket = self.sockets.open.get_mut(&id).expect("it is open");
+            if let Some(until) = delay.hold(&request, socket.last_arrival.max(self.now)) {
+                socket.last_arrival = until;
+            }
+        }
+    }
+
     fn send_from(&mut self, id: SocketId, content: Content) {
         let Socket { node, remote_node, last_arrival, .. } = self.sockets.open[&id];
         let arrival = self.send_packet(node, remote_node, last_arrival, content);
@@ -317,6 +336,7 @@ impl Socket {
             wants_room: false,
             closed_for_writing: false,
             last_arrival: 0,
+            api_key: None,
         }
     }
 }

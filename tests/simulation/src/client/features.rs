@@ -1,0 +1,68 @@
+//! Enables the features that a client needs, as an operator would after an upgrade.
+
+use kafka::ErrorCode;
+use kafka::messages::UpdateFeaturesRequest;
+use kafka::messages::update_features::FeatureUpdateKey;
+use metadata::features::{JANUS_VERSION, Level, Levels, TRANSACTIONS, level_of};
+use tokio::time::sleep;
+
+use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
+use super::{Client, PAUSE};
+use crate::history::Operation;
+use crate::judge::now;
+use crate::kernel::{SECOND, Time};
+
+/// A rolling upgrade is normally finalized this long after the start of a history.
+const UPGRADE_TIMEOUT: Time = 7 * SECOND;
+
+impl Client {
+    pub(super) fn level(&self, feature: &str) -> Level {
+        self.metadata.with(|image| match &image.feature_levels {
+            Some(levels) => levels.level(feature),
+            None => level_of(&Levels::new(), feature),
+        })
+    }
+
+    /// Waits for a pending upgrade, then raises `feature` to `level`. False: `janus.version` does not allow it.
+    pub(super) async fn enable(&mut self, feature: &str, level: Level) -> bool {
+        let finalizes = self.history.operations().any(|it| *it == Operation::Finalize);
+        while self.level(JANUS_VERSION) < TRANSACTIONS
+            && finalizes
+            && now() < self.began + UPGRADE_TIMEOUT
+        {
+            sleep(PAUSE).await;
+        }
+        let since = now();
+        while self.level(JANUS_VERSION) >= TRANSACTIONS {
+            if self.level(feature) >= level {
+                return true;
+            }
+            let update = FeatureUpdateKey {
+                feature: feature.into(),
+                max_version_level: level,
+                ..Default::default()
+            };
+            let request = UpdateFeaturesRequest {
+                timeout_ms: SERVER_TIMEOUT_MS,
+                feature_updates: vec![update],
+                validate_only: false,
+            };
+            let result = self.wire.ask_any(&request, 2).await.and_then(|it| accept(it.error_code));
+            let failure = result.err().unwrap_or(Failure::Refused(ErrorCode::UnsupportedVersion));
+            if self.gives_up(since, &format!("enable {feature} {level}"), "", &failure) {
+                break;
+            }
+            sleep(PAUSE).await;
+        }
+        false
+    }
+
+    /// A broker has accepted a request of the latest level, so that level must be finalized.
+    pub(super) fn check_gate(&self, api: &str) {
+        let may_be_finalized = self.history.operations().any(|it| *it == Operation::Finalize);
+        if self.history.level.is_some_and(|it| it < TRANSACTIONS) && !may_be_finalized {
+            let what = format!("{api} succeeded below {JANUS_VERSION} {TRANSACTIONS}");
+            self.evidence.borrow_mut().object("level", "", what);
+        }
+    }
+}

@@ -1,0 +1,301 @@
+//! A consumer that long-polls the leader or a follower, with either isolation level.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use kafka::ErrorCode;
+use kafka::messages::fetch::{FetchPartition, FetchRequest, FetchTopic, PartitionData};
+use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use metadata::features::JANUS_VERSION;
+use records::{BatchError, ControlRecord, RecordIter, batches};
+use tokio::time::{sleep, timeout};
+
+use super::wire::{Failure, accept, first};
+use super::{BATCH_BYTES_MAX, Client, PAUSE, decode};
+use crate::history::{Consumer, Partition};
+use crate::judge::{LogId, Read, now};
+use crate::kernel::{MILLISECOND, SECOND, Time};
+
+const LATEST: i64 = -1;
+const MAX_WAIT_MS: u64 = 1_000;
+/// In a healthy cluster, an acknowledged record reaches a waiting consumer within this time.
+const WAKE_UP_TIMEOUT: Duration = Duration::from_millis(200);
+/// A broker's lease expires within this time, and so do the requests that a fault has left unanswered.
+const STALENESS_MAX: Time = 6 * SECOND;
+/// A follower learns that it has left the ISR, or loses its lease, within this time.
+const LEASE_MAX: Time = 4 * SECOND;
+
+/// Where and how a consumer fetches next.
+pub(super) struct Cursor {
+    pub log: LogId,
+    pub broker: i32,
+    pub offset: i64,
+    pub read_committed: bool,
+    pub rack: Option<i32>,
+    pub max_wait_ms: u64,
+    pub max_bytes: i32,
+}
+
+impl Cursor {
+    /// For `read_committed` fetches that do not wait.
+    pub(super) fn new(log: LogId, broker: i32) -> Self {
+        Self {
+            log,
+            broker,
+            offset: 0,
+            read_committed: true,
+            rack: None,
+            max_wait_ms: 0,
+            max_bytes: 1 << 20,
+        }
+    }
+}
+
+impl Client {
+    pub(super) async fn poll(&mut self, consumer: &Consumer) {
+        let Consumer { from, stay_ms, read_committed, rack } = consumer;
+        if *read_committed {
+            // Starts together with the producers. The isolation level is valid at any feature level.
+            self.enable(JANUS_VERSION, 0).await;
+        }
+        let until = now() + stay_ms * MILLISECOND;
+        let (mut offsets, mut since) = (BTreeMap::new(), now());
+        while now() < until && self.topic_id(&from.topic).is_some() {
+            let result = async {
+                let (topic, leader) = self.wire.leader(from).await?;
+                let offset = offsets.entry(topic).or_insert(0);
+                let mut cursor = Cursor {
+                    offset: *offset,
+                    read_committed: *read_committed,
+                    rack: *rack,
+                    max_wait_ms: MAX_WAIT_MS,
+                    ..Cursor::new((topic, from.index), leader)
+                };
+                let result = self.poll_until(from, &mut cursor, until, &mut since).await;
+                *offset = cursor.offset;
+                result
+            };
+            let Err(failure) = result.await else { return };
+            self.wire.forget(&from.topic);
+            self.tell(format!("cannot poll {from} yet: {failure}"));
+            if self.gives_up(since, &format!("poll {from}"), &from.topic, &failure) {
+                return;
+            }
+            sleep(2 * PAUSE).await;
+        }
+    }
+
+    /// Starts at the leader and follows redirects.
+    async fn poll_until(
+        &mut self,
+        from: &Partition,
+        cursor: &mut Cursor,
+        until: Time,
+        last_success: &mut Time,
+    ) -> Result<(), Failure> {
+        let mut leaders = BTreeSet::from([cursor.broker]);
+        let mut in_sync_at = now();
+        while now() < until {
+            let (broker, sent) = (cursor.broker, now());
+            let records = self.fetch_at(from, cursor).await?;
+            if cursor.broker != broker {
+                self.tell(format!("was redirected to broker {} for {from}", cursor.broker));
+                in_sync_at = now();
+                sleep(PAUSE).await;
+                continue;
+            }
+            *last_success = now();
+            let image = self.metadata.image();
+            let state = image.partition(&from.topic.as_str().into(), from.index);
+            leaders.extend(state.and_then(|it| it.leader));
+            if state.is_none_or(|it| it.isr.contains(&broker))
+                || leaders.contains(&broker)
+                || self.evidence.borrow().store_tampered
+            {
+                in_sync_at = now();
+            } else if sent > in_sync_at + LEASE_MAX + MAX_WAIT_MS * MILLISECOND {
+                let what = format!("broker {broker} serves {from} long after it has left the ISR");
+                self.evidence.borrow_mut().object("follower", from, what);
+            }
+            if cursor.read_committed && !records.is_empty() {
+                self.stable_offset(from).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Fetches once, records the response for the checker and advances the cursor. Returns record numbers by offset.
+    pub(super) async fn fetch_at(
+        &mut self,
+        from: &Partition,
+        cursor: &mut Cursor,
+    ) -> Result<BTreeMap<i64, u64>, Failure> {
+        let Cursor { log, broker, offset, .. } = *cursor;
+        let data = self.long_poll(from, cursor).await?;
+        if ErrorCode::from(data.error_code) == ErrorCode::OffsetOutOfRange {
+            if offset < data.log_start_offset {
+                cursor.offset = data.log_start_offset;
+                return Ok(BTreeMap::new());
+            }
+            if !self.may_lack_records(broker, log.0) {
+                let what = format!(
+                    "broker {broker} reports that offset {offset} of {from} is out of range"
+                );
+                self.evidence.borrow_mut().object("lost", from, what);
+            }
+        }
+        accept(data.error_code)?;
+        if data.preferred_read_replica > 0 {
+            cursor.broker = data.preferred_read_replica;
+            return Ok(BTreeMap::new());
+        }
+        let (offsets, records) =
+            visible_records(&data, offset).map_err(|it| Failure::Silence(it.to_string()))?;
+        let limit =
+            if cursor.read_committed { data.last_stable_offset } else { data.high_watermark };
+        let mut evidence = self.evidence.borrow_mut();
+        if offsets.end > limit.min(data.high_watermark).max(offset) {
+            let what = format!(
+                "broker {broker} returned offsets {offsets:?} of {from} with last stable offset {} and high watermark {}",
+                data.last_stable_offset, data.high_watermark
+            );
+            evidence.object("unstable", from, what);
+        }
+        let committed = &mut evidence.log(log.0, from).committed;
+        for (offset, number) in &records {
+            committed.entry(*offset).or_insert(*number);
+        }
+        cursor.offset = offsets.end;
+        let unstable =
+            cursor.read_committed.then_some(data.last_stable_offset..data.high_watermark);
+        let read = Read {
+            log,
+            broker,
+            at: now(),
+            offsets,
+            records: records.clone(),
+            unstable,
+            log_start: data.log_start_offset,
+        };
+        evidence.transactions.reads.push(read);
+        Ok(records)
+    }
+
+    /// Sends the request, and checks that it does not keep waiting once a record has been acknowledged.
+    async fn long_poll(
+        &mut self,
+        from: &Partition,
+        cursor: &Cursor,
+    ) -> Result<PartitionData, Failure> {
+        let partition = FetchPartition {
+            partition: from.index,
+            current_leader_epoch: -1,
+            fetch_offset: cursor.offset,
+            partition_max_bytes: cursor.max_bytes,
+            ..Default::default()
+        };
+        let request = FetchRequest {
+            max_wait_ms: cursor.max_wait_ms as i32,
+            min_bytes: 1,
+            max_bytes: cursor.max_bytes,
+            isolation_level: cursor.read_committed.into(),
+            session_epoch: -1,
+            topics: vec![FetchTopic {
+                topic_id: cursor.log.0,
+                partitions: vec![partition],
+                ..Default::default()
+            }],
+            rack_id: cursor.rack.map(|it| it.to_string()).unwrap_or_default().into(),
+            ..Default::default()
+        };
+        let (sent, mut is_due) = (now(), false);
+        let mut response = std::pin::pin!(self.wire.ask(cursor.broker, &request, 13));
+        let response = loop {
+            if let Ok(response) = timeout(WAKE_UP_TIMEOUT, &mut response).await {
+                break response?;
+            }
+            let mut evidence = self.evidence.borrow_mut();
+            if is_due
+                && evidence
+                    .calm_since
+                    .is_some_and(|it| it <= self.began || it + STALENESS_MAX < sent)
+            {
+                let what = format!(
+                    "broker {} keeps a fetch of {from} waiting although offset {} is committed",
+                    cursor.broker, cursor.offset
+                );
+                evidence.object("wake-up", from, what);
+            }
+            is_due =
+                !cursor.read_committed && evidence.least_end(cursor.log.0, from) > cursor.offset;
+        };
+        accept(response.error_code)?;
+        first(response.responses.into_iter().flat_map(|it| it.partitions))
+    }
+
+    /// Lists the last stable offset, and records it for the checker.
+    pub(super) async fn stable_offset(&mut self, of: &Partition) -> Result<i64, Failure> {
+        let (topic, leader) = self.wire.leader(of).await?;
+        let partition = ListOffsetsPartition {
+            partition_index: of.index,
+            current_leader_epoch: -1,
+            timestamp: LATEST,
+        };
+        let topics =
+            vec![ListOffsetsTopic { name: of.topic.as_str().into(), partitions: vec![partition] }];
+        let request =
+            ListOffsetsRequest { replica_id: -1, isolation_level: 1, topics, ..Default::default() };
+        let sent = now();
+        let response = self.wire.ask(leader, &request, 6).await?;
+        let listed = first(response.topics.into_iter().flat_map(|it| it.partitions))?;
+        accept(listed.error_code)?;
+        // The request names the topic, so the response may be about another topic with that name.
+        if !self.history.deletes(&of.topic) && !self.may_lack_records(leader, topic) {
+            let mut evidence = self.evidence.borrow_mut();
+            evidence.log(topic, of);
+            evidence.transactions.stable_offsets.push((
+                (topic, of.index),
+                listed.offset,
+                sent..now(),
+            ));
+        }
+        Ok(listed.offset)
+    }
+}
+
+/// The offsets that a response covers, and its records without markers and aborted transactions.
+///
+/// It does not share code with the product's consumers, so that it stays an independent check.
+fn visible_records(
+    data: &PartitionData,
+    from: i64,
+) -> Result<(Range<i64>, BTreeMap<i64, u64>), BatchError> {
+    let bytes = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
+    let mut upcoming = data.aborted_transactions.clone().unwrap_or_default();
+    let (mut aborted, mut records, mut next) = (BTreeSet::new(), BTreeMap::new(), from);
+    // The last batch may be incomplete.
+    for (range, header) in batches(&bytes).map_while(Result::ok) {
+        let batch = bytes.slice(range);
+        header.check_crc(&batch)?;
+        aborted.extend(
+            upcoming
+                .extract_if(.., |it| it.first_offset <= header.last_offset())
+                .map(|it| it.producer_id),
+        );
+        for record in RecordIter::new(&batch, BATCH_BYTES_MAX)? {
+            let record = record?;
+            if header.is_control() {
+                if matches!(ControlRecord::parse(&record)?, ControlRecord::Abort { .. }) {
+                    aborted.remove(&header.producer_id);
+                }
+            } else if record.offset >= from
+                && !(header.is_transactional() && aborted.contains(&header.producer_id))
+            {
+                records.insert(record.offset, decode(&record).map_or(u64::MAX, |it| it.number));
+            }
+        }
+        next = next.max(header.next_offset());
+    }
+    Ok((from..next, records))
+}

@@ -1,0 +1,98 @@
+//! The consumer protocol of KIP-848.
+
+use std::collections::BTreeSet;
+
+use kafka::messages::consumer_group_heartbeat::TopicPartitions;
+use kafka::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
+
+use super::Subscriber;
+use crate::client::wire::Failure;
+use crate::history::{Member, MemberKind};
+use crate::judge::{LogId, now};
+
+const LEAVE_EPOCH: i32 = -1;
+const STATIC_LEAVE_EPOCH: i32 = -2;
+
+impl Subscriber<'_> {
+    /// Sends a heartbeat, and acknowledges a new assignment at once.
+    pub(super) async fn consumer_heartbeat(&mut self) -> Result<(), Failure> {
+        let (epoch, before) = (self.epoch, self.owned.clone());
+        self.exchange_heartbeat().await?;
+        if self.owned != before {
+            self.exchange_heartbeat().await?;
+        }
+        let revoked = before.iter().find(|old| self.owned.iter().all(|it| it.1 != old.1));
+        if let Some((_, index)) = revoked.filter(|_| self.epoch > epoch) {
+            self.check_fenced_commit(*index, epoch).await;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn consumer_leave(&mut self) -> Result<(), Failure> {
+        let epoch =
+            if self.config.kind == MemberKind::Static { STATIC_LEAVE_EPOCH } else { LEAVE_EPOCH };
+        self.send(self.short_request(epoch)).await.map(drop)
+    }
+
+    async fn exchange_heartbeat(&mut self) -> Result<(), Failure> {
+        let request = match std::mem::take(&mut self.is_in_sync) {
+            true => self.short_request(self.epoch),
+            false => self.full_request(),
+        };
+        let sent = now();
+        let response = self.send(request).await?;
+        let assigned: BTreeSet<LogId> = match &response.assignment {
+            Some(assignment) => {
+                let topics = assignment.topic_partitions.iter();
+                topics
+                    .flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it)))
+                    .collect()
+            }
+            None => self.owned.clone(),
+        };
+        self.is_in_sync = assigned == self.owned;
+        self.epoch = response.member_epoch;
+        self.own(assigned, sent);
+        Ok(())
+    }
+
+    fn short_request(&self, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
+        let is_static = self.config.kind == MemberKind::Static;
+        ConsumerGroupHeartbeatRequest {
+            group_id: self.config.group.as_str().into(),
+            member_id: self.id.clone(),
+            member_epoch,
+            instance_id: is_static.then(|| format!("instance-{}", self.client.number).into()),
+            ..Default::default()
+        }
+    }
+
+    fn full_request(&self) -> ConsumerGroupHeartbeatRequest {
+        let Member { topic, kind, .. } = self.config;
+        let owned: Vec<LogId> = self.owned.iter().copied().collect();
+        let owned = owned.chunk_by(|one, other| one.0 == other.0).map(|same| TopicPartitions {
+            topic_id: same[0].0,
+            partitions: same.iter().map(|it| it.1).collect(),
+        });
+        let is_regex = *kind == MemberKind::Regex;
+        ConsumerGroupHeartbeatRequest {
+            rebalance_timeout_ms: Member::SESSION_MS as i32,
+            subscribed_topic_names: Some(if is_regex {
+                Vec::new()
+            } else {
+                vec![topic.as_str().into()]
+            }),
+            subscribed_topic_regex: is_regex.then(|| format!("{topic}+").into()),
+            server_assignor: (*kind == MemberKind::Range).then(|| "range".into()),
+            topic_partitions: Some(owned.collect()),
+            ..self.short_request(self.epoch)
+        }
+    }
+
+    async fn send(
+        &mut self,
+        request: ConsumerGroupHeartbeatRequest,
+    ) -> Result<ConsumerGroupHeartbeatResponse, Failure> {
+        self.client.wire.ask_coordinator(&self.config.group, &request, 1, |it| it.error_code).await
+    }
+}

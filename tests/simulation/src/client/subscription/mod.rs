@@ -1,0 +1,230 @@
+//! A group member that owns partitions, with the classic protocol or that of KIP-848.
+//!
+//! It stays beyond its time until every partition has an owner, so each member checks that the group settles.
+
+mod classic;
+mod consumer;
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use kafka::messages::create_partitions::CreatePartitionsTopic;
+use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka::messages::{CreatePartitionsRequest, OffsetCommitRequest};
+use kafka::{ErrorCode, Str};
+use metadata::features::GROUP_VERSION;
+use tokio::time::sleep;
+
+use super::Client;
+use super::wire::{Failure, SERVER_TIMEOUT_MS, accept, first};
+use crate::history::{Member, MemberKind};
+use crate::judge::{LogId, now};
+use crate::kernel::{MILLISECOND, Time};
+
+const SESSION: Time = Member::SESSION_MS * MILLISECOND;
+
+struct Subscriber<'a> {
+    client: &'a mut Client,
+    config: &'a Member,
+    id: Str,
+    /// The member epoch or generation. 0: it has to join.
+    epoch: i32,
+    owned: BTreeSet<LogId>,
+    /// The coordinator must not evict it before this time.
+    session_end: Time,
+    /// Whether the next heartbeat may omit the fields that have not changed.
+    is_in_sync: bool,
+    /// The partitions of the topic when it last joined with the classic protocol.
+    known_partitions: Vec<LogId>,
+}
+
+impl Client {
+    pub(super) async fn subscribe(&mut self, config: &Member) {
+        let is_classic = config.kind == MemberKind::Classic;
+        let is_enabled = is_classic || self.enable(GROUP_VERSION, 1).await;
+        let id = if is_classic {
+            Str::new()
+        } else {
+            format!("member-{}-{}", self.number, now()).into()
+        };
+        let mut member = Subscriber {
+            client: self,
+            config,
+            id,
+            epoch: 0,
+            owned: BTreeSet::new(),
+            session_end: 0,
+            is_in_sync: false,
+            known_partitions: Vec::new(),
+        };
+        if is_enabled {
+            member.stay().await;
+        } else if member.consumer_heartbeat().await.is_ok() {
+            member.client.check_gate("ConsumerGroupHeartbeat");
+        }
+        member.leave().await;
+    }
+
+    pub(super) async fn add_partitions(&mut self, topic: &str, count: i32) {
+        let topics = vec![CreatePartitionsTopic { name: topic.into(), count, assignments: None }];
+        let request =
+            CreatePartitionsRequest { topics, timeout_ms: SERVER_TIMEOUT_MS, validate_only: false };
+        let attempt = async |it: &mut Self| match accept(
+            first(it.wire.ask_any(&request, 3).await?.results)?.error_code,
+        ) {
+            // An earlier attempt has succeeded.
+            Err(Failure::Refused(ErrorCode::InvalidPartitions)) => Ok(()),
+            result => result,
+        };
+        if self.insist(&format!("add partitions to {topic}"), topic, attempt).await.is_some() {
+            self.tell(format!("topic {topic} has {count} partitions"));
+        }
+    }
+}
+
+impl Subscriber<'_> {
+    async fn stay(&mut self) {
+        let Member { group, kind, stay_ms, .. } = self.config;
+        let until = now() + stay_ms * MILLISECOND;
+        self.client.evidence.borrow_mut().group(group).changed = now();
+        // A recovery from an old copy of the metadata can disable the consumer protocol.
+        while *kind == MemberKind::Classic || self.client.enable(GROUP_VERSION, 1).await {
+            let result = match kind {
+                MemberKind::Classic => self.classic_heartbeat().await,
+                _ => self.consumer_heartbeat().await,
+            };
+            if let Err(failure) = &result {
+                self.handle(failure);
+            }
+            let (unowned, is_overdue) = {
+                let mut evidence = self.client.evidence.borrow_mut();
+                let ownership = evidence.group(group);
+                let unowned =
+                    self.partitions().into_iter().find(|it| ownership.owner(*it).is_none());
+                let since = ownership.changed.max(until);
+                (unowned, evidence.is_overdue_by(since, SESSION))
+            };
+            let problem = match (result, unowned) {
+                (Err(failure), _) => Some(failure.to_string()),
+                (Ok(()), unowned) => unowned.map(|it| format!("partition {} has no owner", it.1)),
+            };
+            match problem {
+                None if now() >= until => return,
+                Some(problem) if is_overdue => {
+                    return self.report("unsettled", format!("does not settle: {problem}"));
+                }
+                _ => sleep(Duration::from_millis(Member::HEARTBEAT_MS)).await,
+            }
+        }
+    }
+
+    fn handle(&mut self, failure: &Failure) {
+        self.tell(failure.to_string());
+        match failure.code() {
+            Some(ErrorCode::UnknownMemberId) => {
+                if now() < self.session_end && !self.client.evidence.borrow().is_repairing_loss() {
+                    self.report(
+                        "evicted",
+                        format!("evicted client {} within its session", self.client.number),
+                    );
+                }
+                if self.config.kind == MemberKind::Classic {
+                    self.id = Str::new();
+                }
+                self.reset();
+            }
+            Some(
+                ErrorCode::FencedMemberEpoch
+                | ErrorCode::FencedInstanceId
+                | ErrorCode::GroupIdNotFound
+                | ErrorCode::IllegalGeneration
+                | ErrorCode::RebalanceInProgress,
+            ) => self.reset(),
+            _ => {}
+        }
+    }
+
+    async fn leave(&mut self) {
+        let epoch = self.epoch;
+        self.reset();
+        self.client.evidence.borrow_mut().group(&self.config.group).changed = now();
+        let result = match self.config.kind {
+            MemberKind::Classic => self.classic_leave().await,
+            _ => self.consumer_leave().await,
+        };
+        self.tell("left".into());
+        if result.is_ok() && epoch > 0 && self.config.kind != MemberKind::Static {
+            self.check_fenced_commit(0, epoch).await;
+        }
+    }
+
+    /// The group must reject this offset commit.
+    async fn check_fenced_commit(&mut self, partition_index: i32, epoch: i32) {
+        let Member { group, topic, .. } = self.config;
+        let partitions =
+            vec![OffsetCommitRequestPartition { partition_index, ..Default::default() }];
+        let request = OffsetCommitRequest {
+            group_id: group.as_str().into(),
+            generation_id_or_member_epoch: epoch,
+            member_id: self.id.clone(),
+            topics: vec![OffsetCommitRequestTopic {
+                name: topic.as_str().into(),
+                partitions,
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let response = self.client.wire.ask_coordinator(group, &request, 9, |response| {
+            response
+                .topics
+                .iter()
+                .flat_map(|it| &it.partitions)
+                .next()
+                .map_or(-1, |it| it.error_code)
+        });
+        if response.await.is_ok() && !self.client.evidence.borrow().is_repairing_loss() {
+            let client = self.client.number;
+            self.report(
+                "fenced_commit",
+                format!("accepted an offset of client {client} with the fenced epoch {epoch}"),
+            );
+        }
+    }
+
+    /// The coordinator has confirmed `partitions` in response to a request that was sent at `sent`.
+    fn own(&mut self, partitions: BTreeSet<LogId>, sent: Time) {
+        if partitions != self.owned {
+            let indexes: Vec<i32> = partitions.iter().map(|it| it.1).collect();
+            self.tell(format!("owns {indexes:?} in epoch {}", self.epoch));
+        }
+        (self.owned, self.session_end) = (partitions.clone(), sent + SESSION);
+        self.client.evidence.borrow_mut().owns(
+            &self.config.group,
+            self.client.number,
+            partitions,
+            self.session_end,
+        );
+    }
+
+    /// Gives up all partitions, to join again.
+    fn reset(&mut self) {
+        self.own(BTreeSet::new(), 0);
+        (self.epoch, self.session_end) = (0, 0);
+    }
+
+    fn partitions(&self) -> Vec<LogId> {
+        self.client.metadata.with(|image| {
+            let topic = image.topics.get(&*self.config.topic).into_iter();
+            topic.flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index))).collect()
+        })
+    }
+
+    fn tell(&self, what: String) {
+        self.client.tell(format!("group {} ({:?}): {what}", self.config.group, self.config.kind));
+    }
+
+    fn report(&self, kind: &'static str, what: String) {
+        let group = format!("group {}", self.config.group);
+        self.client.evidence.borrow_mut().object(kind, &group, format!("{group} {what}"));
+    }
+}

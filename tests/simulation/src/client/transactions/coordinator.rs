@@ -1,0 +1,131 @@
+//! Single requests to the transaction coordinator.
+
+use kafka::messages::add_partitions_to_txn::AddPartitionsToTxnTopic;
+use kafka::messages::{
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest,
+    InitProducerIdRequest,
+};
+use kafka::{ErrorCode, Request};
+
+use super::{End, Producer, Session, TRANSACTION_TOPIC};
+use crate::client::wire::{Failure, accept};
+use crate::history::Partition;
+
+const TRANSACTION_KEY: i8 = 1;
+
+impl Producer<'_> {
+    pub(super) async fn init_producer_id(
+        &mut self,
+        producer_id: i64,
+        producer_epoch: i16,
+    ) -> Result<(), Failure> {
+        let request = InitProducerIdRequest {
+            transactional_id: Some(self.config.id.as_str().into()),
+            transaction_timeout_ms: self.config.timeout_ms as i32,
+            producer_id,
+            producer_epoch,
+            ..Default::default()
+        };
+        let version = if self.is_classic() { 4 } else { 5 };
+        let response = self.call(&request, version, |it| it.error_code).await?;
+        self.client.depends_on(TRANSACTION_TOPIC);
+        let (id, epoch) = (response.producer_id, response.producer_epoch);
+        let is_known = self.client.evidence.borrow().transactions.producer_ids.get(&id)
+            == Some(&self.config.id);
+        if !is_known {
+            // The coordinator has stored a duplicate id for good, so a retry cannot help.
+            self.client
+                .check_producer_id(id)
+                .map_err(|_| Failure::Refused(ErrorCode::InvalidProducerIdMapping))?;
+            self.client
+                .evidence
+                .borrow_mut()
+                .transactions
+                .producer_ids
+                .insert(id, self.config.id.clone());
+        }
+        self.client.tell(format!(
+            "transactional id {} has producer id {id} and epoch {epoch}",
+            self.config.id
+        ));
+        self.begin_epoch(id, epoch);
+        Ok(())
+    }
+
+    pub(super) async fn add_partition(&mut self, partition: &Partition) -> Result<(), Failure> {
+        let topic = AddPartitionsToTxnTopic {
+            name: partition.topic.as_str().into(),
+            partitions: vec![partition.index],
+        };
+        let request = AddPartitionsToTxnRequest {
+            v3_and_below_transactional_id: self.config.id.as_str().into(),
+            v3_and_below_producer_id: self.session.id,
+            v3_and_below_producer_epoch: self.session.epoch,
+            v3_and_below_topics: vec![topic],
+            ..Default::default()
+        };
+        let response = self.call(&request, 3, |response| {
+            let mut results = response
+                .results_by_topic_v3_and_below
+                .iter()
+                .flat_map(|it| &it.results_by_partition);
+            results.next().map_or(-1, |it| it.partition_error_code)
+        });
+        response.await.map(drop)
+    }
+
+    pub(super) async fn add_offsets(&mut self) -> Result<(), Failure> {
+        let request = AddOffsetsToTxnRequest {
+            transactional_id: self.config.id.as_str().into(),
+            producer_id: self.session.id,
+            producer_epoch: self.session.epoch,
+            group_id: self.config.id.as_str().into(),
+        };
+        self.call(&request, 3, |it| it.error_code).await.map(drop)
+    }
+
+    pub(super) async fn end_txn(&mut self, end: End) -> Result<(), Failure> {
+        let request = EndTxnRequest {
+            transactional_id: self.config.id.as_str().into(),
+            producer_id: self.session.id,
+            producer_epoch: self.session.epoch,
+            committed: end == End::Commit,
+        };
+        if self.is_classic() {
+            let result = self.call(&request, 1, |it| it.error_code).await;
+            self.session.may_tear |= matches!(result, Err(Failure::Silence(_)));
+            return result.map(drop);
+        }
+        let response = self.call(&request, 5, |it| it.error_code).await?;
+        self.begin_epoch(response.producer_id, response.producer_epoch);
+        Ok(())
+    }
+
+    fn begin_epoch(&mut self, id: i64, epoch: i16) {
+        self.session = Session { instance: self.session.instance, id, epoch, ..Session::default() };
+    }
+
+    /// After any error the coordinator is looked up again.
+    async fn call<R: Request>(
+        &mut self,
+        request: &R,
+        version: i16,
+        code: fn(&R::Response) -> i16,
+    ) -> Result<R::Response, Failure> {
+        let coordinator = match self.coordinator.take() {
+            Some(known) => known,
+            None => {
+                let key = self.config.id.as_str().into();
+                let request =
+                    FindCoordinatorRequest { key, key_type: TRANSACTION_KEY, ..Default::default() };
+                let response = self.client.wire.ask_any(&request, 3).await?;
+                accept(response.error_code)?;
+                response.node_id
+            }
+        };
+        let response = self.client.wire.ask(coordinator, request, version).await?;
+        accept(code(&response))?;
+        self.coordinator = Some(coordinator);
+        Ok(response)
+    }
+}

@@ -1,0 +1,270 @@
+//! A transactional producer of either protocol.
+//!
+//! It recovers from errors in every way that real applications do: it retries, aborts, bumps its epoch or restarts.
+
+mod coordinator;
+mod offsets;
+mod produce;
+mod settle;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kafka::ErrorCode;
+use metadata::features::{JANUS_VERSION, TRANSACTION_VERSION, TRANSACTIONS};
+use tokio::time::sleep;
+
+use super::wire::Failure;
+use super::{Client, PAUSE};
+use crate::history::{Operation, TransactionalProducer, Trouble};
+use crate::judge::{LogId, Transaction, now};
+use crate::kernel::{MILLISECOND, Random, Time};
+
+/// Short, so that a retry often overtakes the first attempt.
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(600);
+const BACKOFF_MAX: Duration = Duration::from_millis(400);
+const TRANSACTION_TOPIC: &str = "__transaction_state";
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+
+struct Producer<'a> {
+    client: &'a mut Client,
+    config: &'a TransactionalProducer,
+    random: Random,
+    coordinator: Option<i32>,
+    session: Session,
+    /// The current transaction, as an index into the evidence.
+    transaction: usize,
+    /// Whether a request got no response. It may take effect at any time.
+    has_lost_request: bool,
+}
+
+/// The state of one producer epoch.
+#[derive(Default)]
+struct Session {
+    instance: usize,
+    id: i64,
+    epoch: i16,
+    sequences: BTreeMap<LogId, i32>,
+    /// An EndTxn with this epoch may still be in flight.
+    may_tear: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum End {
+    Commit,
+    Abort,
+    Abandon,
+}
+
+/// How long a request is retried.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Retries {
+    Unlimited,
+    UntilResponseIsLost,
+}
+
+impl Client {
+    pub(super) async fn transact(&mut self, config: &TransactionalProducer) {
+        let random = Random::new(self.history.seed ^ (u64::from(self.number) << 40));
+        let timeout = self.wire.timeout.replace(REQUEST_TIMEOUT);
+        let mut producer = Producer {
+            client: self,
+            config,
+            random,
+            coordinator: None,
+            session: Session::default(),
+            transaction: 0,
+            has_lost_request: false,
+        };
+        if let Err(failure) = producer.run().await {
+            self.tell(format!("transactional id {}: stopped: {failure}", config.id));
+        }
+        self.wire.timeout = timeout;
+    }
+}
+
+impl Producer<'_> {
+    async fn run(&mut self) -> Result<(), Failure> {
+        let level = if self.is_classic() { 0 } else { 2 };
+        if !self.client.enable(TRANSACTION_VERSION, level).await {
+            self.init_producer_id(-1, -1).await?;
+            self.client.check_gate("InitProducerId");
+            return Ok(());
+        }
+        self.restart().await?;
+        for left in (0..self.config.count).rev() {
+            let end = match self.random.below(3) {
+                _ if left == 0 && self.config.abandons => End::Abandon,
+                0 => End::Abort,
+                _ => End::Commit,
+            };
+            let started = now();
+            let result = self.run_transaction(end).await;
+            if let Err(failure) = &result {
+                self.tell(format!("failed: {failure}"));
+                self.check_failure(failure, started);
+                self.recover().await?;
+            } else if self.is_classic()
+                && self.config.input.is_some()
+                && self.has_lost_request
+                && left > 0
+            {
+                // Offset commits have no sequence numbers: only a new epoch keeps a late one out of the next transaction.
+                self.restart().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn run_transaction(&mut self, end: End) -> Result<(), Failure> {
+        let Session { instance, may_tear, .. } = self.session;
+        self.transaction = self.client.evidence.borrow().transactions.all.len();
+        self.client.evidence.borrow_mut().transactions.all.push(Transaction {
+            instance,
+            may_tear,
+            ..Transaction::default()
+        });
+        let retries = if self.random.below(2) == 0 {
+            Retries::Unlimited
+        } else {
+            Retries::UntilResponseIsLost
+        };
+        let next_input = self.consume().await?;
+        self.write(retries).await?;
+        if let Some(offset) = next_input {
+            self.commit_offset(offset, retries).await?;
+        }
+        sleep(Duration::from_millis(self.random.below(self.config.hold_ms))).await;
+        self.tell(format!(
+            "{end:?} with producer id {} and epoch {}",
+            self.session.id, self.session.epoch
+        ));
+        if end == End::Abandon {
+            return Ok(());
+        }
+        if end == End::Commit {
+            self.record(|it| it.commit_requested = Some(now()));
+        }
+        self.retry("end", retries, async |it: &mut Self| it.end_txn(end).await).await?;
+        self.record(|it| it.committed |= end == End::Commit);
+        self.tell("ended");
+        Ok(())
+    }
+
+    /// Leaves the producer with a new epoch, since the sequence numbers of the old one are unknown.
+    async fn recover(&mut self) -> Result<(), Failure> {
+        if self.record(|it| it.commit_requested.is_none()) && self.random.below(4) > 0 {
+            let abort = async |it: &mut Self| it.end_txn(End::Abort).await;
+            if self.retry("abort", Retries::Unlimited, abort).await.is_ok() {
+                self.tell("aborted");
+                if !self.is_classic() {
+                    return Ok(());
+                }
+                sleep(Duration::from_millis(self.random.below(600))).await;
+            }
+        }
+        let Session { id, epoch, .. } = self.session;
+        let bump = async |it: &mut Self| it.init_producer_id(id, epoch).await;
+        if self.random.below(2) == 0
+            && self.retry("bump its epoch", Retries::Unlimited, bump).await.is_ok()
+        {
+            return Ok(());
+        }
+        self.restart().await
+    }
+
+    /// Continues as a new instance, which fences all earlier ones.
+    async fn restart(&mut self) -> Result<(), Failure> {
+        let started = now();
+        let init = async |it: &mut Self| it.init_producer_id(-1, -1).await;
+        self.retry("initialize", Retries::Unlimited, init).await?;
+        let instances = &mut self.client.evidence.borrow_mut().transactions.instances;
+        self.session.instance = instances.len();
+        instances.push((self.config.id.clone(), started..now()));
+        Ok(())
+    }
+
+    async fn retry<T>(
+        &mut self,
+        action: &str,
+        retries: Retries,
+        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let (since, mut backoff) = (now(), PAUSE);
+        loop {
+            while self.client.evidence.borrow().restored_broker.is_some() {
+                // The runbook for a restored disk pauses the producers.
+                sleep(BACKOFF_MAX).await;
+            }
+            let result = attempt(self).await;
+            self.client.check_state_topics();
+            let Err(failure) = &result else { return result };
+            let is_lost = failure.code().is_none();
+            self.has_lost_request |= is_lost;
+            self.tell(format!("cannot {action} yet: {failure}"));
+            if is_fatal(failure)
+                || is_lost && retries == Retries::UntilResponseIsLost
+                || self.client.level(JANUS_VERSION) < TRANSACTIONS
+                || self.client.gives_up(since, action, "transaction", failure)
+            {
+                return result;
+            }
+            sleep(backoff).await;
+            backoff = BACKOFF_MAX.min(backoff * 2);
+        }
+    }
+
+    /// A producer is fenced only by a twin, a timeout or a late request of its own.
+    fn check_failure(&self, failure: &Failure, started: Time) {
+        let history = &self.client.history;
+        let twins = history
+            .operations()
+            .filter(|it| matches!(it, Operation::Transact(it) if it.id == self.config.id));
+        let is_explained = twins.count() > 1
+            || now() >= started + self.config.timeout_ms * MILLISECOND
+            || self.has_lost_request
+            || history
+                .faults
+                .iter()
+                .any(|it| matches!(it.what, Trouble::Clock { .. } | Trouble::Operator(_)));
+        if is_fenced(failure) && !is_explained {
+            let what =
+                format!("transaction {} failed without a reason: {failure}", self.transaction);
+            self.client.evidence.borrow_mut().object("fenced", "transaction", what);
+        }
+    }
+
+    fn is_classic(&self) -> bool {
+        self.config.version < 2
+    }
+
+    fn record<T>(&self, change: impl FnOnce(&mut Transaction) -> T) -> T {
+        change(&mut self.client.evidence.borrow_mut().transactions.all[self.transaction])
+    }
+
+    fn tell(&self, what: impl std::fmt::Display) {
+        self.client.tell(format!("transaction {} of {}: {what}", self.transaction, self.config.id));
+    }
+}
+
+fn is_fenced(failure: &Failure) -> bool {
+    matches!(
+        failure.code(),
+        Some(
+            ErrorCode::ProducerFenced
+                | ErrorCode::InvalidProducerEpoch
+                | ErrorCode::InvalidProducerIdMapping
+                | ErrorCode::InvalidTxnState
+                | ErrorCode::TransactionAbortable
+        )
+    )
+}
+
+/// Any other error is retried until the liveness check reports it.
+fn is_fatal(failure: &Failure) -> bool {
+    is_fenced(failure)
+        || matches!(
+            failure.code(),
+            Some(ErrorCode::OutOfOrderSequenceNumber | ErrorCode::InconsistentTopicId)
+        )
+}

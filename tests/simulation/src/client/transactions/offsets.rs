@@ -1,0 +1,129 @@
+//! The input of a consume-transform-produce loop. Every transaction starts from the group's committed offset.
+
+use kafka::ErrorCode;
+use kafka::messages::offset_fetch::OffsetFetchRequestTopic;
+use kafka::messages::txn_offset_commit::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
+use kafka::messages::{OffsetFetchRequest, TxnOffsetCommitRequest};
+
+use super::{OFFSETS_TOPIC, Producer, Retries};
+use crate::client::Client;
+use crate::client::polling::Cursor;
+use crate::client::wire::{Failure, accept, first};
+use crate::history::Partition;
+
+impl Producer<'_> {
+    /// Reads the next input record, if there is one. Returns the offset to commit.
+    pub(super) async fn consume(&mut self) -> Result<Option<i64>, Failure> {
+        let config = self.config;
+        let Some(from) = &config.input else { return Ok(None) };
+        let fetch_offset =
+            async |it: &mut Self| it.client.stable_group_offset(&config.id, from).await;
+        let offset = self.retry("fetch its offset", Retries::Unlimited, fetch_offset).await?.max(0);
+        let fetch = async |it: &mut Self| {
+            let (topic, leader) = it.client.wire.leader(from).await?;
+            let mut cursor = Cursor { offset, ..Cursor::new((topic, from.index), leader) };
+            let records = it.client.fetch_at(from, &mut cursor).await;
+            let record = records.inspect_err(|_| it.client.wire.forget(&from.topic))?.pop_first();
+            Ok(record.map(|(offset, number)| (cursor.log, offset, number)))
+        };
+        let input = self.retry("read its input", Retries::Unlimited, fetch).await?;
+        self.record(|it| it.input = input);
+        self.tell(format!("consumes {from} at offset {offset}"));
+        Ok(input.map(|(_, offset, _)| offset + 1))
+    }
+
+    pub(super) async fn commit_offset(
+        &mut self,
+        offset: i64,
+        retries: Retries,
+    ) -> Result<(), Failure> {
+        let config = self.config;
+        let Some(of) = &config.input else { return Ok(()) };
+        if self.is_classic() {
+            self.retry("add its offsets", retries, async |it: &mut Self| it.add_offsets().await)
+                .await?;
+        }
+        let partition = TxnOffsetCommitRequestPartition {
+            partition_index: of.index,
+            committed_offset: offset,
+            committed_leader_epoch: -1,
+            committed_metadata: Some(self.transaction.to_string().into()),
+        };
+        let request = TxnOffsetCommitRequest {
+            transactional_id: config.id.as_str().into(),
+            group_id: config.id.as_str().into(),
+            producer_id: self.session.id,
+            producer_epoch: self.session.epoch,
+            generation_id: -1,
+            topics: vec![TxnOffsetCommitRequestTopic {
+                name: of.topic.as_str().into(),
+                partitions: vec![partition],
+            }],
+            ..Default::default()
+        };
+        let version = if self.is_classic() { 3 } else { 5 };
+        let commit = async |it: &mut Self| {
+            let response =
+                it.client.wire.ask_coordinator(&config.id, &request, version, |response| {
+                    response
+                        .topics
+                        .iter()
+                        .flat_map(|it| &it.partitions)
+                        .next()
+                        .map_or(-1, |it| it.error_code)
+                });
+            response.await.map(drop)
+        };
+        self.retry("commit its offset", retries, commit).await
+    }
+}
+
+impl Client {
+    /// Fetches a group's offset with `require_stable`, and checks it against the transactions that wrote offsets.
+    pub(super) async fn stable_group_offset(
+        &mut self,
+        group: &str,
+        of: &Partition,
+    ) -> Result<i64, Failure> {
+        let topic = OffsetFetchRequestTopic {
+            name: of.topic.as_str().into(),
+            partition_indexes: vec![of.index],
+        };
+        let request = OffsetFetchRequest {
+            group_id: group.into(),
+            topics: Some(vec![topic]),
+            require_stable: true,
+            ..Default::default()
+        };
+        let least = self.evidence.borrow().transactions.committed_offset(group);
+        let response = self.wire.ask_coordinator(group, &request, 7, |it| it.error_code).await?;
+        let fetched = first(response.topics.into_iter().flat_map(|it| it.partitions))?;
+        accept(fetched.error_code)?;
+        self.depends_on(OFFSETS_TOPIC);
+        let (offset, mut evidence) = (fetched.committed_offset, self.evidence.borrow_mut());
+        if evidence.restored_broker.is_some() {
+            // The coordinator may run on the restored disk, and the runbook stops applications.
+            return Err(Failure::Refused(ErrorCode::UnstableOffsetCommit));
+        }
+        let writer = fetched.metadata.and_then(|it| it.parse::<usize>().ok());
+        if let Some(writer) =
+            writer.and_then(|it| evidence.transactions.all.get_mut(it)).filter(|it| !it.may_tear)
+        {
+            writer.committed = writer.commit_requested.is_some();
+            if !writer.committed {
+                let what = format!(
+                    "group {group} has offset {offset} from a transaction that did not commit"
+                );
+                evidence.object("aborted_offset", "transaction", what);
+            }
+        }
+        if let Some(least) = least.filter(|it| offset < *it && !evidence.transactions.state_lost) {
+            let what =
+                format!("group {group} has offset {offset} after a transaction committed {least}");
+            evidence.object("stale_offset", "transaction", what);
+        }
+        Ok(offset)
+    }
+}

@@ -1,0 +1,156 @@
+//! Writes the records of a transaction, with several requests in flight on one connection.
+
+use std::collections::VecDeque;
+
+use kafka::ErrorCode;
+use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use lab::history::Outcome;
+use records::BatchBuilder;
+
+use super::{Producer, Retries};
+use crate::client::wire::{Failure, SERVER_TIMEOUT_MS, accept, first};
+use crate::client::writing::{TRANSACTIONAL_KEY, encode};
+use crate::history::{Operation, Partition};
+use crate::judge::{LogId, Record, Write};
+use crate::kernel::MILLISECOND;
+use crate::system_calls::kernel;
+
+const KEYS: u64 = 3;
+const VALUE_BYTES: usize = 20;
+/// The client's own error for a topic that was deleted during the transaction.
+const TOPIC_DELETED: Failure = Failure::Refused(ErrorCode::InconsistentTopicId);
+
+impl Producer<'_> {
+    /// Writes to at least one partition.
+    pub(super) async fn write(&mut self, retries: Retries) -> Result<(), Failure> {
+        let mut partitions = self.config.to.clone();
+        partitions.rotate_left(self.random.below(self.config.to.len() as u64) as usize);
+        partitions.truncate(self.random.between((1, 4)) as usize);
+        for to in &partitions {
+            self.write_to(to, retries).await?;
+        }
+        Ok(())
+    }
+
+    async fn write_to(&mut self, to: &Partition, retries: Retries) -> Result<(), Failure> {
+        let log = (self.client.topic_id(&to.topic).ok_or(TOPIC_DELETED)?, to.index);
+        if self.is_classic() {
+            self.retry(&format!("add {to}"), retries, async |it: &mut Self| {
+                it.add_partition(to).await
+            })
+            .await?;
+        }
+        let batches = if self.random.below(4) == 0 { 3 } else { 1 };
+        let mut pending: VecDeque<Write> = (0..batches).map(|_| self.next_write(log)).collect();
+        let send = async |it: &mut Self| {
+            while !pending.is_empty() {
+                it.send(log, to, &mut pending)
+                    .await
+                    .inspect_err(|_| it.client.wire.forget(&to.topic))?;
+            }
+            Ok(())
+        };
+        let result = self.retry(&format!("write to {to}"), retries, send).await;
+        pending.into_iter().for_each(|write| self.sent(to, write, Outcome::Info));
+        result
+    }
+
+    fn next_write(&mut self, log: LogId) -> Write {
+        let number = self.client.evidence.borrow_mut().next_number();
+        // Records with a unique key survive compaction.
+        let key = if self.random.below(5) == 0 { KEYS + number } else { self.random.below(KEYS) };
+        Write { log, number, key, tombstone: self.random.below(10) == 0, offset: None }
+    }
+
+    /// Sends one request per record, and removes the acknowledged records from `pending`.
+    async fn send(
+        &mut self,
+        log: LogId,
+        to: &Partition,
+        pending: &mut VecDeque<Write>,
+    ) -> Result<(), Failure> {
+        if self.client.topic_id(&to.topic) != Some(log.0) {
+            return Err(TOPIC_DELETED);
+        }
+        let (_, leader) = self.client.wire.leader(to).await?;
+        let sequence = self.session.sequences.get(&log).copied().unwrap_or(0);
+        // The classic protocol lets an unknown producer start at any sequence, so a second batch could overtake.
+        let in_flight = if self.is_classic() && sequence == 0 { 1 } else { pending.len() };
+        let requests = pending.iter().take(in_flight).zip(sequence..);
+        let requests: Vec<ProduceRequest> =
+            requests.map(|(write, sequence)| self.request(to, write, sequence)).collect();
+        let version = if self.is_classic() { 10 } else { 13 };
+        for response in self.client.wire.pipeline(leader, &requests, version).await? {
+            let response =
+                first(response.responses.into_iter().flat_map(|it| it.partition_responses))?;
+            if ErrorCode::from(response.error_code) == ErrorCode::OutOfOrderSequenceNumber {
+                self.check_sequence_error(leader, log, to);
+            }
+            accept(response.error_code)?;
+            *self.session.sequences.entry(log).or_default() += 1;
+            let write = first(pending.pop_front())?;
+            self.sent(to, Write { offset: Some(response.base_offset), ..write }, Outcome::Ok);
+        }
+        Ok(())
+    }
+
+    fn request(&self, to: &Partition, write: &Write, sequence: i32) -> ProduceRequest {
+        let mut batch = BatchBuilder::new(0);
+        (batch.producer_id, batch.producer_epoch) = (self.session.id, self.session.epoch);
+        (batch.base_sequence, batch.is_transactional) = (sequence, true);
+        let time_ms = kernel(|kernel| kernel.wall() / MILLISECOND).unwrap_or_default() as i64;
+        let key = Some(format!("{TRANSACTIONAL_KEY}{}", write.key).into());
+        batch.push(&records::Record { key, ..encode(0, time_ms, &record_of(write), VALUE_BYTES) });
+        let records = Some(batch.build().expect("a batch of one small record is valid").into());
+        let mut topic = TopicProduceData {
+            partition_data: vec![PartitionProduceData { index: to.index, records }],
+            ..Default::default()
+        };
+        match self.is_classic() {
+            true => topic.name = to.topic.as_str().into(),
+            false => topic.topic_id = write.log.0,
+        }
+        ProduceRequest {
+            transactional_id: Some(self.config.id.as_str().into()),
+            acks: -1,
+            timeout_ms: SERVER_TIMEOUT_MS,
+            topic_data: vec![topic],
+        }
+    }
+
+    /// For `read_uncommitted` consumers and the durability checks, a transactional record is like any other.
+    fn sent(&self, to: &Partition, write: Write, outcome: Outcome) {
+        let result =
+            write.offset.map_or("is not acknowledged".into(), |it| format!("is at offset {it}"));
+        self.tell(format!("record {} with key {} for {to} {result}", write.number, write.key));
+        self.record(|it| it.writes.push(write));
+        let (client, records) = (self.client.number, [record_of(&write)]);
+        self.client.evidence.borrow_mut().sent(
+            client,
+            (write.log.0, to),
+            &records,
+            outcome,
+            write.offset,
+        );
+    }
+
+    /// Every earlier batch was acknowledged. Only a replica that never had them may reject the next one.
+    fn check_sequence_error(&self, leader: i32, log: LogId, to: &Partition) {
+        let history = &self.client.history;
+        let loses_records = history
+            .operations()
+            .any(|it| matches!(it, Operation::Trim { of, .. } if of == to))
+            || history.topic(&to.topic).is_some_and(|it| it.setting("retention.bytes").is_some());
+        if !loses_records && !self.client.may_lack_records(leader, log.0) {
+            let what = format!(
+                "broker {leader} rejected the next batch of transaction {} for {to} as out of order",
+                self.transaction
+            );
+            self.client.evidence.borrow_mut().object("sequence", "transaction", what);
+        }
+    }
+}
+
+fn record_of(write: &Write) -> Record {
+    Record { number: write.number, key: None, tombstone: write.tombstone }
+}

@@ -1,0 +1,188 @@
+//! The end of a history with transactions: none may stay open, and every replica is read with `read_committed`.
+//!
+//! Hanging transactions are looked for first, because to a consumer they look like lost records.
+
+use kafka::messages::describe_producers::TopicRequest;
+use kafka::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
+use kafka::messages::{DescribeProducersRequest, ListTransactionsRequest, WriteTxnMarkersRequest};
+use tokio::time::sleep;
+
+use super::OFFSETS_TOPIC;
+use crate::client::polling::Cursor;
+use crate::client::wire::{Failure, accept};
+use crate::client::{Client, PAUSE};
+use crate::history::{Operation, Partition, TransactionalProducer};
+use crate::judge::{LogId, now};
+
+/// Small, so that fetches start inside transactions and end before their markers.
+const FETCH_BYTES: i32 = 700;
+const ACTIVE_STATES: [&str; 4] = ["Ongoing", "PrepareCommit", "PrepareAbort", "PrepareEpochFence"];
+
+impl Client {
+    pub async fn settle_transactions(&mut self) {
+        if self.evidence.borrow().transactions.all.is_empty() {
+            return;
+        }
+        self.check_state_topics();
+        let (logs, image) = (self.evidence.borrow().transactions.logs(), self.metadata.image());
+        let states = logs
+            .into_iter()
+            .filter_map(|log| Some((log, image.partition(image.topic_names.get(&log.0)?, log.1)?)));
+        self.eventually("hanging", async |it: &mut Self| it.check_coordinators().await).await;
+        for (log, state) in states {
+            let partition = partition_of(state);
+            let Some(end) = self.wait_until_stable(&partition).await else { return };
+            let follower_reads = self.history.has_follower_reads();
+            for broker in state.isr.iter().filter(|it| follower_reads || state.leader == Some(**it))
+            {
+                self.read_committed(log, &partition, *broker, end).await;
+            }
+        }
+        for state in image.partitions.values().filter(|it| &*it.id.topic == OFFSETS_TOPIC) {
+            self.wait_until_stable(&partition_of(state)).await;
+        }
+        for operation in self.history.clone().operations() {
+            if let Operation::Transact(TransactionalProducer { id, input: Some(input), .. }) =
+                operation
+            {
+                self.eventually("hanging", async |it: &mut Self| {
+                    it.stable_group_offset(id, input).await
+                })
+                .await;
+            }
+        }
+    }
+
+    /// Notes which internal topic holds the state that a coordinator has just served.
+    pub(super) fn depends_on(&self, topic: &'static str) {
+        let id = self.topic_id(topic).unwrap_or_default();
+        if !id.is_nil() || self.evidence.borrow().metadata_lost {
+            self.evidence.borrow_mut().transactions.state_topics.entry(topic).or_insert(id);
+        }
+        self.check_state_topics();
+    }
+
+    pub(super) fn check_state_topics(&self) {
+        let mut evidence = self.evidence.borrow_mut();
+        let mut topics = evidence.transactions.state_topics.iter();
+        let is_replaced = topics.any(|(name, id)| self.topic_id(name).is_some_and(|it| it != *id));
+        evidence.transactions.state_lost |= is_replaced && evidence.metadata_lost;
+    }
+
+    async fn check_coordinators(&mut self) -> Result<(), Failure> {
+        let request = ListTransactionsRequest {
+            state_filters: ACTIVE_STATES.map(Into::into).into(),
+            ..Default::default()
+        };
+        for broker in 1..=3 {
+            let response = self.wire.ask(broker, &request, 0).await?;
+            accept(response.error_code)?;
+            if let Some(it) = response.transaction_states.first() {
+                return Err(Failure::Silence(format!(
+                    "{} is in state {}",
+                    it.transactional_id, it.transaction_state
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the end offset once the last stable offset has reached it.
+    async fn wait_until_stable(&mut self, partition: &Partition) -> Option<i64> {
+        let attempt = async |it: &mut Self| {
+            it.wire.forget(&partition.topic);
+            let (end, stable) = (it.latest(partition).await?, it.stable_offset(partition).await?);
+            if stable >= end {
+                return Ok(end);
+            }
+            if it.evidence.borrow().transactions.state_lost {
+                it.abort_open_transactions(partition).await?;
+            }
+            Err(Failure::Silence(format!(
+                "the last stable offset of {partition} is {stable} of {end}"
+            )))
+        };
+        self.eventually("hanging", attempt).await
+    }
+
+    /// `janus transactions abort`, for transactions that no coordinator knows any more.
+    async fn abort_open_transactions(&mut self, partition: &Partition) -> Result<(), Failure> {
+        let (_, leader) = self.wire.leader(partition).await?;
+        let (name, partition_indexes) =
+            (kafka::Str::from(partition.topic.as_str()), vec![partition.index]);
+        let topics =
+            vec![TopicRequest { name: name.clone(), partition_indexes: partition_indexes.clone() }];
+        let response = self.wire.ask(leader, &DescribeProducersRequest { topics }, 0).await?;
+        let producers = response
+            .topics
+            .iter()
+            .flat_map(|it| &it.partitions)
+            .flat_map(|it| &it.active_producers);
+        let topics = vec![WritableTxnMarkerTopic { name, partition_indexes }];
+        let markers =
+            producers.filter(|it| it.current_txn_start_offset >= 0).map(|it| WritableTxnMarker {
+                producer_id: it.producer_id,
+                producer_epoch: it.producer_epoch as i16,
+                coordinator_epoch: it.coordinator_epoch.max(0),
+                topics: topics.clone(),
+                ..Default::default()
+            });
+        self.tell(format!("janus transactions abort in {partition}"));
+        self.wire
+            .ask(leader, &WriteTxnMarkersRequest { markers: markers.collect() }, 1)
+            .await
+            .map(drop)
+    }
+
+    async fn read_committed(&mut self, log: LogId, partition: &Partition, broker: i32, end: i64) {
+        let mut cursor = Cursor::new(log, broker);
+        let read = async |it: &mut Self| {
+            let mut fetches = 0;
+            while cursor.offset < end {
+                let offset = cursor.offset;
+                cursor.max_bytes = FETCH_BYTES << (fetches / 2).min(10);
+                fetches += 1;
+                if let Err(failure) = it.fetch_at(partition, &mut cursor).await {
+                    // The fetch may have found a corrupt block, or a reassignment may have completed.
+                    it.wire.forget(&partition.topic);
+                    (_, cursor.broker) = it.wire.leader(partition).await?;
+                    return Err(failure);
+                }
+                if cursor.offset == offset {
+                    return Err(Failure::Silence(format!(
+                        "broker {broker} serves {partition} up to {offset} of {end}"
+                    )));
+                }
+            }
+            Ok(())
+        };
+        self.eventually("stuck", read).await;
+    }
+
+    /// Retries for longer than any transaction timeout, then reports a violation.
+    async fn eventually<T>(
+        &mut self,
+        kind: &'static str,
+        mut attempt: impl AsyncFnMut(&mut Self) -> Result<T, Failure>,
+    ) -> Option<T> {
+        let since = now();
+        while self.evidence.borrow().violation.is_none() {
+            match attempt(self).await {
+                Ok(result) => return Some(result),
+                Err(failure) if self.evidence.borrow().is_overdue(since) => {
+                    self.evidence.borrow_mut().object(
+                        kind,
+                        "transaction",
+                        format!("long after the last fault: {failure}"),
+                    );
+                }
+                Err(_) => sleep(5 * PAUSE).await,
+            }
+        }
+        None
+    }
+}
+
+fn partition_of(state: &metadata::Partition) -> Partition {
+    Partition { topic: state.id.topic.to_string(), index: state.id.partition }
+}

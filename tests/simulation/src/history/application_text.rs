@@ -1,0 +1,94 @@
+//! The text form of the types in `applications`.
+//!
+//! ```text
+//! transact p version 2 to x/0,x/1 count 10 hold 200 timeout 2000 input i/0 abandon
+//! poll x/0 stay 3000 committed rack 2
+//! subscribe k to c as regex stay 3000
+//! delay-connections 1 of EndTxn requests on broker-2
+//! ```
+
+use std::fmt::{self, Display, Formatter};
+
+use super::text::Words;
+use super::{Consumer, DelayedConnections, Member, MemberKind, Partition, TransactionalProducer};
+
+impl Display for TransactionalProducer {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self { id, version, to, count, hold_ms, timeout_ms, input, abandons } = self;
+        let to = to.iter().map(Partition::to_string).collect::<Vec<_>>().join(",");
+        write!(f, "transact {id} version {version} to {to} count {count}")?;
+        write!(f, " hold {hold_ms} timeout {timeout_ms}")?;
+        input.iter().try_for_each(|input| write!(f, " input {input}"))?;
+        f.write_str(if *abandons { " abandon" } else { "" })
+    }
+}
+
+impl Display for Consumer {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let isolation = if self.read_committed { " committed" } else { "" };
+        write!(f, "poll {} stay {}{isolation}", self.from, self.stay_ms)?;
+        self.rack.iter().try_for_each(|rack| write!(f, " rack {rack}"))
+    }
+}
+
+impl Display for Member {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let Self { group, topic, kind, stay_ms } = self;
+        let (_, kind) = MemberKind::NAMES[*kind as usize];
+        write!(f, "subscribe {group} to {topic} as {kind} stay {stay_ms}")
+    }
+}
+
+impl Display for DelayedConnections {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        let direction = if self.responses { "responses" } else { "requests" };
+        write!(f, "delay-connections {} of {:?} {direction}", self.count, self.api)?;
+        self.on.iter().try_for_each(|on| write!(f, " on {on}"))
+    }
+}
+
+impl Words<'_> {
+    pub(super) fn transactional_producer(&mut self) -> Result<TransactionalProducer, String> {
+        let (id, version) = (self.read()?, self.after("version")?);
+        let list: String = self.after("to")?;
+        let to = list.split(',').map(str::parse).collect::<Result<_, ()>>();
+        Ok(TransactionalProducer {
+            id,
+            version,
+            to: to.map_err(|()| format!("invalid partition list {list}"))?,
+            count: self.after("count")?,
+            hold_ms: self.after("hold")?,
+            timeout_ms: self.after("timeout")?,
+            input: self.skip("input").then(|| self.read()).transpose()?,
+            abandons: self.skip("abandon"),
+        })
+    }
+
+    pub(super) fn consumer(&mut self) -> Result<Consumer, String> {
+        Ok(Consumer {
+            from: self.read()?,
+            stay_ms: self.after("stay")?,
+            read_committed: self.skip("committed"),
+            rack: self.skip("rack").then(|| self.read()).transpose()?,
+        })
+    }
+
+    pub(super) fn member(&mut self) -> Result<Member, String> {
+        let (group, topic, name) = (self.read()?, self.after("to")?, self.after::<String>("as")?);
+        let kind = MemberKind::NAMES.into_iter().find(|it| it.1 == name);
+        let (kind, _) = kind.ok_or_else(|| format!("unknown member type {name}"))?;
+        Ok(Member { group, topic, kind, stay_ms: self.after("stay")? })
+    }
+
+    pub(super) fn delayed_connections(&mut self) -> Result<DelayedConnections, String> {
+        let (count, name) = (self.read()?, self.after::<String>("of")?);
+        let api = kafka::SERVED.iter().map(|it| it.key).find(|it| format!("{it:?}") == name);
+        let api = api.ok_or_else(|| format!("unknown API {name}"))?;
+        let responses = self.skip("responses");
+        if !responses {
+            self.expect("requests")?;
+        }
+        let on = self.skip("on").then(|| self.read()).transpose()?;
+        Ok(DelayedConnections { count, api, responses, on })
+    }
+}

@@ -1,0 +1,96 @@
+//! Clients that run many requests in one step: transactional producers, polling consumers and group members.
+
+use kafka::ApiKey;
+
+use super::{History, Operation, Partition, Place};
+
+pub const REPLICA_SELECTOR: &str = "replica.selector.class";
+
+/// A producer that runs transactions one after the other. It draws the details of each from the history's seed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TransactionalProducer {
+    /// The transactional id, and the group id of the offsets.
+    pub id: String,
+    /// `transaction.version`: 2 for the protocol of KIP-890, less for the classic one.
+    pub version: i16,
+    pub to: Vec<Partition>,
+    pub count: u32,
+    /// The longest time between the last write and the end of a transaction.
+    pub hold_ms: u64,
+    pub timeout_ms: u64,
+    /// Each transaction consumes one record of this partition and commits its offset.
+    pub input: Option<Partition>,
+    /// Whether the last transaction is left open, as after a crash.
+    pub abandons: bool,
+}
+
+/// A consumer that long-polls one partition from its start.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Consumer {
+    pub from: Partition,
+    pub stay_ms: u64,
+    pub read_committed: bool,
+    /// `client.rack`. Each broker's rack is its id.
+    pub rack: Option<i32>,
+}
+
+/// A group member that is assigned partitions.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Member {
+    pub group: String,
+    pub topic: String,
+    pub kind: MemberKind,
+    pub stay_ms: u64,
+}
+
+/// All but the first use the consumer protocol of KIP-848.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum MemberKind {
+    Classic,
+    Uniform,
+    Range,
+    Regex,
+    Static,
+}
+
+impl MemberKind {
+    pub const NAMES: [(Self, &'static str); 5] = [
+        (Self::Classic, "classic"),
+        (Self::Uniform, "uniform"),
+        (Self::Range, "range"),
+        (Self::Regex, "regex"),
+        (Self::Static, "static"),
+    ];
+}
+
+impl Member {
+    /// Also the rebalance timeout. A history must configure it for the consumer protocol.
+    pub const SESSION_MS: u64 = 6_000;
+    pub const HEARTBEAT_MS: u64 = 300;
+}
+
+/// The next `count` connections that carry a certain message deliver nothing in that direction until the fault ends.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct DelayedConnections {
+    pub count: u32,
+    /// `Fetch` means replication.
+    pub api: ApiKey,
+    /// Whether the response is delayed instead of the request.
+    pub responses: bool,
+    /// The broker that serves the request. None: any.
+    pub on: Option<Place>,
+}
+
+impl History {
+    pub fn operations(&self) -> impl Iterator<Item = &Operation> {
+        self.clients.iter().flat_map(|it| &it.steps).map(|it| &it.operation)
+    }
+
+    pub fn deletes(&self, name: &str) -> bool {
+        self.operations().any(|it| matches!(it, Operation::Delete { topic } if topic == name))
+    }
+
+    pub fn has_follower_reads(&self) -> bool {
+        self.settings.iter().any(|it| it.key == REPLICA_SELECTOR)
+    }
+}

@@ -1,0 +1,125 @@
+//! Derives what each replica would show to `read_committed` from its data batches and markers, without its indexes.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use records::{ControlRecord, RecordIter, batches};
+
+use super::transactions::Read;
+use super::{Evidence, now};
+use crate::client::{BATCH_BYTES_MAX, decode};
+use crate::cluster::{Cluster, id_of};
+use crate::history::Partition;
+
+#[derive(Default)]
+struct View {
+    offsets: Range<i64>,
+    /// Plain and committed records: numbers by offset.
+    visible: BTreeMap<i64, u64>,
+    /// Records without a marker, by producer id.
+    open: BTreeMap<i64, BTreeMap<i64, u64>>,
+    /// From the first record of each completed transaction to its marker.
+    completed: Vec<Range<i64>>,
+}
+
+/// Adds the view of every replica to the reads, and checks the last stable offsets that fetches have reported.
+pub(super) fn add_replica_views(cluster: &Cluster, evidence: &mut Evidence) {
+    let image = cluster.metadata.image();
+    for log in evidence.transactions.logs() {
+        let Some(state) = image.topic_names.get(&log.0).and_then(|it| image.partition(it, log.1))
+        else {
+            continue;
+        };
+        let partition = Partition { topic: state.id.topic.to_string(), index: log.1 };
+        for node in cluster.layout.broker_nodes().filter(|it| state.isr.contains(&id_of(*it))) {
+            let Some(view) = View::read(&cluster.replica(node, &partition)) else { continue };
+            let reads = evidence.transactions.reads.iter().filter(|it| it.log == log);
+            let log_start = reads.clone().map(|it| it.log_start).fold(view.offsets.start, i64::max);
+            if let Some(what) = reads.into_iter().find_map(|it| view.check_stable_offset(it)) {
+                evidence.object("unstable", "transaction", format!("{partition}: {what}"));
+            }
+            let broker = id_of(node);
+            if let Some((offset, _)) =
+                view.open.values().find_map(|it| it.range(log_start..).next())
+            {
+                let what =
+                    format!("broker {broker} has no marker for offset {offset} of {partition}");
+                evidence.object("hanging", "transaction", what);
+            }
+            let (mut visible, end) = (view.visible, view.offsets.end.max(log_start));
+            let (records, offsets, unstable) =
+                (visible.split_off(&log_start), log_start..end, Some(0..0));
+            evidence.transactions.reads.push(Read {
+                log,
+                broker,
+                at: now(),
+                offsets,
+                records,
+                unstable,
+                log_start,
+            });
+        }
+    }
+}
+
+impl View {
+    /// None: the replica has a corrupt block that its broker has not read yet.
+    fn read(directory: &Path) -> Option<Self> {
+        let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
+        let mut segments: Vec<PathBuf> =
+            files.filter(|it| it.extension().is_some_and(|it| it == "log")).collect();
+        segments.sort();
+        let start = segments.first()?.file_stem()?.to_str()?.parse().ok()?;
+        let mut view = Self { offsets: start..start, ..Self::default() };
+        for segment in segments {
+            let bytes = Bytes::from(std::fs::read(segment).ok()?);
+            for batch in batches(&bytes) {
+                let (range, header) = batch.ok()?;
+                let batch = bytes.slice(range);
+                header.check_crc(&batch).ok()?;
+                view.offsets.end = header.next_offset();
+                for record in RecordIter::new(&batch, BATCH_BYTES_MAX).ok()? {
+                    let record = record.ok()?;
+                    if header.is_control() {
+                        view.complete(
+                            header.producer_id,
+                            record.offset,
+                            ControlRecord::parse(&record).ok()?,
+                        );
+                        continue;
+                    }
+                    let records = match header.is_transactional() {
+                        true => view.open.entry(header.producer_id).or_default(),
+                        false => &mut view.visible,
+                    };
+                    records.insert(record.offset, decode(&record)?.number);
+                }
+            }
+        }
+        Some(view)
+    }
+
+    fn complete(&mut self, producer_id: i64, offset: i64, marker: ControlRecord) {
+        let records = self.open.remove(&producer_id).unwrap_or_default();
+        self.completed.extend(records.keys().next().map(|first| *first..offset));
+        if matches!(marker, ControlRecord::Commit { .. }) {
+            self.visible.extend(records);
+        }
+    }
+
+    /// A transaction holds the last stable offset until its marker is below the high watermark.
+    fn check_stable_offset(&self, read: &Read) -> Option<String> {
+        let Range { start: stable, end: high_watermark } = read.unstable.clone()?;
+        let is_passed = |it: &&Range<i64>| {
+            (read.log_start..stable).contains(&it.start) && it.end >= high_watermark
+        };
+        let Range { start, end } = self.completed.iter().find(is_passed)?;
+        Some(format!(
+            "broker {} reported last stable offset {stable} and high watermark {high_watermark}, but the transaction \
+             at offset {start} has its marker at {end}",
+            read.broker
+        ))
+    }
+}

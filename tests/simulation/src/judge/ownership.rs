@@ -1,0 +1,48 @@
+//! Which group member owns which partition. No partition may have two owners in one group.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::transactions::LogId;
+use super::{Evidence, now};
+use crate::kernel::Time;
+
+#[derive(Default)]
+pub struct Ownership {
+    /// By client: its partitions, and the earliest time at which the coordinator may evict it.
+    members: BTreeMap<u32, (BTreeSet<LogId>, Time)>,
+    /// When a member last started or stopped.
+    pub changed: Time,
+}
+
+impl Ownership {
+    pub fn owner(&self, partition: LogId) -> Option<u32> {
+        let mut members = self.members.iter();
+        members
+            .find(|(_, (owned, until))| owned.contains(&partition) && now() < *until)
+            .map(|(client, _)| *client)
+    }
+}
+
+impl Evidence {
+    pub fn group(&mut self, group: &str) -> &mut Ownership {
+        self.groups.entry(group.to_owned()).or_default()
+    }
+
+    /// From now on `client` owns exactly `partitions`, at most until `until`.
+    pub fn owns(&mut self, group: &str, client: u32, partitions: BTreeSet<LogId>, until: Time) {
+        // The coordinator may have loaded an outdated or newly created offsets topic.
+        if self.is_repairing_loss() {
+            return self.group(group).members.clear();
+        }
+        let ownership = self.group(group);
+        ownership.members.remove(&client);
+        let conflict = partitions.iter().find_map(|it| Some((it.1, ownership.owner(*it)?)));
+        ownership.members.insert(client, (partitions, until));
+        if let Some((partition, owner)) = conflict {
+            let what = format!(
+                "group {group} assigned partition {partition} to client {client} while client {owner} owns it"
+            );
+            self.object("owners", format!("group {group}"), what);
+        }
+    }
+}

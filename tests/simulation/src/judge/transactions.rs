@@ -1,0 +1,225 @@
+//! What transactional producers did and polling consumers received, and the checks on it.
+//!
+//! The rules that need no knowledge of retention or compaction are those of `lab::history`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use lab::history::{Action, FinalRead, Operation, Outcome, Poll, Send, Span, Step};
+use metadata::Uuid;
+
+use super::committed_view::add_replica_views;
+use super::{Evidence, Policy};
+use crate::cluster::Cluster;
+use crate::history::History;
+use crate::kernel::Time;
+
+/// Topic id and partition.
+pub type LogId = (Uuid, i32);
+
+/// The findings of `lab::history` that apply to a history without its plain sends and compacted records.
+const LAB_FINDINGS: [&str; 6] = [
+    "aborted_read",
+    "precommitted_read",
+    "fenced_commit",
+    "reprocessed",
+    "unprocessed",
+    "stable_offset_regression",
+];
+
+#[derive(Default)]
+pub struct Transactions {
+    /// The transactional id and the initialization of each producer instance.
+    pub instances: Vec<(String, Range<Time>)>,
+    pub all: Vec<Transaction>,
+    pub reads: Vec<Read>,
+    /// The results of ListOffsets with `read_committed`.
+    pub stable_offsets: Vec<(LogId, i64, Range<Time>)>,
+    /// The transactional id that each producer id belongs to.
+    pub producer_ids: BTreeMap<i64, String>,
+    /// The first topic id of each internal topic that a transaction depended on.
+    pub state_topics: BTreeMap<&'static str, Uuid>,
+    /// One of `state_topics` was created anew after the metadata was lost, so a coordinator started without its state.
+    pub state_lost: bool,
+}
+
+#[derive(Default)]
+pub struct Transaction {
+    /// An index into [`Transactions::instances`].
+    pub instance: usize,
+    pub writes: Vec<Write>,
+    /// The log, offset and number of the record that it consumed.
+    pub input: Option<(LogId, i64, u64)>,
+    pub commit_requested: Option<Time>,
+    /// The commit was acknowledged, or a client has seen one of its effects.
+    pub committed: bool,
+    /// A delayed EndTxn of the same producer epoch may end it. Only the classic protocol allows that.
+    pub may_tear: bool,
+}
+
+#[derive(Clone, Copy)]
+pub struct Write {
+    pub log: LogId,
+    pub number: u64,
+    pub key: u64,
+    pub tombstone: bool,
+    pub offset: Option<i64>,
+}
+
+/// The visible records of a range of offsets, in a fetch response or on a disk.
+pub struct Read {
+    pub log: LogId,
+    pub broker: i32,
+    pub at: Time,
+    pub offsets: Range<i64>,
+    /// Record numbers by offset.
+    pub records: BTreeMap<i64, u64>,
+    /// From the last stable offset to the high watermark. None: `read_uncommitted`.
+    pub unstable: Option<Range<i64>>,
+    pub log_start: i64,
+}
+
+/// Runs after the final read.
+pub fn check_transactions(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
+    add_replica_views(cluster, evidence);
+    let mut transactions = std::mem::take(&mut evidence.transactions);
+    let seen: BTreeSet<u64> =
+        transactions.committed_reads().flat_map(|it| it.records.values().copied()).collect();
+    for transaction in transactions.all.iter_mut().filter(|it| it.commit_requested.is_some()) {
+        transaction.committed |= transaction.writes.iter().any(|it| seen.contains(&it.number));
+    }
+    let verdict = lab::history::check(&transactions.lab_history(evidence), FinalRead::Partial);
+    let applies = |kind: &str| LAB_FINDINGS.contains(&kind);
+    for (kind, finding) in verdict.violations().filter(|(kind, _)| applies(kind)) {
+        evidence.object(kind, "transaction", finding.examples.first().cloned().unwrap_or_default());
+    }
+    for read in &transactions.reads {
+        transactions.check_complete(read, history, evidence);
+    }
+}
+
+impl Transactions {
+    /// The logs that any transaction wrote to.
+    pub fn logs(&self) -> BTreeSet<LogId> {
+        self.all.iter().flat_map(|it| &it.writes).map(|it| it.log).collect()
+    }
+
+    /// The highest offset that a transaction is known to have committed for `group`.
+    pub fn committed_offset(&self, group: &str) -> Option<i64> {
+        let committed = self
+            .all
+            .iter()
+            .filter(|it| it.committed && !it.may_tear && self.instances[it.instance].0 == group);
+        committed.filter_map(|it| it.input).map(|(_, offset, _)| offset + 1).max()
+    }
+
+    fn committed_reads(&self) -> impl Iterator<Item = &Read> {
+        self.reads.iter().filter(|it| it.unstable.is_some())
+    }
+
+    fn writes_to(&self, log: LogId) -> impl Iterator<Item = (&Transaction, &Write)> {
+        let writes = self.all.iter().flat_map(|it| it.writes.iter().map(move |write| (it, write)));
+        writes.filter(move |(_, write)| write.log == log)
+    }
+
+    /// A read contains every plain or committed record in its range that compaction may not have removed.
+    fn check_complete(&self, read: &Read, history: &History, evidence: &mut Evidence) {
+        let log = &evidence.logs[&read.log];
+        let compacts = Policy::of(history, evidence, &log.partition.topic).compacts;
+        let is_required =
+            |number: u64| match self.writes_to(read.log).find(|(_, it)| it.number == number) {
+                Some((transaction, write)) => {
+                    let is_atomic = !transaction.may_tear && !self.state_lost;
+                    transaction.committed && is_atomic && !(compacts && self.is_removable(write))
+                }
+                None => !compacts,
+            };
+        let mut known = log.committed.range(read.offsets.clone());
+        let missing = known.find(|(offset, number)| match read.records.get(offset) {
+            Some(found) => found != *number,
+            None => is_required(**number),
+        });
+        if let Some((offset, number)) = missing {
+            let what = format!(
+                "offsets {:?} of {} on broker {} lack the committed record {number} at offset {offset}",
+                read.offsets, log.partition, read.broker
+            );
+            evidence.object("partial", "transaction", what);
+        }
+    }
+
+    /// Whether it is a tombstone, or a later record with its key may have been committed.
+    fn is_removable(&self, write: &Write) -> bool {
+        write.tombstone
+            || self.writes_to(write.log).any(|(transaction, later)| {
+                let is_later = later.offset.is_none() || later.offset > write.offset;
+                later.key == write.key
+                    && is_later
+                    && (transaction.commit_requested.is_some() || transaction.may_tear)
+            })
+    }
+
+    fn lab_history(&self, evidence: &Evidence) -> lab::history::History {
+        let mut history = lab::history::History::new();
+        let keys: BTreeMap<LogId, u32> = evidence
+            .logs
+            .iter()
+            .map(|(id, log)| (*id, history.key(&format!("{} ({})", log.partition, id.0))))
+            .collect();
+        let span = |it: &Range<Time>| Span { from_us: micros(it.start), to_us: micros(it.end) };
+        let mut push = |process: usize, outcome, action| {
+            history.push(Operation { process: process as u32, outcome, action })
+        };
+        for (instance, (id, times)) in
+            self.instances.iter().enumerate().filter(|_| !self.state_lost)
+        {
+            push(instance, Outcome::Ok, Action::Init(id.as_str().into(), span(times)));
+        }
+        let torn: BTreeSet<&String> = self
+            .all
+            .iter()
+            .filter(|it| it.may_tear)
+            .map(|it| &self.instances[it.instance].0)
+            .collect();
+        for transaction in self.all.iter().filter(|it| !it.may_tear) {
+            let send = |it: &Write| {
+                Step::Send(Send { key: keys[&it.log], offset: it.offset, value: it.number })
+            };
+            let mut steps: Vec<Step> = transaction.writes.iter().map(send).collect();
+            let group = &self.instances[transaction.instance].0;
+            if let Some((log, offset, number)) =
+                transaction.input.filter(|_| !self.state_lost && !torn.contains(group))
+            {
+                let poll = Poll {
+                    key: keys[&log],
+                    rebalanced: false,
+                    records: vec![(offset, number)],
+                    received_us: None,
+                };
+                steps.extend([Step::Poll(vec![poll]), Step::Offsets(group.clone())]);
+            }
+            steps.extend(transaction.commit_requested.map(|at| Step::Commit(micros(at))));
+            let outcome = if transaction.committed { Outcome::Ok } else { Outcome::Fail };
+            push(transaction.instance, outcome, Action::Transaction(steps));
+        }
+        let consumer = self.instances.len();
+        for read in self.committed_reads() {
+            let records = read.records.iter().map(|(offset, number)| (*offset, *number)).collect();
+            let poll = Poll {
+                key: keys[&read.log],
+                rebalanced: true,
+                records,
+                received_us: Some(micros(read.at)),
+            };
+            push(consumer, Outcome::Ok, Action::Poll(vec![poll]));
+        }
+        for (log, offset, times) in &self.stable_offsets {
+            push(consumer, Outcome::Ok, Action::StableOffset(keys[log], *offset, span(times)));
+        }
+        history
+    }
+}
+
+fn micros(time: Time) -> u64 {
+    time / 1_000
+}

@@ -1,0 +1,42 @@
+//! Delays single connections, which it selects by the Kafka request that they carry.
+
+use super::{NodeId, Time};
+
+/// Holds back the next `count` matching connections until `until`.
+pub struct ConnectionDelay {
+    pub count: u32,
+    pub api_key: i16,
+    pub responses: bool,
+    /// None: any.
+    pub server: Option<NodeId>,
+    pub ports: &'static [u16],
+    pub until: Time,
+}
+
+/// The last request on a connection.
+pub(super) struct Request {
+    pub api_key: i16,
+    pub server: NodeId,
+    pub port: u16,
+}
+
+impl ConnectionDelay {
+    /// Returns when `request` or its response may arrive, if this delay applies to it. `earliest` is that time so far.
+    pub(super) fn hold(&mut self, request: &Request, earliest: Time) -> Option<Time> {
+        let matches = self.api_key == request.api_key
+            && self.server.is_none_or(|it| it == request.server)
+            && self.ports.contains(&request.port);
+        (matches && self.count > 0 && earliest < self.until).then(|| {
+            self.count -= 1;
+            self.until
+        })
+    }
+}
+
+/// The API key, if `bytes` look like the start of a request: a size below 16 MiB, a key and a version.
+pub(super) fn api_key(bytes: &[u8]) -> Option<i16> {
+    match bytes {
+        [0, _, _, _, 0, key, 0, _, ..] => Some(i16::from(*key)),
+        _ => None,
+    }
+}
