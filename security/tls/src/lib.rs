@@ -1,1 +1,33 @@
-//! Key stores, trust stores and TLS connections.
+//! Key stores, trust stores and TLS connections, configured with Kafka's `ssl.*` properties.
+//!
+//! ```text
+//!  ssl.* properties --> stores (PEM, PKCS#12, JKS) --> context --> Acceptor, Connector --> Stream
+//! ```
+//!
+//! rustls does the protocol. `verify` adapts its certificate checks to what Java accepts, and
+//! `certificate` formats names as Java does. Revocation lists and session resumption are not supported.
+
+mod certificate;
+mod context;
+mod endpoint;
+mod error;
+mod handshakes;
+pub mod http;
+mod stores;
+mod stream;
+mod verify;
+
+pub use certificate::Certificate;
+pub use context::Pem;
+pub use endpoint::{Acceptor, Connector, Stores};
+pub use error::Error;
+pub use handshakes::{Handshake, Handshakes};
+pub use stream::Stream;
+
+/// Settings by their Kafka names, without a listener prefix.
+pub type Properties = std::collections::BTreeMap<String, String>;
+
+/// The value of a property. An empty value counts as absent.
+fn property<'a>(properties: &'a Properties, key: &str) -> Option<&'a str> {
+    properties.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
+}

@@ -1,0 +1,208 @@
+//! Parses `sasl.jaas.config` and JAAS files.
+//!
+//! ```text
+//! file  = { NAME "{" { entry } "}" ";" }
+//! entry = CLASS FLAG { KEY "=" VALUE } ";"
+//! ```
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use crate::{ConfigError, Mechanism, Properties, property};
+
+pub(crate) const KEY: &str = "sasl.jaas.config";
+
+const PLAIN: &str = "org.apache.kafka.common.security.plain.PlainLoginModule";
+const SCRAM: &str = "org.apache.kafka.common.security.scram.ScramLoginModule";
+const OAUTH: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule";
+const DIGEST: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
+
+/// One login module and its options.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Entry {
+    pub class: String,
+    pub options: Properties,
+}
+
+/// The sections of a file, by name.
+pub type File = BTreeMap<String, Vec<Entry>>;
+
+/// A syntax error. It quotes no input, which may be a password.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("expected {expected} at line {line}, column {column}")]
+pub struct SyntaxError {
+    expected: &'static str,
+    line: usize,
+    column: usize,
+}
+
+impl Entry {
+    /// The `username` and `password` options.
+    pub fn credentials(&self) -> Option<(&str, &str)> {
+        property(&self.options, "username").zip(property(&self.options, "password"))
+    }
+
+    /// Rejects a login module whose behavior Janus does not implement.
+    pub fn check_class(&self) -> Result<(), ConfigError> {
+        if [PLAIN, SCRAM, OAUTH, DIGEST].contains(&self.class.as_str()) {
+            return Ok(());
+        }
+        let reason = format!("login module {} is not supported", self.class.escape_debug());
+        Err(ConfigError::new(KEY, reason, "use Kafka's PLAIN, SCRAM or OAUTHBEARER login module"))
+    }
+}
+
+impl fmt::Debug for Entry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Entry").field("class", &self.class).finish_non_exhaustive()
+    }
+}
+
+/// The options for a mechanism: those of `sasl.jaas.config`, or else of its login modules in `section`.
+pub fn options(
+    mechanism: Mechanism,
+    properties: &Properties,
+    section: &[Entry],
+) -> Result<Properties, ConfigError> {
+    if let Some(text) = property(properties, KEY) {
+        let entry = parse_entry(text).map_err(|error| {
+            ConfigError::new(KEY, error, "write CLASS required KEY=\"VALUE\" ...;")
+        })?;
+        return entry.check_class().map(|()| entry.options);
+    }
+    section.iter().try_for_each(Entry::check_class)?;
+    let class = match mechanism {
+        Mechanism::Plain => PLAIN,
+        Mechanism::ScramSha256 | Mechanism::ScramSha512 => SCRAM,
+        Mechanism::OAuthBearer => OAUTH,
+    };
+    // Reversed, so that the first entry wins.
+    let entries = section.iter().rev().filter(|entry| entry.class == class);
+    Ok(entries.flat_map(|entry| entry.options.clone()).collect())
+}
+
+/// Parses exactly one entry.
+pub fn parse_entry(text: &str) -> Result<Entry, SyntaxError> {
+    let mut parser = Parser { text, rest: text };
+    let entry = parser.entry()?;
+    if parser.at_end() { Ok(entry) } else { Err(parser.error("only one login module")) }
+}
+
+pub fn parse_file(text: &str) -> Result<File, SyntaxError> {
+    let mut parser = Parser { text, rest: text.trim_start_matches('\u{feff}') };
+    let mut file = File::new();
+    while !parser.at_end() {
+        let name = parser.value("a section name")?;
+        if file.contains_key(&name) {
+            return Err(parser.error("a section name that is not used yet"));
+        }
+        parser.expect('{', "'{'")?;
+        let entries = file.entry(name).or_default();
+        while !parser.accept('}') {
+            entries.push(parser.entry()?);
+        }
+        parser.expect(';', "';'")?;
+    }
+    Ok(file)
+}
+
+struct Parser<'a> {
+    text: &'a str,
+    rest: &'a str,
+}
+
+impl Parser<'_> {
+    fn entry(&mut self) -> Result<Entry, SyntaxError> {
+        let class = self.value("a login module")?;
+        let flags = "required, requisite, sufficient or optional";
+        let flag = self.value(flags)?.to_lowercase();
+        if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
+            return Err(self.error(flags));
+        }
+        let mut options = Properties::new();
+        while !self.accept(';') {
+            let key = self.value("an option or ';'")?;
+            self.expect('=', "'='")?;
+            options.insert(key, self.value("a value")?);
+        }
+        Ok(Entry { class, options })
+    }
+
+    fn value(&mut self, expected: &'static str) -> Result<String, SyntaxError> {
+        if let Some(quote) = ['"', '\''].into_iter().find(|quote| self.accept(*quote)) {
+            return self.quoted(quote).ok_or_else(|| self.error("a closing quote"));
+        }
+        let end = self
+            .rest
+            .find(|it: char| it.is_whitespace() || it.is_control() || "=;{}\"'/".contains(it));
+        let (word, rest) = self.rest.split_at(end.unwrap_or(self.rest.len()));
+        self.rest = rest;
+        if word.is_empty() { Err(self.error(expected)) } else { Ok(word.into()) }
+    }
+
+    fn quoted(&mut self, quote: char) -> Option<String> {
+        let mut value = String::new();
+        loop {
+            match self.next_if(|it| it != '\n' && it != '\r')? {
+                '\\' => value.push(self.escape()?),
+                end if end == quote => return Some(value),
+                other => value.push(other),
+            }
+        }
+    }
+
+    /// The escapes of Java's `StreamTokenizer`.
+    fn escape(&mut self) -> Option<char> {
+        Some(match self.next_if(|_| true)? {
+            'a' => '\x07',
+            'b' => '\x08',
+            'f' => '\x0c',
+            'n' => '\n',
+            'r' => '\r',
+            't' => '\t',
+            'v' => '\x0b',
+            first @ '0'..='7' => {
+                let more = std::iter::from_fn(|| self.next_if(|it| it.is_digit(8))?.to_digit(8));
+                let more = more.take(if first <= '3' { 2 } else { 1 });
+                char::from_u32(more.fold(first.to_digit(8)?, |code, digit| code * 8 + digit))?
+            }
+            other => other,
+        })
+    }
+
+    fn expect(&mut self, symbol: char, expected: &'static str) -> Result<(), SyntaxError> {
+        if self.accept(symbol) { Ok(()) } else { Err(self.error(expected)) }
+    }
+
+    fn accept(&mut self, symbol: char) -> bool {
+        !self.at_end() && self.next_if(|it| it == symbol).is_some()
+    }
+
+    fn next_if(&mut self, wanted: impl Fn(char) -> bool) -> Option<char> {
+        let next = self.rest.chars().next().filter(|it| wanted(*it))?;
+        self.rest = &self.rest[next.len_utf8()..];
+        Some(next)
+    }
+
+    /// Skips white space and comments first.
+    fn at_end(&mut self) -> bool {
+        loop {
+            self.rest = self.rest.trim_start();
+            if let Some(comment) = self.rest.strip_prefix("//") {
+                self.rest = comment.split_once(['\n', '\r']).map_or("", |(_, rest)| rest);
+            } else if let Some((_, rest)) =
+                self.rest.strip_prefix("/*").and_then(|it| it.split_once("*/"))
+            {
+                self.rest = rest;
+            } else {
+                return self.rest.is_empty();
+            }
+        }
+    }
+
+    fn error(&self, expected: &'static str) -> SyntaxError {
+        let read = &self.text[..self.text.len() - self.rest.len()];
+        let column = 1 + read.chars().rev().take_while(|it| *it != '\n').count();
+        SyntaxError { expected, line: 1 + read.matches('\n').count(), column }
+    }
+}

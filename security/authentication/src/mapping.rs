@@ -1,0 +1,121 @@
+//! `ssl.principal.mapping.rules`: from a certificate's distinguished name to a user name.
+
+use fancy_regex::{Regex, RegexBuilder};
+
+use crate::ConfigError;
+
+const BACKTRACK_STEPS_MAX: usize = 100_000;
+
+/// Rules in order. The first one that matches the whole name applies.
+#[derive(Clone, Debug)]
+pub struct MappingRules(Vec<Rule>);
+
+#[derive(Clone, Debug)]
+enum Rule {
+    Default,
+    Replace { pattern: Box<Regex>, replacement: String, case: fn(&str) -> String },
+}
+
+impl MappingRules {
+    pub fn parse(text: &str) -> Result<Self, ConfigError> {
+        let (mut rules, mut rest) = (Vec::new(), text);
+        loop {
+            rest = rest.trim_start_matches(|it: char| it == ',' || it.is_whitespace());
+            if rest.is_empty() && !rules.is_empty() {
+                return Ok(Self(rules));
+            }
+            let number = rules.len() + 1;
+            let malformed = || invalid(format!("rule {number} is malformed"));
+            let parts = match rest.strip_prefix("RULE:") {
+                Some(body) => {
+                    rest = body;
+                    Some(until_slash(&mut rest).zip(until_slash(&mut rest)).ok_or_else(malformed)?)
+                }
+                None => None,
+            };
+            let (tail, next) = rest.split_once(',').unwrap_or((rest, ""));
+            rest = next;
+            rules.push(match (parts, tail.trim()) {
+                (None, "DEFAULT") => Rule::Default,
+                (Some(parts), "") => Rule::new(parts, str::to_owned)?,
+                (Some(parts), "L") => Rule::new(parts, str::to_lowercase)?,
+                (Some(parts), "U") => Rule::new(parts, str::to_uppercase)?,
+                _ => return Err(malformed()),
+            });
+        }
+    }
+
+    /// The user name, or `None` if the client must be rejected.
+    pub fn apply(&self, name: &str) -> Option<String> {
+        for rule in &self.0 {
+            let Rule::Replace { pattern, replacement, case } = rule else {
+                return Some(name.into());
+            };
+            // A match that exceeds the step limit must not fall through to a later rule.
+            let Some(captures) = pattern.captures(name).ok()? else { continue };
+            let (mut user, mut rest) = (String::new(), replacement.chars());
+            while let Some(character) = rest.next() {
+                let text = rest.as_str();
+                if character == '\\' {
+                    user.extend(rest.next());
+                } else if character != '$' {
+                    user.push(character);
+                } else if let Some((group, after)) =
+                    text.strip_prefix('{').and_then(|it| it.split_once('}'))
+                {
+                    user.extend(captures.name(group).map(|it| it.as_str()));
+                    rest = after.chars();
+                } else if let Some((group, after)) = group_number(text, pattern.captures_len()) {
+                    user.extend(captures.get(group).map(|it| it.as_str()));
+                    rest = after.chars();
+                } else {
+                    user.push('$');
+                }
+            }
+            return Some(case(&user));
+        }
+        None
+    }
+}
+
+impl Rule {
+    fn new(
+        (pattern, replacement): (&str, &str),
+        case: fn(&str) -> String,
+    ) -> Result<Self, ConfigError> {
+        let compiled = RegexBuilder::new(&format!(r"\A(?:{pattern})\z"))
+            .backtrack_limit(BACKTRACK_STEPS_MAX)
+            .build();
+        let compiled =
+            compiled.map_err(|error| invalid(format!("invalid pattern '{pattern}': {error}")))?;
+        Ok(Self::Replace { pattern: Box::new(compiled), replacement: replacement.into(), case })
+    }
+}
+
+/// As in Java, a reference takes as many digits as still name a group.
+fn group_number(text: &str, groups: usize) -> Option<(usize, &str)> {
+    let digits = text.bytes().take(4).take_while(u8::is_ascii_digit).count();
+    (1..=digits).rev().find_map(|length| {
+        let number = text[..length].parse().ok().filter(|number| *number < groups)?;
+        Some((number, &text[length..]))
+    })
+}
+
+fn until_slash<'a>(text: &mut &'a str) -> Option<&'a str> {
+    let mut escaped = false;
+    let (part, rest) = text.split_once(|it| {
+        let is_end = it == '/' && !escaped;
+        escaped = it == '\\' && !escaped;
+        is_end
+    })?;
+    *text = rest;
+    Some(part)
+}
+
+fn invalid(reason: String) -> ConfigError {
+    ConfigError::new(
+        "ssl.principal.mapping.rules",
+        reason,
+        "write RULE:PATTERN/REPLACEMENT/[L|U] or DEFAULT",
+    )
+}

@@ -1,0 +1,184 @@
+//! Validates the JSON Web Tokens of OAUTHBEARER (RFC 7628).
+
+use std::sync::{PoisonError, RwLock};
+
+use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
+use jsonwebtoken::jwk::Jwk;
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
+use serde_json::Value;
+
+use crate::{ConfigError, Error, Properties, property};
+
+pub const JWKS_URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const ALLOW_UNSIGNED: &str = "janus.sasl.oauthbearer.allow.unsigned";
+const TOKEN_BYTES_MAX: usize = 64 << 10;
+
+/// A document without a public signature key.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("it is not a JSON Web Key Set with a public signature key")]
+pub struct InvalidKeySet;
+
+/// What a listener requires of tokens.
+pub struct Validator {
+    /// `None`: tokens are unsigned.
+    keys: Option<RwLock<Vec<Key>>>,
+    audiences: Vec<String>,
+    issuer: Option<String>,
+    subject_claim: String,
+    scope_claim: String,
+    scopes: Vec<String>,
+    clock_skew_ms: i64,
+}
+
+struct Key {
+    id: Value,
+    algorithm: Value,
+    key: DecodingKey,
+}
+
+impl Validator {
+    pub(crate) fn new(properties: &Properties, jaas: &Properties) -> Result<Self, ConfigError> {
+        let is_signed = property(properties, JWKS_URL).is_some();
+        if !is_signed
+            && !property(properties, ALLOW_UNSIGNED)
+                .is_some_and(|it| it.eq_ignore_ascii_case("true"))
+        {
+            let suggestion = format!(
+                "set it, or set {ALLOW_UNSIGNED}=true to let any client choose its principal"
+            );
+            return Err(ConfigError::new(
+                JWKS_URL,
+                "OAUTHBEARER cannot verify tokens without it",
+                suggestion,
+            ));
+        }
+        let get = |name: &str| property(properties, &format!("sasl.oauthbearer.{name}"));
+        let unsecured = |name: &str| {
+            property(jaas, &format!("unsecuredValidator{name}")).filter(|_| !is_signed)
+        };
+        let list = |text: Option<&str>, separator: char| {
+            let items = text.unwrap_or_default().split(separator).map(str::trim);
+            items.filter(|it| !it.is_empty()).map(String::from).collect()
+        };
+        let skew: i32 = get("clock.skew.seconds").and_then(|it| it.parse().ok()).unwrap_or(30);
+        Ok(Self {
+            keys: is_signed.then(RwLock::default),
+            audiences: list(get("expected.audience"), ','),
+            issuer: get("expected.issuer").map(String::from),
+            subject_claim: unsecured("PrincipalClaimName")
+                .or(get("sub.claim.name"))
+                .unwrap_or("sub")
+                .into(),
+            scope_claim: unsecured("ScopeClaimName").unwrap_or("scope").into(),
+            scopes: list(unsecured("RequiredScope"), ' '),
+            clock_skew_ms: i64::from(skew) * 1000,
+        })
+    }
+
+    /// Replaces the keys. After an error the previous ones stay in use.
+    pub fn set_keys(&self, jwks: &[u8]) -> Result<(), InvalidKeySet> {
+        let jwks = jwks.strip_prefix("\u{feff}".as_bytes()).unwrap_or(jwks);
+        let document: Value = serde_json::from_slice(jwks).map_err(|_| InvalidKeySet)?;
+        let keys: Vec<Key> =
+            document["keys"].as_array().into_iter().flatten().filter_map(Key::new).collect();
+        let slot = self.keys.as_ref().filter(|_| !keys.is_empty()).ok_or(InvalidKeySet)?;
+        *slot.write().unwrap_or_else(PoisonError::into_inner) = keys;
+        Ok(())
+    }
+
+    /// Returns the subject and the expiry time.
+    pub(crate) fn validate(&self, token: &str, now_ms: i64) -> Result<(String, i64), Error> {
+        let claims = self.verify_signature(token)?;
+        let require =
+            |holds: bool, reason| if holds { Ok(()) } else { Err(Error::InvalidToken(reason)) };
+        let expires_ms =
+            time_ms(&claims["exp"]).ok_or(Error::InvalidToken("it has no exp claim"))?;
+        require(now_ms.saturating_sub(self.clock_skew_ms) < expires_ms, "it has expired")?;
+        let started = time_ms(&claims["nbf"])
+            .is_some_and(|start| start <= now_ms.saturating_add(self.clock_skew_ms));
+        require(started || claims["nbf"].is_null(), "it is not valid yet")?;
+        let from_issuer = self.issuer.as_ref().is_none_or(|issuer| claims["iss"] == *issuer);
+        require(from_issuer, "its issuer is not sasl.oauthbearer.expected.issuer")?;
+        // As in Kafka, a signed token that names an audience is rejected unless that one is expected.
+        let unrestricted =
+            self.audiences.is_empty() && (claims["aud"].is_null() || self.keys.is_none());
+        let for_us =
+            strings(&claims["aud"]).any(|audience| self.audiences.iter().any(|it| it == audience));
+        require(
+            unrestricted || for_us,
+            "its audience is not in sasl.oauthbearer.expected.audience",
+        )?;
+        let granted: Vec<&str> =
+            strings(&claims[&self.scope_claim]).flat_map(|it| it.split(' ')).collect();
+        require(
+            self.scopes.iter().all(|scope| granted.contains(&scope.as_str())),
+            "it lacks a required scope",
+        )?;
+        let subject = claims[&self.subject_claim].as_str().filter(|it| !it.trim().is_empty());
+        Ok((subject.ok_or(Error::InvalidToken("it has no subject"))?.into(), expires_ms))
+    }
+
+    fn verify_signature(&self, token: &str) -> Result<Value, Error> {
+        let header = section(token, 0)?;
+        if !header["crit"].is_null() {
+            return Err(Error::InvalidToken("it has critical header parameters"));
+        }
+        let keys = match (&self.keys, header["alg"] == "none") {
+            (None, true) => return section(token, 1),
+            (None, false) => {
+                return Err(Error::InvalidToken("it is signed, but no JWKS is configured"));
+            }
+            (Some(_), true) => return Err(Error::InvalidToken("it is not signed")),
+            (Some(keys), false) => keys.read().unwrap_or_else(PoisonError::into_inner),
+        };
+        let mut candidates =
+            keys.iter().filter(|key| header["kid"].is_null() || header["kid"] == key.id).peekable();
+        candidates.peek().ok_or(Error::UnknownKey)?;
+        candidates
+            .filter(|key| key.algorithm.is_null() || key.algorithm == header["alg"])
+            .find_map(|key| key.verify(token))
+            .ok_or(Error::InvalidToken("its signature is wrong"))
+    }
+}
+
+impl Key {
+    /// Skips symmetric keys: anyone who can read the key set could sign with them.
+    fn new(json: &Value) -> Option<Self> {
+        let jwk: Jwk = serde_json::from_value(json.clone()).ok()?;
+        let key = DecodingKey::from_jwk(&jwk).ok()?;
+        let is_usable = key.family() != AlgorithmFamily::Hmac && json["use"] != "enc";
+        is_usable.then(|| Self { id: json["kid"].clone(), algorithm: json["alg"].clone(), key })
+    }
+
+    /// Checks only the signature, because the library would check the claims against the system clock.
+    fn verify(&self, token: &str) -> Option<Value> {
+        let mut validation = Validation::new_for_family(self.key.family());
+        validation.required_spec_claims.clear();
+        validation.validate_exp = false;
+        validation.validate_aud = false;
+        jsonwebtoken::decode(token, &self.key, &validation).ok().map(|data| data.claims)
+    }
+}
+
+/// The header (0) or the claims (1) of a token, unverified.
+pub(crate) fn section(token: &str, index: usize) -> Result<Value, Error> {
+    let is_jwt = token.len() <= TOKEN_BYTES_MAX && token.split('.').count() == 3;
+    let text = token.split('.').nth(index).filter(|_| is_jwt);
+    let json = text.and_then(|text| BASE64_URL_SAFE_NO_PAD.decode(text.trim_end_matches('=')).ok());
+    json.and_then(|json| serde_json::from_slice(&json).ok())
+        .ok_or(Error::InvalidToken("it is not a JWT"))
+}
+
+pub(crate) fn time_ms(seconds: &Value) -> Option<i64> {
+    seconds.as_f64().map(|seconds| (seconds * 1000.0) as i64)
+}
+
+/// A claim that is a string or an array of strings.
+fn strings(claim: &Value) -> impl Iterator<Item = &str> {
+    claim.as_array().into_iter().flatten().chain([claim]).filter_map(Value::as_str)
+}
+
+/// The `ssl.*` options of a JAAS entry, which apply to HTTPS connections to the provider.
+pub fn provider_ssl(jaas: &Properties) -> Properties {
+    jaas.clone().into_iter().filter(|(key, _)| key.starts_with("ssl.")).collect()
+}

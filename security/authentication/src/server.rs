@@ -1,0 +1,140 @@
+//! The server end of a SASL exchange.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::digest::{Digest, SHA256, digest};
+use security::{ScramCredential, ScramMechanism};
+
+use crate::oauth::Validator;
+use crate::scram::{self, Challenge};
+use crate::{ConfigError, Error, Mechanism, Properties, jaas};
+
+/// The message that tells an OAUTHBEARER client that its token was rejected.
+pub const INVALID_TOKEN: &str = r#"{"status":"invalid_token"}"#;
+
+/// How a listener checks the credentials of one mechanism.
+#[derive(Clone)]
+pub enum Verifier {
+    /// Password digests by user, so that a comparison does not reveal a password's length.
+    Plain(Arc<BTreeMap<String, Digest>>),
+    Scram(ScramMechanism),
+    OAuthBearer(Arc<Validator>),
+}
+
+impl Verifier {
+    /// `options` are those of the JAAS entry.
+    pub fn new(
+        mechanism: Mechanism,
+        properties: &Properties,
+        options: &Properties,
+    ) -> Result<Self, ConfigError> {
+        Ok(match mechanism {
+            Mechanism::ScramSha256 => Self::Scram(ScramMechanism::Sha256),
+            Mechanism::ScramSha512 => Self::Scram(ScramMechanism::Sha512),
+            Mechanism::OAuthBearer => {
+                Self::OAuthBearer(Arc::new(Validator::new(properties, options)?))
+            }
+            Mechanism::Plain => {
+                let users = options.iter().filter_map(|(key, password)| {
+                    Some((
+                        key.strip_prefix("user_")?.to_owned(),
+                        digest(&SHA256, password.as_bytes()),
+                    ))
+                });
+                let users: BTreeMap<_, _> = users.collect();
+                if users.is_empty() {
+                    let suggestion =
+                        "configure a PlainLoginModule with user_NAME=\"PASSWORD\" options";
+                    return Err(ConfigError::new(jaas::KEY, "PLAIN has no users", suggestion));
+                }
+                Self::Plain(Arc::new(users))
+            }
+        })
+    }
+
+    pub fn start(&self) -> Exchange {
+        Exchange(State::Started(self.clone()))
+    }
+}
+
+/// A login in progress. It accepts no message after it has succeeded or failed.
+pub struct Exchange(State);
+
+enum State {
+    Started(Verifier),
+    Challenged(Box<Challenge>),
+    Ended,
+}
+
+/// The result of a valid message.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Send this and wait for the next message.
+    Challenge(Vec<u8>),
+    Authenticated {
+        user: String,
+        response: Vec<u8>,
+        expires_ms: Option<i64>,
+    },
+}
+
+impl Exchange {
+    pub fn step(
+        &mut self,
+        message: &[u8],
+        now_ms: i64,
+        lookup: impl FnOnce(&str, ScramMechanism) -> Option<ScramCredential>,
+    ) -> Result<Step, Error> {
+        let state = std::mem::replace(&mut self.0, State::Ended);
+        let message = str::from_utf8(message).map_err(|_| Error::Malformed)?;
+        match state {
+            State::Started(Verifier::Plain(users)) => plain(&users, message),
+            State::Started(Verifier::OAuthBearer(validator)) => bearer(&validator, message, now_ms),
+            State::Started(Verifier::Scram(mechanism)) => {
+                let (challenge, response) =
+                    Challenge::new(mechanism, message, &scram::random_nonce(), |user| {
+                        lookup(user, mechanism)
+                    })?;
+                self.0 = State::Challenged(Box::new(challenge));
+                Ok(Step::Challenge(response.into()))
+            }
+            State::Challenged(challenge) => {
+                let response = challenge.verify(message)?.into();
+                Ok(Step::Authenticated { user: challenge.user, response, expires_ms: None })
+            }
+            State::Ended => Err(Error::Malformed),
+        }
+    }
+}
+
+fn plain(users: &BTreeMap<String, Digest>, message: &str) -> Result<Step, Error> {
+    let [authorization_id, user, password] = message.splitn(4, '\0').collect::<Vec<_>>()[..] else {
+        return Err(Error::Malformed);
+    };
+    let offered = digest(&SHA256, password.as_bytes());
+    let matches = users
+        .get(user)
+        .is_some_and(|known| verify_slices_are_equal(known.as_ref(), offered.as_ref()).is_ok());
+    if !matches || user.is_empty() || password.is_empty() {
+        return Err(Error::InvalidCredentials);
+    }
+    if !authorization_id.is_empty() && authorization_id != user {
+        return Err(Error::AuthorizationId);
+    }
+    Ok(Step::Authenticated { user: user.into(), response: Vec::new(), expires_ms: None })
+}
+
+fn bearer(validator: &Validator, message: &str, now_ms: i64) -> Result<Step, Error> {
+    let (authorization_id, pairs) = scram::split_header(message)?;
+    let value = pairs.split('\x01').find_map(|pair| pair.strip_prefix("auth=")?.split_once(' '));
+    let (_, token) = value
+        .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+        .ok_or(Error::Malformed)?;
+    let (user, expires_ms) = validator.validate(token.trim(), now_ms)?;
+    if authorization_id.is_some_and(|id| id != user) {
+        return Err(Error::AuthorizationId);
+    }
+    Ok(Step::Authenticated { user, response: Vec::new(), expires_ms: Some(expires_ms) })
+}

@@ -1,0 +1,111 @@
+//! The fields of an X.509 certificate that Janus needs, with names formatted as Java does.
+
+use x509_parser::asn1_rs::{Any, Tag, ToDer};
+use x509_parser::extensions::GeneralName;
+use x509_parser::x509::{AttributeTypeAndValue, X509Name, X509Version};
+
+/// The attribute types that have a keyword in RFC 2253.
+const KEYWORDS: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
+/// A parsed certificate.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Certificate {
+    /// The distinguished name, equal to the result of Java's `X500Principal.getName()`.
+    pub subject: String,
+    /// The validity period, in seconds since the Unix epoch.
+    pub not_before: i64,
+    pub not_after: i64,
+    pub(crate) is_v1: bool,
+    pub(crate) is_ca: bool,
+    /// The common name, if there is no DNS subject alternative name.
+    pub(crate) fallback_host: Option<String>,
+    pub(crate) public_key: Vec<u8>,
+}
+
+impl Certificate {
+    pub(crate) fn parse(der: &[u8]) -> Option<Self> {
+        let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
+        let has_dns_name = parsed.subject_alternative_name().ok()?.is_some_and(|names| {
+            names.value.general_names.iter().any(|name| matches!(name, GeneralName::DNSName(_)))
+        });
+        let common_name = parsed.subject().iter_common_name().last();
+        Some(Self {
+            subject: distinguished_name(parsed.subject())?,
+            not_before: parsed.validity().not_before.timestamp(),
+            not_after: parsed.validity().not_after.timestamp(),
+            is_v1: parsed.version() == X509Version::V1,
+            is_ca: parsed.is_ca(),
+            fallback_host: common_name
+                .filter(|_| !has_dns_name)
+                .and_then(|name| text(name.attr_value())),
+            public_key: parsed.public_key().raw.to_vec(),
+        })
+    }
+
+    pub(crate) fn is_valid_at(&self, seconds: u64) -> bool {
+        (self.not_before..=self.not_after).contains(&seconds.cast_signed())
+    }
+}
+
+fn distinguished_name(name: &X509Name<'_>) -> Option<String> {
+    let mut parts = Vec::new();
+    for part in name.iter() {
+        parts.push(part.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+    }
+    parts.reverse();
+    Some(parts.join(","))
+}
+
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let oid = attribute.attr_type().to_id_string();
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
+    if let Some((keyword, value)) = keyword.zip(text(attribute.attr_value())) {
+        return Some(format!("{keyword}={}", escape(&value)));
+    }
+    let der = attribute.attr_value().to_der_vec().ok()?;
+    let hex: String = der.iter().map(|byte| format!("{byte:02x}")).collect();
+    Some(format!("{}=#{hex}", keyword.unwrap_or(&oid)))
+}
+
+fn text(value: &Any<'_>) -> Option<String> {
+    match value.tag() {
+        Tag::Utf8String | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
+            String::from_utf8(value.data.to_vec()).ok()
+        }
+        Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let (units, []) = value.data.as_chunks::<2>() else { return None };
+            char::decode_utf16(units.iter().copied().map(u16::from_be_bytes))
+                .map(Result::ok)
+                .collect()
+        }
+        _ => None,
+    }
+}
+
+fn escape(value: &str) -> String {
+    let blank = [' ', '\r'];
+    let inner =
+        value.len() - value.trim_start_matches(blank).len()..value.trim_end_matches(blank).len();
+    let mut escaped = String::new();
+    for (index, character) in value.char_indices() {
+        match character {
+            '\0' => escaped.push_str("\\00"),
+            _ if ",=+<>#;\"\\".contains(character) || !inner.contains(&index) => {
+                escaped.extend(['\\', character])
+            }
+            _ => escaped.push(character),
+        }
+    }
+    escaped
+}

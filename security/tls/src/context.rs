@@ -1,0 +1,239 @@
+//! Builds rustls configurations from `ssl.*` properties.
+
+use std::sync::{Arc, OnceLock};
+
+use rustls::client::Resumption;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::UnixTime;
+use rustls::server::NoServerSessionStorage;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::version::{TLS12, TLS13};
+use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
+
+use crate::stores::{Certificates, Identity, Source, pem};
+use crate::verify::Verifier;
+use crate::{Certificate, Error, Properties, property};
+
+/// The content of the stores as PEM, for libraries that have their own TLS.
+#[derive(Clone)]
+pub struct Pem {
+    /// `None`: the system's certificate authorities are trusted.
+    pub trusted: Option<String>,
+    /// The certificate chain and the unencrypted private key.
+    pub identity: Option<(String, String)>,
+    pub verify_hostname: bool,
+}
+
+/// Everything that a [`Context`] is built from.
+#[derive(PartialEq, Eq)]
+pub(crate) struct Inputs {
+    pub(crate) properties: Properties,
+    key_store: Option<Source>,
+    trust_store: Option<Source>,
+}
+
+impl Inputs {
+    pub(crate) fn read(properties: &Properties) -> Result<Self, Error> {
+        Ok(Self {
+            properties: properties.clone(),
+            key_store: Source::key_store(properties)?,
+            trust_store: Source::trust_store(properties)?,
+        })
+    }
+}
+
+/// Which end of a connection a [`Context`] is for.
+#[derive(Clone, Copy)]
+pub(crate) enum Side {
+    Client,
+    Server,
+}
+
+pub(crate) enum Config {
+    Client(Arc<ClientConfig>),
+    Server(Arc<ServerConfig>),
+}
+
+/// One immutable version of a TLS configuration.
+pub(crate) struct Context {
+    pub(crate) inputs: Inputs,
+    pub(crate) config: Config,
+    pub(crate) pem: Pem,
+    pub(crate) chain: Vec<Certificate>,
+    pub(crate) trusted: Vec<Certificate>,
+}
+
+impl Context {
+    pub(crate) fn new(side: Side, inputs: Inputs) -> Result<Self, Error> {
+        let properties = &inputs.properties;
+        let provider = provider(properties);
+        let verify_hostname = properties
+            .get("ssl.endpoint.identification.algorithm")
+            .is_none_or(|name| !name.trim().is_empty());
+        let mut pem = Pem { trusted: None, identity: None, verify_hostname };
+        let (mut chain, mut trusted, mut key, mut verifier) = (Vec::new(), Vec::new(), None, None);
+        if let Some(source) = &inputs.key_store {
+            let identity = source.identity(properties)?;
+            chain = parse(source, &identity.chain)?;
+            pem.identity =
+                Some((pem::encode_certificates(&identity.chain), pem::encode_key(&identity.key)));
+            key = Some(certified_key(source, identity, &chain[0], &provider)?);
+        }
+        if let Some(source) = &inputs.trust_store {
+            let certificates = source.certificates(properties)?;
+            trusted = parse(source, &certificates)?;
+            pem.trusted = Some(pem::encode_certificates(&certificates));
+            verifier = Some(Verifier::new(certificates, &provider));
+        }
+        let config = match side {
+            Side::Server => server(properties, provider, key, verifier)?,
+            Side::Client => {
+                let mut verifier =
+                    verifier.unwrap_or_else(|| Verifier::new(system_roots().clone(), &provider));
+                verifier.verify_hostname = verify_hostname;
+                client(properties, provider, key, verifier)?
+            }
+        };
+        Ok(Self { inputs, config, pem, chain, trusted })
+    }
+
+    /// Fails if peers would reject the own certificate because of its validity period.
+    pub(crate) fn check_validity(&self) -> Result<(), Error> {
+        match self.chain.first().zip(self.inputs.key_store.as_ref()) {
+            Some((leaf, source)) if !leaf.is_valid_at(UnixTime::now().as_secs()) => {
+                Err(Error::new(
+                    source.key,
+                    format!("the certificate of {} has expired or is not valid yet", leaf.subject),
+                    "renew it, or check the clock",
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+pub(crate) fn system_roots() -> &'static Certificates {
+    static ROOTS: OnceLock<Certificates> = OnceLock::new();
+    ROOTS.get_or_init(|| rustls_native_certs::load_native_certs().certs)
+}
+
+fn parse(source: &Source, certificates: &Certificates) -> Result<Vec<Certificate>, Error> {
+    let parsed: Option<_> = certificates.iter().map(|der| Certificate::parse(der)).collect();
+    parsed.ok_or_else(|| {
+        Error::new(source.key, "a certificate is corrupt", "check it with openssl x509")
+    })
+}
+
+/// Compares the keys itself, because rustls cannot parse the X.509 v1 certificates that Java clients accept.
+fn certified_key(
+    source: &Source,
+    identity: Identity,
+    leaf: &Certificate,
+    provider: &CryptoProvider,
+) -> Result<SingleCertAndKey, Error> {
+    let key = provider.key_provider.load_private_key(identity.key).map_err(|_| {
+        let suggestion = "use RSA with at least 2048 bits, ECDSA or Ed25519";
+        Error::new(source.key, "the private key is corrupt or of an unsupported type", suggestion)
+    })?;
+    if key.public_key().is_some_and(|public| *public != *leaf.public_key) {
+        let suggestion = "put the key's certificate first, followed by its issuers";
+        return Err(Error::new(
+            source.key,
+            "the private key does not match the certificate",
+            suggestion,
+        ));
+    }
+    Ok(CertifiedKey::new(identity.chain, key).into())
+}
+
+fn client(
+    properties: &Properties,
+    provider: Arc<CryptoProvider>,
+    key: Option<SingleCertAndKey>,
+    verifier: Verifier,
+) -> Result<Config, Error> {
+    let builder = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions(properties)?)
+        .map_err(no_cipher_suite)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier));
+    let mut config = match key {
+        Some(key) => builder.with_client_cert_resolver(Arc::new(key)),
+        None => builder.with_no_client_auth(),
+    };
+    config.resumption = Resumption::disabled();
+    Ok(Config::Client(Arc::new(config)))
+}
+
+fn server(
+    properties: &Properties,
+    provider: Arc<CryptoProvider>,
+    key: Option<SingleCertAndKey>,
+    verifier: Option<Verifier>,
+) -> Result<Config, Error> {
+    let key = key.ok_or_else(|| {
+        Error::new(
+            "ssl.keystore.location",
+            "TLS requires a key store",
+            "set it to a PEM, PKCS#12 or JKS file",
+        )
+    })?;
+    let builder = ServerConfig::builder_with_provider(provider)
+        .with_protocol_versions(&versions(properties)?)
+        .map_err(no_cipher_suite)?;
+    let builder = match (property(properties, "ssl.client.auth").unwrap_or("none"), verifier) {
+        ("none", _) => builder.with_no_client_auth(),
+        (mode, Some(mut verifier)) => {
+            verifier.require_client_certificate = mode != "requested";
+            builder.with_client_cert_verifier(Arc::new(verifier))
+        }
+        // The system's authorities would admit anyone who has a public certificate.
+        (_, None) => {
+            return Err(Error::new(
+                "ssl.truststore.location",
+                "ssl.client.auth requires a trust store",
+                "set it to a file with the authorities that issue client certificates",
+            ));
+        }
+    };
+    let mut config = builder.with_cert_resolver(Arc::new(key));
+    // A resumed session would skip the check for an expired client certificate.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(Config::Server(Arc::new(config)))
+}
+
+fn provider(properties: &Properties) -> Arc<CryptoProvider> {
+    let mut provider = rustls::crypto::aws_lc_rs::default_provider();
+    if let Some(names) = property(properties, "ssl.cipher.suites") {
+        provider.cipher_suites.retain(|suite| {
+            let standard = suite.suite().as_str().unwrap_or_default().replace("TLS13_", "TLS_");
+            names.split(',').any(|name| name.trim() == standard)
+        });
+    }
+    Arc::new(provider)
+}
+
+fn no_cipher_suite(_: rustls::Error) -> Error {
+    Error::new(
+        "ssl.cipher.suites",
+        "none is supported with the enabled TLS versions",
+        "include TLS_AES_256_GCM_SHA384 or an ECDHE suite with AES-GCM or ChaCha20",
+    )
+}
+
+fn versions(properties: &Properties) -> Result<Vec<&'static SupportedProtocolVersion>, Error> {
+    let key = "ssl.enabled.protocols";
+    let names = property(properties, key).unwrap_or("TLSv1.2,TLSv1.3").split(',');
+    let versions: Vec<_> = names
+        .filter_map(|name| match name.trim() {
+            "TLSv1.2" => Some(&TLS12),
+            "TLSv1.3" => Some(&TLS13),
+            _ => None,
+        })
+        .collect();
+    if versions.is_empty() {
+        return Err(Error::new(key, "none is supported", "include TLSv1.2 or TLSv1.3"));
+    }
+    Ok(versions)
+}

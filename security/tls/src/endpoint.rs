@@ -1,0 +1,173 @@
+//! The two ends of a TLS handshake. Their stores can be replaced while connections stay open.
+
+use std::sync::Arc;
+use std::{fmt, io};
+
+use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio_rustls::{TlsAcceptor, TlsConnector};
+
+use crate::context::{Config, Context, Inputs, Side, system_roots};
+use crate::stores::pem::encode_certificates;
+use crate::stream::{ReadAhead, Stream};
+use crate::{Certificate, Error, Pem, Properties};
+
+/// The key store and trust store of an [`Acceptor`] or [`Connector`]. Clones share them.
+#[derive(Clone)]
+pub struct Stores {
+    side: Side,
+    current: watch::Sender<Arc<Context>>,
+}
+
+impl Stores {
+    fn open(side: Side, properties: &Properties) -> Result<Self, Error> {
+        let context = Context::new(side, Inputs::read(properties)?)?;
+        Ok(Self { side, current: watch::Sender::new(Arc::new(context)) })
+    }
+
+    fn context(&self) -> Arc<Context> {
+        self.current.borrow().clone()
+    }
+
+    /// Reads the files again and returns whether anything changed. After an error the previous stores stay in use.
+    pub fn reload(&self) -> Result<bool, Error> {
+        self.reconfigure(&self.context().inputs.properties)
+    }
+
+    /// [`Stores::reload`] with other properties.
+    pub fn reconfigure(&self, properties: &Properties) -> Result<bool, Error> {
+        let (inputs, current) = (Inputs::read(properties)?, self.context());
+        if inputs == current.inputs {
+            return Ok(false);
+        }
+        let next = Context::new(self.side, inputs)?;
+        if next.chain != current.chain {
+            next.check_validity()?;
+        }
+        self.current.send_replace(Arc::new(next));
+        Ok(true)
+    }
+
+    /// Resolves at the first change after this call.
+    pub fn changed(&self) -> impl Future<Output = ()> + use<> {
+        let (sender, mut changes) = (self.current.clone(), self.current.subscribe());
+        async move {
+            changes.changed().await.ok();
+            drop(sender);
+        }
+    }
+
+    /// The own certificate chain, leaf first.
+    pub fn chain(&self) -> Vec<Certificate> {
+        self.context().chain.clone()
+    }
+
+    /// The certificates of the trust store.
+    pub fn trusted(&self) -> Vec<Certificate> {
+        self.context().trusted.clone()
+    }
+
+    /// Why some peers will reject the own certificate.
+    pub fn warning(&self) -> Option<Error> {
+        let context = self.context();
+        let v1 = context.chain.first().filter(|leaf| leaf.is_v1).map(|leaf| {
+            let reason = format!(
+                "the certificate of {} is X.509 v1, which Janus servers and tools reject",
+                leaf.subject
+            );
+            Error::new(
+                "ssl.keystore.location",
+                reason,
+                "reissue it with a subjectAltName extension",
+            )
+        });
+        context.check_validity().err().or(v1)
+    }
+}
+
+impl fmt::Debug for Stores {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Stores").finish_non_exhaustive()
+    }
+}
+
+/// The server end.
+#[derive(Clone, Debug)]
+pub struct Acceptor(Stores);
+
+impl Acceptor {
+    pub fn new(properties: &Properties) -> Result<Self, Error> {
+        Stores::open(Side::Server, properties).map(Self)
+    }
+
+    pub fn stores(&self) -> &Stores {
+        &self.0
+    }
+
+    /// Waits for the first byte and returns whether it starts a TLS handshake. Fails with `UnexpectedEof`
+    /// for a port probe, which sends nothing.
+    pub async fn is_requested(socket: &TcpStream) -> io::Result<bool> {
+        const HANDSHAKE_RECORD: u8 = 22;
+        let mut first = [0];
+        match socket.peek(&mut first).await {
+            Ok(0) | Err(_) => Err(io::ErrorKind::UnexpectedEof.into()),
+            Ok(_) => Ok(first == [HANDSHAKE_RECORD]),
+        }
+    }
+
+    /// Performs the handshake. The caller limits its duration. A rejected peer yields `InvalidData`.
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<Stream> {
+        // A silent connection needs no TLS state.
+        let is_tls = Self::is_requested(&socket).await?;
+        let Config::Server(config) = &self.0.context().config else {
+            unreachable!("opened for a server")
+        };
+        match Box::pin(TlsAcceptor::from(config.clone()).accept(ReadAhead::new(socket))).await {
+            Ok(stream) => Ok(Stream::encrypted(stream.into())),
+            Err(error) if is_tls => Err(error),
+            Err(_) => {
+                Err(io::Error::new(io::ErrorKind::InvalidData, "the client does not use TLS"))
+            }
+        }
+    }
+}
+
+/// The client end.
+#[derive(Clone, Debug)]
+pub struct Connector(Stores);
+
+impl Connector {
+    pub fn new(properties: &Properties) -> Result<Self, Error> {
+        Stores::open(Side::Client, properties).map(Self)
+    }
+
+    pub fn stores(&self) -> &Stores {
+        &self.0
+    }
+
+    pub fn pem(&self) -> Pem {
+        self.0.context().pem.clone()
+    }
+
+    /// The trust store as PEM, or the system's authorities if there is none.
+    pub fn authorities(&self) -> String {
+        self.pem().trusted.unwrap_or_else(|| encode_certificates(system_roots()))
+    }
+
+    /// Performs the handshake and verifies that the server is `host`. The caller limits its duration.
+    /// A rejected certificate yields `InvalidData`.
+    pub async fn connect(&self, host: &str, socket: TcpStream) -> io::Result<Stream> {
+        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned())
+            .map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
+        let Config::Client(config) = &self.0.context().config else {
+            unreachable!("opened for a client")
+        };
+        let handshake =
+            Box::pin(TlsConnector::from(config.clone()).connect(name, ReadAhead::new(socket)));
+        let stream = handshake.await.map_err(|error| {
+            io::Error::new(error.kind(), format!("TLS handshake failed: {error}"))
+        })?;
+        Ok(Stream::encrypted(stream.into()))
+    }
+}

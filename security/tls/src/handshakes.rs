@@ -1,0 +1,97 @@
+//! Bounds the number and duration of connections that have not authenticated yet.
+//!
+//! When all slots are taken, a new connection evicts the oldest one, so stalled handshakes cannot lock
+//! clients out. Each gets a grace period first, so a burst of clients queues instead of evicting itself.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, Timeout, timeout, timeout_at};
+
+const GRACE_PERIOD: Duration = Duration::from_secs(1);
+
+/// The slots of one listener.
+pub struct Handshakes {
+    capacity: usize,
+    timeout: Duration,
+    next_id: u64,
+    shared: Arc<Shared>,
+}
+
+/// When each handshake began, oldest first. Dropping the sender evicts it.
+type Pending = BTreeMap<u64, (Instant, oneshot::Sender<()>)>;
+
+#[derive(Default)]
+struct Shared {
+    pending: Mutex<Pending>,
+    released: Notify,
+}
+
+impl Shared {
+    fn pending(&self) -> MutexGuard<'_, Pending> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A slot, released on drop. Resolves when the connection must be closed.
+pub struct Handshake {
+    id: u64,
+    end: Pin<Box<Timeout<oneshot::Receiver<()>>>>,
+    shared: Arc<Shared>,
+}
+
+impl Handshakes {
+    pub fn new(capacity: usize, timeout: Duration) -> Self {
+        Self { capacity, timeout, next_id: 0, shared: Arc::default() }
+    }
+
+    pub async fn begin(&mut self) -> Handshake {
+        while let Some(oldest) = self.oldest_if_full() {
+            if oldest.elapsed() >= GRACE_PERIOD {
+                self.shared.pending().pop_first();
+            } else {
+                timeout_at(oldest + GRACE_PERIOD, self.shared.released.notified()).await.ok();
+            }
+        }
+        let (sender, evicted) = oneshot::channel();
+        self.next_id += 1;
+        self.shared.pending().insert(self.next_id, (Instant::now(), sender));
+        Handshake {
+            id: self.next_id,
+            end: Box::pin(timeout(self.timeout, evicted)),
+            shared: self.shared.clone(),
+        }
+    }
+
+    fn oldest_if_full(&self) -> Option<Instant> {
+        let pending = self.shared.pending();
+        pending.values().next().filter(|_| pending.len() >= self.capacity).map(|(began, _)| *began)
+    }
+}
+
+impl Future for Handshake {
+    type Output = io::Error;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Error> {
+        self.end.as_mut().poll(context).map(|end| {
+            let reason = if end.is_ok() {
+                "too many handshakes are pending"
+            } else {
+                "the handshake timed out"
+            };
+            io::Error::new(io::ErrorKind::TimedOut, reason)
+        })
+    }
+}
+
+impl Drop for Handshake {
+    fn drop(&mut self) {
+        self.shared.pending().remove(&self.id);
+        self.shared.released.notify_one();
+    }
+}

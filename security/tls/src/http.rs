@@ -1,0 +1,63 @@
+//! Blocking HTTP requests to an OAuth provider.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ureq::Agent;
+use ureq::tls::{Certificate, ClientCert, PemItem, PrivateKey, RootCerts, TlsConfig, parse_pem};
+
+use crate::stores::read_file;
+use crate::{Connector, Properties};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+const BODY_BYTES_MAX: u64 = 1 << 20;
+
+/// Returns the content of an `http:`, `https:` or `file:` URL. With `post`, sends that `Authorization`
+/// header and form. Redirects are not followed, so credentials reach only the configured host.
+pub fn fetch(url: &str, post: Option<(&str, &str)>, ssl: &Properties) -> io::Result<Vec<u8>> {
+    if let Some(path) = url.strip_prefix("file:") {
+        return read_file(path.strip_prefix("//").unwrap_or(path));
+    }
+    let mut config =
+        Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0).proxy(None);
+    if !url.starts_with("http:") {
+        config = config.tls_config(tls_config(ssl)?);
+    }
+    let agent = Agent::from(config.build());
+    let response = match post {
+        None => agent.get(url).call(),
+        Some((authorization, form)) => agent
+            .post(url)
+            .header("Authorization", authorization)
+            .header("Accept", "application/json")
+            .content_type("application/x-www-form-urlencoded")
+            .send(form),
+    };
+    let mut response = response.map_err(io::Error::other)?;
+    if !response.status().is_success() {
+        return Err(io::Error::other(format!("HTTP status {}", response.status())));
+    }
+    response.body_mut().with_config().limit(BODY_BYTES_MAX).read_to_vec().map_err(io::Error::other)
+}
+
+fn tls_config(ssl: &Properties) -> io::Result<TlsConfig> {
+    let connector = Connector::new(ssl).map_err(io::Error::other)?;
+    let identity = connector.pem().identity.map(|(chain, key)| {
+        PrivateKey::from_pem(key.as_bytes())
+            .map(|key| ClientCert::new_with_certs(&certificates(&chain), key))
+    });
+    Ok(TlsConfig::builder()
+        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
+        .root_certs(RootCerts::new_with_certs(&certificates(&connector.authorities())))
+        .client_cert(identity.transpose().map_err(io::Error::other)?)
+        .build())
+}
+
+fn certificates(pem: &str) -> Vec<Certificate<'static>> {
+    let certificate = |item| match item {
+        Ok(PemItem::Certificate(certificate)) => Some(certificate),
+        _ => None,
+    };
+    parse_pem(pem.as_bytes()).filter_map(certificate).collect()
+}

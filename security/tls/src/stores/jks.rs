@@ -1,0 +1,93 @@
+//! The JKS format.
+//!
+//! The `jks` crate decrypts keys. Its reader is not used: it allocates whatever a length field says,
+//! supports only ASCII passwords, and cannot open a trust store without a password as Java does.
+
+use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, SHA1_OUTPUT_LEN, digest};
+use rustls::pki_types::PrivateKeyDer;
+
+use super::{Certificates, Identity, Problem};
+
+pub(super) const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
+const KEY_ENTRY: usize = 1;
+const CERTIFICATE_ENTRY: usize = 2;
+
+struct Entry<'a> {
+    encrypted_key: Option<&'a [u8]>,
+    chain: Certificates,
+}
+
+pub(super) fn identity(
+    bytes: &[u8],
+    password: Option<&str>,
+    key_password: &str,
+) -> Result<Identity, Problem> {
+    // As in Kafka, a key store is never used without its integrity check.
+    let mut entries = open(bytes, Some(password.unwrap_or_default()))?.into_iter();
+    let (key, chain) = entries
+        .find_map(|entry| Some((entry.encrypted_key?, entry.chain)))
+        .ok_or(Problem::NoKey)?;
+    let key = jks::keyprotector::decrypt(key, &utf16(key_password), <[u8]>::to_vec)
+        .map_err(|_| Problem::KeyPassword)?;
+    Ok(Identity { key: PrivateKeyDer::Pkcs8(key.into()), chain })
+}
+
+pub(super) fn certificates(bytes: &[u8], password: Option<&str>) -> Result<Certificates, Problem> {
+    Ok(open(bytes, password)?
+        .into_iter()
+        .filter_map(|entry| entry.chain.into_iter().next())
+        .collect())
+}
+
+fn open<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>, Problem> {
+    let (body, checksum) = bytes.split_last_chunk::<SHA1_OUTPUT_LEN>().ok_or(Problem::Corrupt)?;
+    let entries = Reader(body).entries().ok_or(Problem::Corrupt)?;
+    if let Some(password) = password {
+        let input = [&utf16(password)[..], jks::common::WHITENER_MESSAGE, body].concat();
+        if digest(&SHA1_FOR_LEGACY_USE_ONLY, &input).as_ref() != checksum {
+            return Err(Problem::StorePassword);
+        }
+    }
+    Ok(entries)
+}
+
+fn utf16(password: &str) -> Vec<u8> {
+    password.encode_utf16().flat_map(u16::to_be_bytes).collect()
+}
+
+struct Reader<'a>(&'a [u8]);
+
+impl<'a> Reader<'a> {
+    fn entries(&mut self) -> Option<Vec<Entry<'a>>> {
+        self.take(MAGIC.len())?;
+        self.number(4).filter(|version| *version == 2)?;
+        (0..self.number(4)?).map(|_| self.entry()).collect()
+    }
+
+    fn entry(&mut self) -> Option<Entry<'a>> {
+        let (tag, _alias, _timestamp) = (self.number(4)?, self.field(2)?, self.take(8)?);
+        let (encrypted_key, count) = match tag {
+            KEY_ENTRY => (Some(self.field(4)?), self.number(4)?),
+            CERTIFICATE_ENTRY => (None, 1),
+            _ => return None,
+        };
+        let chain = (0..count).map(|_| {
+            let _type = self.field(2)?;
+            Some(self.field(4)?.to_vec().into())
+        });
+        Some(Entry { encrypted_key, chain: chain.collect::<Option<_>>()? })
+    }
+
+    fn field(&mut self, length_bytes: usize) -> Option<&'a [u8]> {
+        let length = self.number(length_bytes)?;
+        self.take(length)
+    }
+
+    fn number(&mut self, bytes: usize) -> Option<usize> {
+        Some(self.take(bytes)?.iter().fold(0, |number, byte| (number << 8) | usize::from(*byte)))
+    }
+
+    fn take(&mut self, length: usize) -> Option<&'a [u8]> {
+        self.0.split_off(..length)
+    }
+}

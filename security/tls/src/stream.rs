@@ -1,0 +1,233 @@
+//! A TCP connection with or without TLS.
+
+use std::io::{self, IoSlice};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::BytesMut;
+use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsStream;
+
+use crate::Certificate;
+
+const READ_AHEAD_BYTES_MIN: usize = 4 << 10;
+const READ_AHEAD_BYTES_MAX: usize = 128 << 10;
+/// Ciphertext that is written with one system call. It is small enough to stay in the CPU's cache.
+const WRITE_BYTES_MAX: usize = 256 << 10;
+
+/// A connection. With TLS, written bytes may stay in a buffer until it is flushed.
+#[derive(Debug)]
+pub struct Stream(Inner);
+
+#[derive(Debug)]
+enum Inner {
+    Plaintext(TcpStream),
+    Encrypted(Box<TlsStream<ReadAhead>>),
+}
+
+impl From<TcpStream> for Stream {
+    fn from(socket: TcpStream) -> Self {
+        Self(Inner::Plaintext(socket))
+    }
+}
+
+impl Stream {
+    pub(crate) fn encrypted(mut stream: TlsStream<ReadAhead>) -> Self {
+        match &mut stream {
+            TlsStream::Client(client) => client.get_mut().1.set_buffer_limit(Some(WRITE_BYTES_MAX)),
+            TlsStream::Server(server) => server.get_mut().1.set_buffer_limit(Some(WRITE_BYTES_MAX)),
+        }
+        Self(Inner::Encrypted(Box::new(stream)))
+    }
+
+    /// The verified certificate of the peer, if it presented one.
+    pub fn peer_certificate(&self) -> Option<Certificate> {
+        let Inner::Encrypted(stream) = &self.0 else { return None };
+        Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?)
+    }
+
+    /// Reads into the spare capacity of a buffer, which must have some; 0 is the end of the stream. The
+    /// buffer is requested only when there is data, so an idle connection needs none.
+    #[inline]
+    pub fn poll_read_into<'a>(
+        &mut self,
+        context: &mut Context<'_>,
+        buffer: impl FnOnce() -> &'a mut BytesMut,
+    ) -> Poll<io::Result<usize>> {
+        match &mut self.0 {
+            Inner::Plaintext(socket) => {
+                ready!(socket.poll_read_ready(context))?;
+                poll_read_socket(socket, context, buffer())
+            }
+            Inner::Encrypted(stream) => {
+                ready!(Pin::new(&mut **stream).poll_fill_buf(context))?;
+                Poll::Ready(decrypt_into(stream, context, buffer()))
+            }
+        }
+    }
+}
+
+/// Copies all available records. The end of the stream is left for the next call, so that they are not lost.
+fn decrypt_into(
+    stream: &mut TlsStream<ReadAhead>,
+    context: &mut Context<'_>,
+    buffer: &mut BytesMut,
+) -> io::Result<usize> {
+    let before = buffer.len();
+    while buffer.len() < buffer.capacity() {
+        let record = match Pin::new(&mut *stream).poll_fill_buf(context) {
+            Poll::Ready(Ok(record @ [_, ..])) => record,
+            Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::InvalidData => {
+                return Err(error);
+            }
+            _ => break,
+        };
+        let length = record.len().min(buffer.capacity() - buffer.len());
+        buffer.extend_from_slice(&record[..length]);
+        Pin::new(&mut *stream).consume(length);
+    }
+    Ok(buffer.len() - before)
+}
+
+/// `try_read_buf`, unlike `read_buf`, leaves the socket readable after a short read, so that data which
+/// arrives meanwhile is handled in the same turn.
+#[inline]
+fn poll_read_socket(
+    socket: &TcpStream,
+    context: &mut Context<'_>,
+    buffer: &mut BytesMut,
+) -> Poll<io::Result<usize>> {
+    loop {
+        match socket.try_read_buf(buffer) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            read => return Poll::Ready(read),
+        }
+        ready!(socket.poll_read_ready(context))?;
+    }
+}
+
+macro_rules! delegate {
+    ($stream:ident.$method:ident($($argument:expr),*)) => {
+        match &mut $stream.get_mut().0 {
+            Inner::Plaintext(socket) => Pin::new(socket).$method($($argument),*),
+            Inner::Encrypted(stream) => Pin::new(stream).$method($($argument),*),
+        }
+    };
+}
+
+impl AsyncRead for Stream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        delegate!(self.poll_read(context, buffer))
+    }
+}
+
+impl AsyncWrite for Stream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write(context, bytes))
+    }
+
+    fn poll_write_vectored(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        delegate!(self.poll_write_vectored(context, slices))
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_flush(context))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        delegate!(self.poll_shutdown(context))
+    }
+}
+
+/// A socket that reads ahead, because rustls asks for only 4 KiB at a time. The buffer grows with the
+/// traffic and is released whenever the socket is empty.
+#[derive(Debug)]
+pub(crate) struct ReadAhead {
+    socket: TcpStream,
+    buffer: BytesMut,
+    consumed: usize,
+    next_capacity: usize,
+}
+
+impl ReadAhead {
+    pub(crate) fn new(socket: TcpStream) -> Self {
+        Self { socket, buffer: BytesMut::new(), consumed: 0, next_capacity: READ_AHEAD_BYTES_MIN }
+    }
+
+    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut buffer = std::mem::take(&mut self.buffer);
+        self.consumed = 0;
+        ready!(self.socket.poll_read_ready(context))?;
+        buffer.clear();
+        buffer.reserve(self.next_capacity);
+        let read = ready!(poll_read_socket(&self.socket, context, &mut buffer))?;
+        let wanted = (read * 4).next_power_of_two().max(self.next_capacity / 2);
+        self.next_capacity = wanted.clamp(READ_AHEAD_BYTES_MIN, READ_AHEAD_BYTES_MAX);
+        self.buffer = buffer;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncRead for ReadAhead {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        output: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.consumed == self.buffer.len() {
+            ready!(self.poll_fill(context))?;
+        }
+        let available = &self.buffer[self.consumed..];
+        let length = available.len().min(output.remaining());
+        output.put_slice(&available[..length]);
+        self.consumed += length;
+        Poll::Ready(Ok(()))
+    }
+}
+
+impl AsyncWrite for ReadAhead {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write(context, bytes)
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.socket).poll_write_vectored(context, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.socket).poll_shutdown(context)
+    }
+}
