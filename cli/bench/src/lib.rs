@@ -21,6 +21,7 @@ mod machine;
 
 mod load;
 mod probe;
+mod transactional_ids;
 
 mod measure;
 mod schedule;

@@ -175,11 +175,12 @@ impl Report {
 }
 
 fn mark(row: &Row) -> String {
-    match (row.mark, row.pass) {
+    let limit = row.limit.map(|limit| format!("{} {}", number(limit), row.unit));
+    match (row.mark.map(number).or(limit), row.pass) {
         (None, _) => String::new(),
-        (Some(mark), Some(true)) => format!("{} met", number(mark)),
-        (Some(mark), Some(false)) => format!("{} **missed**", number(mark)),
-        (Some(mark), None) => number(mark),
+        (Some(target), Some(true)) => format!("{target} met"),
+        (Some(target), Some(false)) => format!("{target} **missed**"),
+        (Some(target), None) => target,
     }
 }
 

@@ -12,10 +12,13 @@ use crate::load::{Batching, Load, Outcome, PARTITIONS, Pace};
 use crate::machine::{Meter, Usage, memory_mb, tick_s};
 use crate::probe::{self, Afterwards};
 use crate::scenario::{Compression, Metric, Scenario, Values};
+use crate::transactional_ids;
 
 /// How long a cluster is left alone before it counts as idle. Whoever gives memory back does so within
 /// ten seconds, of which the beginning is some seconds after the load's end.
 pub(crate) const QUIET_S: u64 = 25;
+
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How much work a measurement is.
 #[derive(Clone, Copy, Debug)]
@@ -31,6 +34,7 @@ pub(crate) struct Sizes {
     /// then this long observed.
     idle_s: u64,
     partitions: i32,
+    transactional_ids: usize,
     /// Of the topics of loads, and of the one with many partitions.
     afterwards: Afterwards,
     partitions_afterwards: Afterwards,
@@ -47,6 +51,7 @@ impl Sizes {
         quiet_s: QUIET_S,
         idle_s: 15,
         partitions: 1_000,
+        transactional_ids: 100_000,
         afterwards: Afterwards::Delete,
         // The next turn would wait for the file system, see `schedule`.
         partitions_afterwards: Afterwards::Keep,
@@ -61,6 +66,7 @@ impl Sizes {
         quiet_s: 2,
         idle_s: 3,
         partitions: 100,
+        transactional_ids: 2_000,
         afterwards: Afterwards::Delete,
         partitions_afterwards: Afterwards::Keep,
     };
@@ -84,6 +90,7 @@ impl Sizes {
             quiet_s: 0,
             idle_s: 0,
             partitions: 200,
+            transactional_ids: 0,
             afterwards: Afterwards::Delete,
             partitions_afterwards: Afterwards::Delete,
         }
@@ -103,8 +110,7 @@ impl Measured {
     }
 }
 
-/// Takes the figures of one scenario. The cluster serves, except for a cold start, which makes a
-/// cluster of its own and ends it.
+/// Takes the figures of one scenario. The cluster serves, unless the scenario needs a new one.
 pub(crate) async fn measure(
     scenario: Scenario,
     cluster: &mut dyn Cluster,
@@ -116,6 +122,12 @@ pub(crate) async fn measure(
             cluster.stop().await?;
             measured
         }
+        Scenario::TransactionalIds => {
+            let measured = many_ids(cluster, sizes).await;
+            cluster.stop().await?;
+            measured
+        }
+        Scenario::TransactionThroughput => transaction_throughput(cluster, sizes).await,
         Scenario::Idle => idle(cluster.servers()?, sizes).await,
         Scenario::Partitions => {
             let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
@@ -130,6 +142,7 @@ pub(crate) async fn measure(
         Scenario::Throughput(_)
         | Scenario::SmallRecords
         | Scenario::Requests
+        | Scenario::TransactionRate
         | Scenario::Latency(_) => {
             let load = load_of(scenario, sizes).expect("these scenarios are loads");
             let servers = cluster.servers()?;
@@ -148,9 +161,16 @@ pub(crate) async fn wake_up(cluster: &mut dyn Cluster) -> Result<()> {
 }
 
 /// Loads of every kind, each for a few seconds, until the time is over: so that whatever a server
-/// compiles, caches or creates when it is needed is there when it counts.
-pub(crate) async fn warm_up(cluster: &mut dyn Cluster, seconds: u64) -> Result<()> {
-    let kinds: Vec<Scenario> = Scenario::ALL.into_iter().filter(|it| it.is_work()).collect();
+/// compiles, caches or creates when it is needed is there when it counts. Transactions leave a topic
+/// behind, so they run only if they are among the `chosen` scenarios.
+pub(crate) async fn warm_up(
+    cluster: &mut dyn Cluster,
+    seconds: u64,
+    chosen: &[Scenario],
+) -> Result<()> {
+    let transactional = chosen.iter().copied().filter(|it| it.is_transactional());
+    let others = Scenario::ALL.into_iter().filter(|it| !it.is_transactional());
+    let kinds: Vec<Scenario> = transactional.chain(others).filter(|it| it.is_work()).collect();
     let slice_s = (seconds / kinds.len() as u64).clamp(1, 10);
     let begin = tokio::time::Instant::now();
     let mut turn = 0;
@@ -169,6 +189,7 @@ pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
         compression: Compression::Plain,
         pace: Pace::FlatOut,
         batching: Batching::Throughput,
+        commit_interval: None,
         records_max: sizes.throughput_records,
         seconds_max: sizes.seconds_max,
         afterwards: sizes.afterwards,
@@ -192,7 +213,21 @@ pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
             seconds_max: sizes.latency_s,
             ..flat_out
         }),
-        Scenario::ColdStart | Scenario::Idle | Scenario::Partitions => None,
+        Scenario::TransactionThroughput => Some(Load {
+            batching: Batching::ShortQueue,
+            commit_interval: Some(COMMIT_INTERVAL),
+            records_max: sizes.throughput_records / 2,
+            seconds_max: sizes.seconds_max.div_ceil(4),
+            ..flat_out
+        }),
+        Scenario::TransactionRate => Some(Load {
+            commit_interval: Some(Duration::ZERO),
+            ..load_of(Scenario::Requests, sizes)?
+        }),
+        Scenario::ColdStart
+        | Scenario::Idle
+        | Scenario::Partitions
+        | Scenario::TransactionalIds => None,
     }
 }
 
@@ -233,12 +268,67 @@ fn values_of(scenario: Scenario, outcome: &Outcome, zookeeper: bool) -> Values {
                 (Metric::lower("server CPU", "cores"), per_s(usage.servers_s)),
             ]
         }
-        Scenario::ColdStart | Scenario::Idle | Scenario::Partitions => Vec::new(),
+        Scenario::TransactionRate => vec![
+            (Metric::higher("transactions", "/s").times_better(5.0), per_s(outcome.commits as f64)),
+            (Metric::lower("server CPU each", "us"), us_each(usage.servers_s)),
+        ],
+        Scenario::ColdStart
+        | Scenario::Idle
+        | Scenario::Partitions
+        | Scenario::TransactionThroughput
+        | Scenario::TransactionalIds => Vec::new(),
     };
     if zookeeper {
         values.push((Metric::lower("ZooKeeper CPU", "cores"), per_s(usage.zookeeper_s)));
     }
     values
+}
+
+/// Runs the same load without and with transactions, in the order A B B A, which cancels a drift of the machine.
+async fn transaction_throughput(cluster: &mut dyn Cluster, sizes: Sizes) -> Result<Measured> {
+    let load = load_of(Scenario::TransactionThroughput, sizes).expect("this scenario is a load");
+    let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
+    let mut outcomes = Vec::new();
+    for commit_interval in [None, load.commit_interval, load.commit_interval, None] {
+        outcomes.push(Load { commit_interval, ..load }.run(&bootstrap, servers.clone()).await?);
+    }
+    let (transactional, idempotent): (Vec<_>, Vec<_>) =
+        outcomes.into_iter().partition(|it| it.commits > 0);
+    let per_s = |outcomes: &[Outcome], amount: fn(&Outcome) -> u64| {
+        outcomes.iter().map(amount).sum::<u64>() as f64
+            / outcomes.iter().map(|it| it.usage.wall_s).sum::<f64>()
+    };
+    let [with, without] =
+        [&transactional, &idempotent].map(|outcomes| per_s(outcomes, |it| it.bytes) / 1e6);
+    let values = vec![
+        (Metric::higher("throughput", "MB/s"), with),
+        (Metric::higher("idempotent throughput", "MB/s"), without),
+        (
+            Metric::higher("share of idempotent throughput", "%").no_worse_than(95.0),
+            100.0 * with / without,
+        ),
+        (Metric::higher("commits", "/s"), per_s(&transactional, |it| it.commits)),
+    ];
+    Ok(Measured::new(&transactional[0].usage, values))
+}
+
+async fn many_ids(cluster: &mut dyn Cluster, sizes: Sizes) -> Result<Measured> {
+    cluster.prepare().await?;
+    cluster.launch().await?;
+    let (bootstrap, servers) = (cluster.bootstrap()?, cluster.servers()?);
+    probe::wait_until_serving(&bootstrap).await?;
+    let (before_mb, _) = memory_mb(&servers)?;
+    let meter = Meter::start(servers.clone())?;
+    transactional_ids::register(&bootstrap, sizes.transactional_ids).await?;
+    let usage = meter.read()?;
+    sleep(Duration::from_secs(sizes.quiet_s)).await;
+    let (after_mb, _) = memory_mb(&servers)?;
+    let values = vec![
+        (Metric::lower("additional memory", "MB").no_worse_than(100.0), after_mb - before_mb),
+        (Metric::lower("memory without work", "MB"), after_mb),
+        (Metric::higher("new IDs", "/s"), sizes.transactional_ids as f64 / usage.wall_s),
+    ];
+    Ok(Measured::new(&usage, values))
 }
 
 async fn cold_start(cluster: &mut dyn Cluster, sizes: Sizes) -> Result<Measured> {

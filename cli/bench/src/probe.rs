@@ -164,6 +164,7 @@ pub(crate) fn one_record(partitions: i32) -> Load {
         compression: Compression::Plain,
         pace: Pace::FlatOut,
         batching: Batching::Latency,
+        commit_interval: None,
         records_max: 0,
         seconds_max: 0,
         afterwards: Afterwards::Keep,

@@ -73,7 +73,9 @@ pub struct Row {
     pub spread: Option<(f64, f64)>,
     /// The least ratio that passes.
     pub mark: Option<f64>,
-    /// Whether it does.
+    /// The worst figure of Janus that passes, in a row without a mark.
+    pub limit: Option<f64>,
+    /// Whether the row passes.
     pub pass: Option<bool>,
 }
 
@@ -133,6 +135,7 @@ impl Rows {
                 ratio: None,
                 spread: None,
                 mark: metric.mark(self.marks),
+                limit: metric.limit(self.marks),
                 pass: None,
             });
             self.rows.len() - 1
@@ -159,6 +162,12 @@ impl Rows {
             row.ratio = median(&ratios);
             row.spread = spread(&ratios);
             row.pass = row.ratio.zip(row.mark).map(|(ratio, mark)| ratio >= mark);
+            if let Some((figure, limit)) = Row::figure(&row.janus).zip(row.limit) {
+                row.pass = Some(match row.better {
+                    Better::Lower => figure <= limit,
+                    Better::Higher => figure >= limit,
+                });
+            }
         }
         let place = |row: &Row| Scenario::ALL.iter().position(|it| it.to_string() == row.scenario);
         self.rows.sort_by_key(place);
@@ -175,7 +184,7 @@ impl Row {
 
 impl Verdict {
     pub(crate) fn of(rows: &[Row], failures: &[Failure], quick: bool) -> Self {
-        let marked = rows.iter().filter(|row| row.mark.is_some());
+        let marked = rows.iter().filter(|row| row.mark.or(row.limit).is_some());
         let missed = marked.clone().any(|row| row.pass == Some(false));
         match (failures.is_empty(), missed) {
             (false, _) => Self::Fail,
@@ -219,6 +228,19 @@ mod tests {
         assert_eq!(judged[0].ratio, Some(7.5));
         assert_eq!(Verdict::of(&judged, &[], false), Verdict::Fail);
         assert_eq!(Verdict::of(&judged, &[], true), Verdict::None);
+    }
+
+    #[test]
+    fn a_limit_applies_to_the_figure_and_not_to_the_ratio() {
+        let verdict =
+            |metric, janus, peer| Verdict::of(&rows(metric, &[janus], &[peer]), &[], false);
+        let memory = Metric::lower("memory", "MB").no_worse_than(100.0);
+        assert_eq!(verdict(memory, 99.0, 1.0), Verdict::Pass);
+        assert_eq!(verdict(memory, 101.0, 900.0), Verdict::Fail);
+        assert_eq!(
+            verdict(Metric::higher("share", "%").no_worse_than(95.0), 94.0, 1.0),
+            Verdict::Fail
+        );
     }
 
     #[test]

@@ -30,13 +30,19 @@ pub enum Scenario {
     Requests,
     /// Records at a fixed rate, a second.
     Latency(u32),
+    /// A producer that commits every 100 ms, next to an idempotent one.
+    TransactionThroughput,
+    /// One record in every transaction.
+    TransactionRate,
+    /// A new cluster with 100,000 transactional ids.
+    TransactionalIds,
     /// A topic of 1,000 partitions.
     Partitions,
 }
 
 impl Scenario {
-    /// All, in the order in which they are measured.
-    pub const ALL: [Self; 11] = [
+    /// All, in the order of the report.
+    pub const ALL: [Self; 14] = [
         Self::ColdStart,
         Self::Idle,
         Self::Throughput(Compression::Plain),
@@ -47,6 +53,9 @@ impl Scenario {
         Self::Latency(500),
         Self::Latency(5_000),
         Self::Latency(20_000),
+        Self::TransactionThroughput,
+        Self::TransactionRate,
+        Self::TransactionalIds,
         Self::Partitions,
     ];
 
@@ -59,7 +68,16 @@ impl Scenario {
 
     /// Whether it gives a running cluster something to do.
     pub(crate) fn is_work(self) -> bool {
-        !matches!(self, Self::ColdStart | Self::Idle)
+        self != Self::Idle && !self.needs_new_cluster()
+    }
+
+    /// Whether it starts a cluster of its own, and stops it.
+    pub(crate) fn needs_new_cluster(self) -> bool {
+        matches!(self, Self::ColdStart | Self::TransactionalIds)
+    }
+
+    pub(crate) fn is_transactional(self) -> bool {
+        matches!(self, Self::TransactionThroughput | Self::TransactionRate | Self::TransactionalIds)
     }
 
     /// One sentence for people.
@@ -89,6 +107,17 @@ impl Scenario {
                          {rate} records/s"
                 )
             }
+            Self::TransactionThroughput => {
+                "throughput of 1 KiB records with a commit every 100 ms, relative to an idempotent \
+                 producer with the same settings"
+                    .to_owned()
+            }
+            Self::TransactionRate => {
+                "rate of transactions with one 100-byte record each, from one producer".to_owned()
+            }
+            Self::TransactionalIds => {
+                "memory for 100,000 transactional IDs in a new cluster".to_owned()
+            }
             Self::Partitions => {
                 "time to create a topic with 1,000 partitions and write a record to each".to_owned()
             }
@@ -105,6 +134,9 @@ impl fmt::Display for Scenario {
             Self::SmallRecords => f.write_str("records"),
             Self::Requests => f.write_str("requests"),
             Self::Latency(rate) => write!(f, "latency-{rate}"),
+            Self::TransactionThroughput => f.write_str("transactions-throughput"),
+            Self::TransactionRate => f.write_str("transactions-rate"),
+            Self::TransactionalIds => f.write_str("transactions-ids"),
             Self::Partitions => f.write_str("partitions"),
         }
     }
@@ -150,11 +182,20 @@ pub(crate) struct Metric {
     /// How many times better than Kafka it has to be.
     times_better: Option<f64>,
     data_plane: bool,
+    /// The worst figure of Janus that passes.
+    limit: Option<f64>,
 }
 
 impl Metric {
     pub(crate) fn lower(name: &'static str, unit: &'static str) -> Self {
-        Self { name, unit, better: Better::Lower, times_better: None, data_plane: false }
+        Self {
+            name,
+            unit,
+            better: Better::Lower,
+            times_better: None,
+            data_plane: false,
+            limit: None,
+        }
     }
 
     pub(crate) fn higher(name: &'static str, unit: &'static str) -> Self {
@@ -169,6 +210,15 @@ impl Metric {
     /// It must not depend on the mode.
     pub(crate) fn data_plane(self) -> Self {
         Self { data_plane: true, ..self }
+    }
+
+    /// The figure itself has a target, instead of its ratio.
+    pub(crate) fn no_worse_than(self, limit: f64) -> Self {
+        Self { limit: Some(limit), ..self }
+    }
+
+    pub(crate) fn limit(&self, marks: Marks) -> Option<f64> {
+        self.limit.filter(|_| marks == Marks::Kafka)
     }
 
     /// The least ratio that passes.

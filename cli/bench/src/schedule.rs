@@ -139,12 +139,14 @@ impl Run<'_> {
         let of = |phase: &dyn Fn(&Scenario) -> bool| -> Vec<Scenario> {
             Scenario::ALL.into_iter().filter(|it| chosen.contains(it) && phase(it)).collect()
         };
-        let cold = of(&|it| *it == Scenario::ColdStart);
+        let cold = of(&|it| it.needs_new_cluster());
         let partitions = of(&|it| *it == Scenario::Partitions);
-        let loads = of(&|it| !matches!(it, Scenario::ColdStart | Scenario::Partitions));
+        let loads = of(&|it| !it.needs_new_cluster() && *it != Scenario::Partitions);
 
         for (turn, index) in self.turns(!cold.is_empty()) {
-            self.measure(Scenario::ColdStart, turn, index).await;
+            for scenario in &cold {
+                self.measure(*scenario, turn, index).await;
+            }
         }
         if loads.is_empty() && partitions.is_empty() {
             return Ok(());
@@ -195,7 +197,7 @@ impl Run<'_> {
             subject.cluster.prepare().await?;
             subject.cluster.launch().await?;
             probe::wait_until_serving(&subject.cluster.bootstrap()?).await?;
-            measure::warm_up(subject.cluster, seconds).await
+            measure::warm_up(subject.cluster, seconds, &self.options.scenarios).await
         };
         warmed.await.with_context(|| format!("warm-up of {name} failed"))?;
         subject.cluster.pause().await
@@ -220,9 +222,9 @@ impl Run<'_> {
             }
             Err(error) => {
                 // A server that has ended explains the rest. After a cold start all have.
-                let ended = match scenario {
-                    Scenario::ColdStart => None,
-                    _ => subject.cluster.servers().err(),
+                let ended = match scenario.needs_new_cluster() {
+                    true => None,
+                    false => subject.cluster.servers().err(),
                 };
                 self.fail(name, &scenario.to_string(), turn, &ended.unwrap_or(error));
             }
@@ -260,6 +262,8 @@ fn settings(janus: &dyn Cluster, peer: Option<&dyn Cluster>) -> Vec<(String, Vec
         ("producer, throughput and records".to_owned(), of(throughput)),
         ("producer, requests".to_owned(), of(Scenario::Requests)),
         ("producer, latency and partitions".to_owned(), of(Scenario::Latency(500))),
+        ("producer, transactions-throughput".to_owned(), of(Scenario::TransactionThroughput)),
+        ("producer, transactions-rate".to_owned(), of(Scenario::TransactionRate)),
         ("consumer".to_owned(), pairs(consumer::settings())),
         (janus.name(), janus.settings()),
     ];

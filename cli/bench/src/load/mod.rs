@@ -60,6 +60,8 @@ pub(crate) enum Pace {
 pub(crate) enum Batching {
     /// Large batches.
     Throughput,
+    /// Large batches from a short queue, which a commit can flush well within its interval.
+    ShortQueue,
     /// What is there goes out at once.
     Latency,
     /// One record in one request, always.
@@ -74,6 +76,8 @@ pub(crate) struct Load {
     pub compression: Compression,
     pub pace: Pace,
     pub batching: Batching,
+    /// Makes the producer transactional. Zero commits each record.
+    pub commit_interval: Option<Duration>,
     /// It ends with this many records,
     pub records_max: u64,
     /// or after this time, whichever comes first.
@@ -87,6 +91,7 @@ pub(crate) struct Outcome {
     /// Sent, acknowledged and consumed while the meter ran.
     pub records: u64,
     pub bytes: u64,
+    pub commits: u64,
     pub usage: Usage,
     /// Servers, and ZooKeepers, at the end of the load.
     pub memory_mb: (f64, f64),
@@ -98,6 +103,7 @@ impl Batching {
     fn settings(self) -> Vec<(&'static str, String)> {
         let (linger_ms, records, bytes, queue_records) = match self {
             Self::Throughput => (5, 10_000, 131_072, 500_000),
+            Self::ShortQueue => (5, 10_000, 131_072, 8_192),
             Self::Latency => (0, 10_000, 131_072, 500_000),
             // A queue that is longer would only be a longer wait.
             Self::OneRecord => (0, 1, 131_072, 100),
@@ -148,10 +154,10 @@ impl Load {
         let reader = Reader::start(bootstrap, topic, self.partitions, run, &shared)?;
         let mut producer = Producer::new(self, bootstrap, topic, run)?;
         producer.send_one_to_each(&shared)?;
-        producer.settle(&shared)?;
+        producer.flush(&shared)?;
         reader.wait_for(producer.sent(), &shared)?;
 
-        let opening = producer.sent();
+        let (opening, opening_commits) = (producer.sent(), producer.commits());
         if let Pace::PerSecond(_) = self.pace {
             let from_us = shared.now_us() + LATENCY_SKIPPED.as_micros() as u64;
             shared.latency_from_us.store(from_us, Ordering::Relaxed);
@@ -159,13 +165,14 @@ impl Load {
         let meter = Meter::start(servers.clone())?;
         producer.send_load(self, &shared)?;
         let memory_mb = memory_mb(&servers)?;
-        producer.settle(&shared)?;
+        producer.flush(&shared)?;
         let received = reader.finish(producer.sent(), &shared)?;
         let usage = meter.read()?;
         let records = producer.sent() - opening;
         Ok(Outcome {
             records,
             bytes: records * self.value_bytes as u64,
+            commits: producer.commits() - opening_commits,
             usage,
             memory_mb,
             latency_us: received.latency_us,

@@ -23,6 +23,9 @@ const RECORDS_BETWEEN_LOOKS: u64 = 64;
 /// Longest sleep of a producer on schedule: deliveries are looked for meanwhile.
 const SLEEP_MAX: Duration = Duration::from_millis(5);
 
+/// How often a commit looks for the last acknowledgement. The library's own flush waits in steps of 100 ms.
+const COMMIT_POLL_INTERVAL: Duration = Duration::from_micros(50);
+
 /// What became of the records.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deliveries(Arc<Counts>);
@@ -75,6 +78,8 @@ pub(crate) struct Producer {
     run: u64,
     values: Values,
     sent: u64,
+    is_transactional: bool,
+    commits: u64,
 }
 
 /// Settings of the producer; what is not here is librdkafka's default.
@@ -89,16 +94,29 @@ pub(crate) fn settings(load: &Load) -> Settings {
         ("retry.backoff.max.ms", "250".to_owned()),
         ("compression.type", load.compression_type().to_owned()),
     ]);
+    if load.commit_interval.is_some() {
+        settings.push(("transactional.id", "bench".to_owned()));
+        settings.push(("transaction.timeout.ms", super::DELIVERY_TIMEOUT.as_millis().to_string()));
+    }
     settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
 }
 
 impl Producer {
     pub(crate) fn new(load: &Load, bootstrap: &str, topic: &str, run: u64) -> Result<Self> {
         let deliveries = Deliveries::default();
-        let producer = client::config(bootstrap, &settings(load))
+        let producer: BaseProducer<Deliveries> = client::config(bootstrap, &settings(load))
             .create_with_context(deliveries.clone())
             .context("cannot create a Kafka producer")?;
+        let is_transactional = load.commit_interval.is_some();
+        if is_transactional {
+            producer
+                .init_transactions(super::DELIVERY_TIMEOUT)
+                .context("cannot initialize transactions")?;
+            producer.begin_transaction().context("cannot begin a transaction")?;
+        }
         Ok(Self {
+            is_transactional,
+            commits: 0,
             producer,
             deliveries,
             topic: topic.to_owned(),
@@ -122,6 +140,10 @@ impl Producer {
         self.sent
     }
 
+    pub(crate) fn commits(&self) -> u64 {
+        self.commits
+    }
+
     /// Sends one record to every partition.
     pub(crate) fn send_one_to_each(&mut self, shared: &Shared) -> Result<()> {
         for _ in 0..self.partitions {
@@ -134,7 +156,7 @@ impl Producer {
     pub(crate) fn send_load(&mut self, load: &Load, shared: &Shared) -> Result<()> {
         let limit = Duration::from_secs(load.seconds_max);
         match load.pace {
-            Pace::FlatOut => self.flat_out(load.records_max, limit, shared),
+            Pace::FlatOut => self.flat_out(load, limit, shared),
             Pace::PerSecond(rate) => {
                 let records = load.records_max.min(u64::from(rate) * load.seconds_max);
                 self.on_schedule(rate, records, shared)
@@ -142,9 +164,20 @@ impl Producer {
         }
     }
 
-    fn flat_out(&mut self, records: u64, limit: Duration, shared: &Shared) -> Result<()> {
+    fn flat_out(&mut self, load: &Load, limit: Duration, shared: &Shared) -> Result<()> {
         let begin = Instant::now();
-        for number in 0..records {
+        let mut last_commit = begin;
+        for number in 0..load.records_max {
+            if number > 0 && load.commit_interval.is_some_and(|it| last_commit.elapsed() >= it) {
+                let started = Instant::now();
+                self.flush(shared)?;
+                // Commits start at a fixed rate, unless one takes the whole interval.
+                last_commit = if Some(started.elapsed()) < load.commit_interval {
+                    started
+                } else {
+                    Instant::now()
+                };
+            }
             self.send(shared.now_us(), shared)?;
             if number % RECORDS_BETWEEN_LOOKS == 0 {
                 self.producer.poll(Duration::ZERO);
@@ -195,6 +228,26 @@ impl Producer {
         }
         self.sent += 1;
         Ok(())
+    }
+
+    /// Makes all records visible: waits for their acknowledgements, and commits if there is a transaction.
+    pub(crate) fn flush(&mut self, shared: &Shared) -> Result<()> {
+        if !self.is_transactional {
+            return self.settle(shared);
+        }
+        while self.producer.in_flight_count() > 0 && !shared.is_cancelled() {
+            let in_flight = self.producer.in_flight_count();
+            self.producer.poll(Duration::ZERO);
+            if self.producer.in_flight_count() == in_flight {
+                thread::sleep(COMMIT_POLL_INTERVAL);
+            }
+        }
+        self.settle(shared)?;
+        self.producer
+            .commit_transaction(super::DELIVERY_TIMEOUT)
+            .context("cannot commit a transaction")?;
+        self.commits += 1;
+        self.producer.begin_transaction().context("cannot begin a transaction")
     }
 
     /// Waits until the fate of everything sent is known. Anything but an acknowledgement is an error.
