@@ -2,10 +2,14 @@
 
 use kafka::ErrorCode;
 use kafka::messages::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use metadata::ClusterImage;
 use metadata::features::TRANSACTIONS;
+use transaction::Protocol;
 
 use super::Context;
+use crate::clock::monotonic_ms;
 use crate::markers::{response, write_markers};
+use crate::replica::Replicas;
 
 pub(super) async fn write_txn_markers(
     context: Context,
@@ -16,5 +20,38 @@ pub(super) async fn write_txn_markers(
     if image.level() < TRANSACTIONS && context.caller.broker().is_none() {
         return response(&request, || ErrorCode::UnsupportedVersion);
     }
+    if let Some(sender) = context.caller.broker() {
+        let led_since_ms = newest_leadership_ms(&broker.replicas, &image, &request);
+        if !broker.transactions.marker_fence.admit(
+            sender,
+            context.caller.address,
+            led_since_ms,
+            monotonic_ms(),
+        ) {
+            return response(&request, || ErrorCode::NotLeaderOrFollower);
+        }
+    }
     write_markers(&broker.replicas, &broker.groups, &image, request).await
+}
+
+/// When this broker became the leader of the last of the partitions that get a marker of the classic protocol.
+fn newest_leadership_ms(
+    replicas: &Replicas,
+    image: &ClusterImage,
+    request: &WriteTxnMarkersRequest,
+) -> Option<i64> {
+    let led_since_ms = |topic: &str, index: i32| {
+        replicas.find(image.topics.get(topic)?.id, index).ok()?.leads_since_ms()
+    };
+    let classic =
+        request.markers.iter().filter(|it| it.transaction_version < Protocol::EpochBump as i8);
+    classic
+        .flat_map(|marker| &marker.topics)
+        .flat_map(|topic| {
+            topic
+                .partition_indexes
+                .iter()
+                .filter_map(move |index| led_since_ms(&topic.name, *index))
+        })
+        .max()
 }

@@ -11,7 +11,7 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};
 use kafka::ErrorCode;
 use mutants::Mutant;
-use partition_log::AppendError;
+use partition_log::{AppendError, VerificationGuard};
 use records::BatchBuilder;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
@@ -155,28 +155,48 @@ impl<S: Shard> Serving<S> {
     }
 
     fn write(&mut self, write: Write) {
-        let now_ms = now_ms();
-        let mut builder = BatchBuilder::new(0);
-        builder.is_transactional = write.batch != Batch::Plain;
-        for record in &write.records {
-            builder.push_next(now_ms, Some(&record.key), record.value.as_deref());
-        }
         let completion = Completion::new(1);
-        let appended = builder.build().map_err(|_| WriteError::TooLarge).and_then(|batch| {
-            self.partition
-                .append_in_epoch(self.leader_epoch, batch, Some((&completion, 0)), now_ms)
-                .map_err(|error| write_error(&error))
-        });
+        let appended = self.append(&write, &completion);
         completion.settle(None, Ok(()));
         let id = write.id;
         self.writes.push_back(match appended {
             Err(error) => Box::pin(async move { (id, Err(error)) }),
-            Ok(_) => Box::pin(async move {
+            Ok(()) => Box::pin(async move {
                 completion.wait().await;
                 let outcome = completion.outcome(0).unwrap_or(Err(ReplicaError::TimedOut));
                 (id, outcome.map_err(|error| write_error(&error)))
             }),
         });
+    }
+
+    fn append(&self, write: &Write, completion: &Arc<Completion>) -> Result<(), WriteError> {
+        let (partition, leader_epoch) = (&self.partition, self.leader_epoch);
+        let (wait, now_ms) = (Some((completion, 0)), now_ms());
+        let mut builder = BatchBuilder::new(0);
+        for record in &write.records {
+            builder.push_next(now_ms, Some(&record.key), record.value.as_deref());
+        }
+        let build = |builder: BatchBuilder| builder.build().map_err(|_| WriteError::TooLarge);
+        let appended = match write.batch {
+            Batch::Plain => partition.append_in_epoch(leader_epoch, build(builder)?, wait, now_ms),
+            Batch::Transactional { producer_id, producer_epoch, guard } => {
+                (builder.producer_id, builder.producer_epoch) = (producer_id, producer_epoch);
+                (builder.is_transactional, builder.base_sequence) = (true, 0);
+                let (batch, guard) = (build(builder)?, Some(VerificationGuard(guard)));
+                partition.append_transactional_in_epoch(leader_epoch, batch, guard, wait, now_ms)
+            }
+            Batch::Marker(marker) => {
+                let marker = records::Marker {
+                    producer_id: marker.producer_id,
+                    producer_epoch: marker.producer_epoch,
+                    coordinator_epoch: marker.coordinator_epoch,
+                    commit: marker.commit,
+                    transaction_version: marker.transaction_version as i8,
+                };
+                partition.append_marker(Some(leader_epoch), &marker, wait, now_ms)
+            }
+        };
+        appended.map(drop).map_err(|error| write_error(&error))
     }
 }
 

@@ -22,6 +22,7 @@ use transaction::{Markers, Outcome};
 use super::channel::{Batched, Channel, leader_changed};
 use crate::control::Images;
 use crate::groups::Groups;
+use crate::markers::write_markers;
 use crate::peer::PeerOptions;
 use crate::replica::Replicas;
 
@@ -158,7 +159,15 @@ impl MarkerSender {
     ) -> Result<WritableTxnMarkerResult, ErrorCode> {
         let leader = leader.ok_or(ErrorCode::LeaderNotAvailable)?;
         let marker = writable(&markers.marker, partitions);
-        let result = self.channel.call(leader, partitions, marker).await;
+        let result = if leader == self.me {
+            let request = WriteTxnMarkersRequest::of(vec![marker]);
+            write_markers(&self.replicas, &self.groups, &self.images.load(), request)
+                .await
+                .markers
+                .pop()
+        } else {
+            self.channel.call(leader, partitions, marker).await
+        };
         result
             .filter(|it| it.producer_id == markers.marker.producer_id)
             .ok_or(ErrorCode::NetworkException)

@@ -11,12 +11,14 @@ use kafka::messages::add_partitions_to_txn::{
 };
 use kafka::{ErrorCode, Str};
 use metadata::{BrokerId, ClusterImage, TopicPartition};
+use partition_log::TransactionalWrite;
 use telemetry::Counter;
 use transaction::Protocol;
 
 use super::channel::{Batched, Channel};
 use super::shards::Shards;
 use super::state_topic::{is_enabled, state_partition};
+use crate::clock::now_ms;
 use crate::control::Images;
 use crate::groups::OFFSETS_TOPIC;
 use crate::peer::PeerOptions;
@@ -113,8 +115,22 @@ impl Verifier {
         let partition =
             self.replicas.find(topic.id, group::partition_for(group_id, topic.partitions));
         let partition = partition.map_err(|_| ErrorCode::NotCoordinator)?;
+        let write = TransactionalWrite {
+            producer_id: who.producer_id,
+            producer_epoch: who.producer_epoch,
+            base_sequence: -1,
+            bumps_epoch: who.add,
+        };
+        let guard = partition.start_verification(&write, now_ms()).map_err(|error| {
+            if error.is_misdirected() || error.is_storage() {
+                ErrorCode::NotCoordinator
+            } else {
+                error.code()
+            }
+        })?;
+        let Some(guard) = guard else { return Ok(NO_GUARD) };
         match self.verify(who, slice::from_ref(&partition.id)).await[0] {
-            ErrorCode::None => Ok(NO_GUARD),
+            ErrorCode::None => Ok(guard.0),
             // Older clients treat a network error in this response as fatal.
             ErrorCode::NetworkException => Err(ErrorCode::CoordinatorLoadInProgress),
             code => Err(code),
@@ -171,9 +187,7 @@ impl Verifier {
     ) -> Option<i32> {
         let partition: Arc<Partition> =
             self.replicas.find(image.topics.get(&id.topic)?.id, id.partition).ok()?;
-        partition.read_log(|log, _| {
-            Some(log.producers().find(|it| it.0 == producer_id)?.1.coordinator_epoch)
-        })?
+        partition.read_log(|log, _| Some(log.producer(producer_id)?.coordinator_epoch))?
     }
 }
 

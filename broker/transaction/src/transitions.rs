@@ -165,7 +165,8 @@ fn is_end_retry(current: &Metadata, producer: Producer, protocol: Protocol) -> b
     matches!(current.state, State::CompleteCommit | State::CompleteAbort)
         && match protocol {
             Protocol::Classic => producer == current.producer,
-            Protocol::EpochBump => bumped || overflowed,
+            // If the transaction was a classic one, another producer's InitProducerId bumped the epoch.
+            Protocol::EpochBump => current.protocol == protocol && (bumped || overflowed),
         }
 }
 
