@@ -2,6 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
+use tempfile::TempDir;
+
 use crate::Program;
 
 /// The classes behind the scripts in the `bin` folder of Apache Kafka.
@@ -38,6 +40,34 @@ pub fn kafka_tool(script: &str, words: &str) -> Program {
         .iter()
         .find(|(name, _)| *name == script)
         .unwrap_or_else(|| panic!("{script} is no tool of Apache Kafka"));
+    java(None).words(class).words(words)
+}
+
+/// A compiled program of `tests/java`.
+#[derive(Debug)]
+pub struct JavaClient {
+    class: &'static str,
+    directory: TempDir,
+}
+
+impl JavaClient {
+    /// Compiles `CLASS.java` with the JRE's compiler module.
+    pub fn compile(class: &'static str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let compiler =
+            java(None).words("com.sun.tools.javac.Main -proc:none -d").argument(directory.path());
+        compiler.argument(format!("java/{class}.java")).success();
+        Self { class, directory }
+    }
+
+    /// `java CLASS WORDS`
+    pub fn program(&self, words: &str) -> Program {
+        java(Some(self.directory.path())).words(self.class).words(words)
+    }
+}
+
+/// A JVM with Kafka's jars, and optionally a directory, on its class path.
+fn java(directory: Option<&Path>) -> Program {
     let libs = path_of("KAFKA_CLIENTS_LIBS", "kafka-4.3.0/libs");
     assert!(libs.is_dir(), "no jars of Apache Kafka in {}; run `make tools-test`", libs.display());
     // Made by `make tools-test`. Java goes on without it, and is not to talk about that in between.
@@ -47,9 +77,7 @@ pub fn kafka_tool(script: &str, words: &str) -> Program {
         .words("-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -Xshare:auto")
         .argument(format!("-XX:SharedArchiveFile={}", classes.display()))
         .words("-cp")
-        .argument(libs.join("*"))
-        .words(class)
-        .words(words)
+        .argument(std::env::join_paths([&*libs.join("*")].into_iter().chain(directory)).unwrap())
 }
 
 /// A script of `tests/python`, with the Python of `JANUS_PYTHON`.

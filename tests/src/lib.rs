@@ -24,7 +24,7 @@ mod program;
 mod znodes;
 
 pub use browser::{Browser, http};
-pub use clients::{kafka_tool, kcat, python};
+pub use clients::{JavaClient, kafka_tool, kcat, python};
 pub use cluster::{
     Cluster, FULL_ENSEMBLE, Mode, binaries, janus, with_any_cluster, with_cluster, with_cluster_in,
     with_cluster_of, with_old_cluster,

@@ -30,7 +30,6 @@ fn answers_are_those_of_kafka() {
         configurations_are_described_as_kafka_does(broker);
         brokers_take_keys_that_they_do_not_know(broker, leader);
         acls_need_an_authorizer(broker);
-        transactions_end_at_once(broker);
         the_log_says_who_changed_what(cluster);
         nobody_waits_for_more_than_an_answer_takes(broker);
         only_coordinators_write_to_internal_topics(cluster, broker);
@@ -158,25 +157,6 @@ fn acls_need_an_authorizer(broker: &mut TcpStream) {
     let filters = vec![DeleteAclsFilter::default()];
     let deleted = ask(broker, &DeleteAclsRequest { filters }, 3);
     assert_eq!(deleted.filter_results[0].error_code, disabled);
-}
-
-/// Some clients ask for a coordinator again and again, but all take this for final.
-fn transactions_end_at_once(broker: &mut TcpStream) {
-    let transaction = 1;
-    let find = FindCoordinatorRequest {
-        key_type: transaction,
-        coordinator_keys: vec!["payments".into()],
-        ..Default::default()
-    };
-    let found = ask(broker, &find, 4).coordinators.remove(0);
-    assert_eq!(found.error_code, 0);
-    let begin = InitProducerIdRequest {
-        transactional_id: Some("payments".into()),
-        transaction_timeout_ms: 1_000,
-        ..Default::default()
-    };
-    let refused = ErrorCode::TransactionalIdAuthorizationFailed;
-    assert_eq!(ErrorCode::from(ask(broker, &begin, 4).error_code), refused);
 }
 
 fn the_log_says_who_changed_what(cluster: &Cluster) {

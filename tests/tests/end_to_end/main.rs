@@ -13,6 +13,7 @@ mod console_scale;
 mod day;
 mod disks;
 mod environment;
+mod exactly_once;
 mod gaps;
 mod groups;
 mod hostile;
