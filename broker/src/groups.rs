@@ -1,12 +1,20 @@
 //! Consumer groups on this broker: the pure core of the crate `group`, on the runtime of all
 //! coordinators.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use group::{Config, Coordinator, GroupError, Name, Reply, Request, partition_for};
+use config::Settings;
+use coordinator::Marker;
+use futures::FutureExt;
+use group::{
+    Assignor, Bounded, Config, ConsumerConfig, Coordinator, GroupError, Job, Name, Reply, Request,
+    partition_for,
+};
+use kafka::ErrorCode;
 use metadata::ClusterImage;
-use tokio::sync::mpsc;
+use metadata::features::GROUP_VERSION;
+use tokio::sync::{Semaphore, mpsc};
 
 use crate::control::Images;
 use crate::coordinator::Runtime;
@@ -18,13 +26,81 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 pub struct Groups {
     images: Images,
     runtime: Runtime<Coordinator>,
+    /// `group.coordinator.rebalance.protocols` includes `consumer`.
+    offers_consumer_protocol: bool,
+    pub consumer_config: ConsumerConfig,
+    pub background: Background,
+}
+
+/// Why a broker rejects the consumer protocol.
+#[derive(Debug, thiserror::Error)]
+pub enum ConsumerProtocolDisabled {
+    #[error(
+        "the consumer group protocol requires {GROUP_VERSION} 1: run `janus features finalize`, or set group.protocol=classic"
+    )]
+    FeatureLevel,
+    #[error(
+        "the consumer group protocol is not in the broker's group.coordinator.rebalance.protocols: set group.protocol=classic"
+    )]
+    Configuration,
+}
+
+/// Runs assignors and regular expressions on at most `group.coordinator.background.threads` threads.
+#[derive(Clone)]
+pub struct Background(Arc<Semaphore>);
+
+impl Background {
+    pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
+        let permit = self.0.acquire_owned().await;
+        // The work continues if this future is dropped, so it holds the permit.
+        let finished = crate::blocking::run(move || {
+            let _permit = permit;
+            work()
+        });
+        match finished.await {
+            Ok(result) => result,
+            Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+            // The runtime is shutting down.
+            Err(_) => std::future::pending().await,
+        }
+    }
 }
 
 impl Groups {
     /// `damaged` hears of partitions whose logs cannot be read here.
-    pub fn new(config: Config, images: Images, damaged: mpsc::Sender<Arc<Partition>>) -> Self {
-        let calls = Arc::new(|call: std::convert::Infallible| match call {});
-        Self { images: images.clone(), runtime: Runtime::new(config, images, damaged, calls) }
+    pub fn new(settings: &Settings, images: Images, damaged: mpsc::Sender<Arc<Partition>>) -> Self {
+        let threads = settings.i32("group.coordinator.background.threads") as usize;
+        let background = Background(Arc::new(Semaphore::new(threads)));
+        let for_jobs = background.clone();
+        let calls = Arc::new(move |job: Job| for_jobs.clone().run(|| job.run()).boxed());
+        let config = config_of(settings);
+        Self {
+            offers_consumer_protocol: settings
+                .list("group.coordinator.rebalance.protocols")
+                .contains(&"consumer"),
+            consumer_config: config.consumer.clone(),
+            runtime: Runtime::new(config, images.clone(), damaged, calls),
+            images,
+            background,
+        }
+    }
+
+    pub fn check_consumer_protocol(&self) -> Result<(), ConsumerProtocolDisabled> {
+        if self.images.load().feature_levels.as_ref().is_none_or(|it| it.level(GROUP_VERSION) < 1) {
+            Err(ConsumerProtocolDisabled::FeatureLevel)
+        } else if !self.offers_consumer_protocol {
+            Err(ConsumerProtocolDisabled::Configuration)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Ends a transaction in a partition of the offsets topic, and waits until the marker is replicated.
+    pub async fn write_marker(&self, partition: i32, marker: Marker) -> ErrorCode {
+        match self.runtime.ask(partition, Request::WriteMarker(marker)).await {
+            Reply::WriteMarker(result) => result.map_or_else(ErrorCode::from, |()| ErrorCode::None),
+            other => unreachable!("{other:?} is not the reply to a marker"),
+        }
     }
 
     /// Loads or unloads the shard of a partition of the offsets topic.
@@ -48,9 +124,9 @@ impl Groups {
     }
 
     /// Groups by the shard that they belong to.
-    pub fn by_shard(&self, group_ids: Vec<Name>) -> HashMap<i32, Vec<Name>> {
+    pub fn by_shard(&self, group_ids: Vec<Name>) -> BTreeMap<i32, Vec<Name>> {
         let partitions = self.partitions().unwrap_or(1);
-        let mut by_shard: HashMap<i32, Vec<Name>> = HashMap::new();
+        let mut by_shard: BTreeMap<i32, Vec<Name>> = BTreeMap::new();
         for id in group_ids {
             by_shard.entry(partition_for(&id, partitions)).or_default().push(id);
         }
@@ -74,7 +150,7 @@ impl Groups {
 }
 
 /// The settings of all shards.
-pub fn config_of(settings: &config::Settings) -> Config {
+fn config_of(settings: &Settings) -> Config {
     Config {
         group_min_session_timeout_ms: settings.i32("group.min.session.timeout.ms"),
         group_max_session_timeout_ms: settings.i32("group.max.session.timeout.ms"),
@@ -84,7 +160,48 @@ pub fn config_of(settings: &config::Settings) -> Config {
         offsets_retention_ms: i64::from(settings.i32("offsets.retention.minutes")) * 60_000,
         offsets_retention_check_interval_ms: settings.i64("offsets.retention.check.interval.ms"),
         offsets_commit_timeout_ms: i64::from(settings.i32("offsets.commit.timeout.ms")),
+        consumer: consumer_config_of(settings),
         ..Config::kafka()
+    }
+}
+
+fn consumer_config_of(settings: &Settings) -> ConsumerConfig {
+    let bounded = |keys: [&str; 3]| {
+        let [default, min, max] = keys.map(|key| settings.i32(key));
+        Bounded { default, min, max }
+    };
+    let assignors = settings.list("group.consumer.assignors").into_iter().filter_map(|name| {
+        let assignor = Assignor::from_setting(name);
+        if assignor.is_none() {
+            tracing::warn!(
+                "group.consumer.assignors: ignoring {name}; only uniform and range are available"
+            );
+        }
+        assignor
+    });
+    let policy = settings.str("group.consumer.migration.policy").to_ascii_lowercase();
+    ConsumerConfig {
+        session_timeout_ms: bounded([
+            "group.consumer.session.timeout.ms",
+            "group.consumer.min.session.timeout.ms",
+            "group.consumer.max.session.timeout.ms",
+        ]),
+        heartbeat_interval_ms: bounded([
+            "group.consumer.heartbeat.interval.ms",
+            "group.consumer.min.heartbeat.interval.ms",
+            "group.consumer.max.heartbeat.interval.ms",
+        ]),
+        assignment_interval_ms: bounded([
+            "group.consumer.assignment.interval.ms",
+            "group.consumer.min.assignment.interval.ms",
+            "group.consumer.max.assignment.interval.ms",
+        ]),
+        max_size: settings.i32("group.consumer.max.size") as usize,
+        assignors: assignors.collect(),
+        allows_upgrade: matches!(&*policy, "upgrade" | "bidirectional"),
+        allows_downgrade: matches!(&*policy, "downgrade" | "bidirectional"),
+        regex_refresh_interval_ms: settings.i32("group.consumer.regex.refresh.interval.ms").into(),
+        ..Config::kafka().consumer
     }
 }
 

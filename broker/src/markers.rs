@@ -59,8 +59,17 @@ pub async fn write_markers(
 }
 
 /// The group coordinator writes the markers of its topic, because they decide its pending offsets.
-async fn complete_offsets(_groups: &Groups, _partition: i32, _marker: Marker) -> ErrorCode {
-    let written = std::future::ready(ErrorCode::NotCoordinator);
+async fn complete_offsets(groups: &Groups, partition: i32, marker: Marker) -> ErrorCode {
+    let Marker { producer_id, producer_epoch, coordinator_epoch, commit, transaction_version } =
+        marker;
+    let marker = coordinator::Marker {
+        producer_id,
+        producer_epoch,
+        coordinator_epoch,
+        commit,
+        transaction_version: transaction_version.into(),
+    };
+    let written = groups.write_marker(partition, marker);
     match timeout(REPLICATION_TIMEOUT, written).await.unwrap_or(ErrorCode::RequestTimedOut) {
         ErrorCode::NotCoordinator
         | ErrorCode::CoordinatorNotAvailable

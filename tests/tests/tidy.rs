@@ -103,9 +103,7 @@ const OWNED: [(&str, &str); 3] = [
 
 /// Imports that close a circle between modules of one crate, and why they stay: (folder, from, to, why).
 const CIRCLES: &[(&str, &str, &str, &str)] = &[
-    ("broker/group", "context", "group", "a step may look at the whole group that it changes"),
     ("broker/group", "request", "reply", "every request knows its refusal"),
-    ("broker/group", "reply", "group", "a description names the state of the group"),
     ("broker/log", "directory", "log", "the error of a log that does not open"),
     ("cli", "arguments", "commands", "clap: the program's arguments are those of its commands"),
     ("cli/bench", "load", "probe", "what is measured after a load belongs to its result"),

@@ -13,7 +13,7 @@ pub trait Cluster {
 
     fn topics(&self) -> Box<dyn Iterator<Item = Topic> + '_>;
 
-    /// A group's own value of a configuration key.
+    /// A group's own value of a configuration key, or else the broker's dynamic default for it.
     fn group_config(&self, group_id: &str, key: &str) -> Option<&str>;
 
     /// The finalized level of one of Kafka's features, such as `transaction.version`.

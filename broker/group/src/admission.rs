@@ -3,10 +3,13 @@
 use crate::Name;
 use crate::config::Config;
 use crate::reply::GroupError;
-use crate::request::{CommitOffsets, Join, Request};
+use crate::request::{
+    CommitOffsets, ConsumerHeartbeat, JOIN_EPOCH, Join, Request, STATIC_LEAVE_EPOCH,
+};
 
 /// Names are stored with two bytes of length, and a member id is a name and a UUID.
-const NAME_BYTES_MAX: usize = i16::MAX as usize - "-01234567-89ab-cdef-0123-456789abcdef".len();
+pub(crate) const NAME_BYTES_MAX: usize =
+    i16::MAX as usize - "-01234567-89ab-cdef-0123-456789abcdef".len();
 
 /// Whether the request can be served at all.
 pub(crate) fn admit(
@@ -24,7 +27,10 @@ pub(crate) fn admit(
         Request::Leave(leave) => admit_group(&leave.group_id),
         Request::DeleteOffsets(delete) => admit_group(&delete.group_id),
         Request::CommitOffsets(commit) => admit_commit(commit),
+        Request::ConsumerHeartbeat(heartbeat) => admit_heartbeat(heartbeat, config),
         Request::FetchOffsets(_)
+        | Request::DescribeConsumerGroups(_)
+        | Request::WriteMarker(_)
         | Request::DeleteGroups(_)
         | Request::DescribeGroups(_)
         | Request::ListGroups(_) => Ok(()),
@@ -54,6 +60,48 @@ fn admit_join(join: &Join, config: &Config) -> Result<(), GroupError> {
         || protocols.any(|protocol| protocol.name.len() > NAME_BYTES_MAX)
     {
         return Err(GroupError::MessageTooLarge);
+    }
+    Ok(())
+}
+
+fn admit_heartbeat(request: &ConsumerHeartbeat, config: &Config) -> Result<(), GroupError> {
+    let is_blank = |name: &Name| name.trim().is_empty();
+    let (epoch, joins) = (request.member_epoch, request.member_epoch == JOIN_EPOCH);
+    let topics = request.topics.iter().flat_map(|topics| topics.iter());
+    let mut names = [&request.group_id, &request.member_id, &request.client_id]
+        .into_iter()
+        .chain([&request.instance_id, &request.rack_id, &request.pattern].into_iter().flatten())
+        .chain(topics.clone());
+    let problems = [
+        (is_blank(&request.member_id) && epoch != STATIC_LEAVE_EPOCH, "the member id is empty"),
+        (is_blank(&request.group_id), "the group id is empty"),
+        (request.instance_id.as_ref().is_some_and(is_blank), "the instance id is empty"),
+        (request.rack_id.as_ref().is_some_and(is_blank), "the rack id is empty"),
+        (epoch < STATIC_LEAVE_EPOCH, "the member epoch is less than -2"),
+        (
+            epoch == STATIC_LEAVE_EPOCH && request.instance_id.is_none(),
+            "member epoch -2 requires an instance id",
+        ),
+        (
+            joins && !request.is_full(),
+            "a join requires a rebalance timeout, a subscription and a partition list",
+        ),
+        (
+            joins && request.owned.as_ref().is_some_and(|it| !it.is_empty()),
+            "a member that joins must not own partitions",
+        ),
+        (names.any(|name| name.len() > NAME_BYTES_MAX), "an id or a topic name is too long"),
+        (
+            topics.map(|it| it.len() + 1).sum::<usize>() > config.member_metadata_bytes_max,
+            "the subscription is too large",
+        ),
+    ];
+    if let Some((_, problem)) = problems.into_iter().find(|(applies, _)| *applies) {
+        return Err(GroupError::InvalidRequest(problem));
+    }
+    let is_enabled = |name: &str| config.consumer.assignors.iter().any(|it| it.name() == name);
+    if !request.assignor.as_deref().is_none_or(is_enabled) {
+        return Err(GroupError::UnsupportedAssignor);
     }
     Ok(())
 }

@@ -1,6 +1,13 @@
 //! What the coordinator is told about itself: Kafka's `group.*` and `offset*` settings, and the
 //! bounds Kafka does not have.
 
+use crate::assignor::Assignor;
+
+/// The keys of a group's own configuration.
+pub(crate) const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
+pub(crate) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
+pub(crate) const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
+
 /// Settings of one shard; every shard of a broker gets the same ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
@@ -33,6 +40,81 @@ pub struct Config {
     pub writes_in_flight_max: usize,
     /// Size above which a write that need not be atomic (expiry, topic deletion) is split.
     pub write_bytes_max: usize,
+    pub consumer: ConsumerConfig,
+}
+
+/// The `group.consumer.*` settings.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ConsumerConfig {
+    pub session_timeout_ms: Bounded,
+    pub heartbeat_interval_ms: Bounded,
+    /// The minimum time between two target assignments.
+    pub assignment_interval_ms: Bounded,
+    pub max_size: usize,
+    /// The first one is the default.
+    pub assignors: Vec<Assignor>,
+    pub allows_upgrade: bool,
+    pub allows_downgrade: bool,
+    pub regex_refresh_interval_ms: i64,
+    /// Different regular expressions in one group.
+    pub patterns_max: usize,
+    /// A group with more partitions and subscriptions than this is assigned in the background.
+    pub inline_assignment_max: usize,
+}
+
+/// A broker's default for a setting that a group can override within a range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Bounded {
+    pub default: i32,
+    pub min: i32,
+    pub max: i32,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum GroupConfigError {
+    #[error(
+        "{key} must be between {min} and {max}, the limits set by the broker's group.consumer.min.* and group.consumer.max.* keys"
+    )]
+    OutOfRange { key: &'static str, min: i32, max: i32 },
+    #[error("{SESSION_TIMEOUT} must be greater than {HEARTBEAT_INTERVAL}")]
+    SessionTooShort,
+}
+
+impl Bounded {
+    /// The value for a group. The range may have changed since the group's own value was validated.
+    pub(crate) fn resolve(self, own: Option<&str>) -> i32 {
+        parse(own).map_or(self.default, |value| value.max(self.min).min(self.max))
+    }
+}
+
+fn parse(value: Option<&str>) -> Option<i32> {
+    value?.trim().parse().ok()
+}
+
+impl ConsumerConfig {
+    /// Checks a change of a group's configuration against the broker's limits. Both functions look up a key.
+    pub fn validate_change<'a>(
+        &self,
+        old: impl Fn(&str) -> Option<&'a str>,
+        new: impl Fn(&str) -> Option<&'a str>,
+    ) -> Result<(), GroupConfigError> {
+        for (key, Bounded { min, max, .. }) in [
+            (SESSION_TIMEOUT, self.session_timeout_ms),
+            (HEARTBEAT_INTERVAL, self.heartbeat_interval_ms),
+            (ASSIGNMENT_INTERVAL, self.assignment_interval_ms),
+        ] {
+            if old(key) != new(key) && parse(new(key)).is_some_and(|it| !(min..=max).contains(&it))
+            {
+                return Err(GroupConfigError::OutOfRange { key, min, max });
+            }
+        }
+        if self.session_timeout_ms.resolve(new(SESSION_TIMEOUT))
+            <= self.heartbeat_interval_ms.resolve(new(HEARTBEAT_INTERVAL))
+        {
+            return Err(GroupConfigError::SessionTooShort);
+        }
+        Ok(())
+    }
 }
 
 impl Config {
@@ -53,6 +135,18 @@ impl Config {
             member_metadata_bytes_max: 1024 * 1024,
             writes_in_flight_max: 10_000,
             write_bytes_max: 512 * 1024,
+            consumer: ConsumerConfig {
+                session_timeout_ms: Bounded { default: 45_000, min: 45_000, max: 60_000 },
+                heartbeat_interval_ms: Bounded { default: 5_000, min: 5_000, max: 15_000 },
+                assignment_interval_ms: Bounded { default: 1_000, min: 0, max: 15_000 },
+                max_size: i32::MAX as usize,
+                assignors: vec![Assignor::Uniform, Assignor::Range],
+                allows_upgrade: true,
+                allows_downgrade: true,
+                regex_refresh_interval_ms: 600_000,
+                patterns_max: 1_000,
+                inline_assignment_max: 2_000,
+            },
         }
     }
 }

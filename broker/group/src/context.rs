@@ -4,15 +4,19 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use coordinator::Batch;
 
 use crate::config::Config;
-use crate::group::Group;
+use crate::job::{Input, Job, JobId};
 use crate::member::Member;
 use crate::offsets::OffsetKey;
 use crate::reply::{GroupError, Reply};
 use crate::request::{FetchOffsets, Request};
 use crate::timers::{Timer, Timers};
 use crate::{Effects, Moment, Name, Record, ReplyToken, Write, WriteId};
+
+/// With this many jobs running, regular expressions wait for a later heartbeat.
+const JOBS_MAX: usize = 256;
 
 /// A write that waits for replication, and what depends on it.
 #[derive(Debug, Default)]
@@ -24,6 +28,8 @@ pub(crate) struct InFlight {
     pub(crate) fetches: Vec<(ReplyToken, FetchOffsets)>,
     /// Offsets that it sets or removes.
     pub(crate) offsets: Vec<OffsetKey>,
+    /// Set for a transactional batch and for a marker.
+    pub(crate) transaction: Option<Batch>,
     /// What else its outcome decides.
     pub(crate) outcome: Option<Outcome>,
 }
@@ -35,8 +41,8 @@ pub(crate) enum Outcome {
     Assigned { group_id: Name, generation_id: i32, assignments: BTreeMap<Name, Bytes> },
     /// A static member that returned without a rebalance is told so, or its predecessor put back.
     Replaced(Replacement),
-    /// The groups are gone already; they come back when the write fails.
-    Deleted(Vec<Group>),
+    /// The changes of this consumer group take effect, or are undone.
+    ConsumerGroup(Name),
 }
 
 /// A static member that took its predecessor's place without a rebalance.
@@ -62,6 +68,10 @@ pub(crate) struct Context {
     /// For what is written into records, and compared with records.
     pub(crate) wall_ms: i64,
     pub(crate) timers: Timers,
+    /// Incremented when topics, configurations or ACLs may have changed.
+    pub(crate) metadata_version: u64,
+    pub(crate) jobs_running: usize,
+    last_job_id: JobId,
     effects: Effects,
     writes: BTreeMap<WriteId, InFlight>,
     last_write_id: WriteId,
@@ -74,6 +84,9 @@ impl Context {
             monotonic_ms: i64::MIN,
             wall_ms: 0,
             timers: Timers::default(),
+            metadata_version: 0,
+            jobs_running: 0,
+            last_job_id: 0,
             effects: Effects::default(),
             writes: BTreeMap::new(),
             last_write_id: WriteId(0),
@@ -106,9 +119,21 @@ impl Context {
         let id = self.next_write_id();
         self.last_write_id = id;
         self.schedule(Timer::Write(id), self.config.offsets_commit_timeout_ms);
+        let batch = in_flight.transaction.unwrap_or(Batch::Plain);
         self.writes.insert(id, in_flight);
-        self.effects.writes.push(Write { id, batch: ::coordinator::Batch::Plain, records });
+        self.effects.writes.push(Write { id, batch, records });
         id
+    }
+
+    pub(crate) fn start_job(&mut self, group_id: &Name, input: Input) -> JobId {
+        self.last_job_id += 1;
+        self.jobs_running += 1;
+        self.effects.calls.push(Job { id: self.last_job_id, group_id: group_id.clone(), input });
+        self.last_job_id
+    }
+
+    pub(crate) fn has_room_for_job(&self) -> bool {
+        self.jobs_running < JOBS_MAX
     }
 
     /// Fetches when the write is replicated, or refuses at once if that is overdue already.
@@ -132,19 +157,16 @@ impl Context {
     /// Takes from an overdue write what cannot wait any longer; its offsets still may.
     pub(crate) fn expire_write(&mut self, id: WriteId) -> InFlight {
         let Some(write) = self.writes.get_mut(&id) else { return InFlight::default() };
-        let outcome = match write.outcome.take() {
-            // Deleted groups are not put back: the tombstones are in the log and may yet count.
-            deleted @ Some(Outcome::Deleted(_)) => {
-                write.outcome = deleted;
-                None
-            }
-            outcome => outcome,
+        let outcome = match &write.outcome {
+            // A consumer group needs the final result too.
+            Some(Outcome::ConsumerGroup(id)) => Some(Outcome::ConsumerGroup(id.clone())),
+            _ => write.outcome.take(),
         };
         InFlight {
             replies: std::mem::take(&mut write.replies),
             fetches: std::mem::take(&mut write.fetches),
-            offsets: Vec::new(),
             outcome,
+            ..InFlight::default()
         }
     }
 
@@ -167,10 +189,10 @@ impl Context {
 #[cfg(test)]
 impl Context {
     /// Whether the assignment of a generation is in flight.
-    pub(crate) fn is_assigning(&self, group: &Group) -> bool {
+    pub(crate) fn is_assigning(&self, id: &Name, generation: i32) -> bool {
         self.writes.values().any(|write| match &write.outcome {
             Some(Outcome::Assigned { group_id, generation_id, .. }) => {
-                *group_id == group.id && *generation_id == group.generation_id
+                group_id == id && *generation_id == generation
             }
             _ => false,
         })

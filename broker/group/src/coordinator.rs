@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use ::coordinator::{Refusal, Replayed};
+use ::coordinator::{Batch, Refusal, Replayed};
 use tracing::warn;
 
 use crate::admission;
 use crate::config::Config;
+use crate::consumer::ConsumerGroup;
 use crate::context::{Context, InFlight, Outcome};
-use crate::describe;
 use crate::group::Group;
+use crate::job::{Job, JobResult};
 use crate::offsets::Offsets;
 use crate::rebalance::ReplaceError;
 use crate::reply::{GroupError, JoinReply, Reply};
@@ -20,11 +21,21 @@ use crate::{Effects, Moment, Name, ReplyToken, Shard, WriteError, WriteId, recor
 /// See the crate's description for how it is driven.
 #[derive(Debug)]
 pub struct Coordinator {
+    /// The classic groups, including those that only store offsets. No id is in both maps.
     pub(crate) groups: BTreeMap<Name, Group>,
+    pub(crate) consumer_groups: BTreeMap<Name, ConsumerGroup>,
+    /// Groups whose tombstones are in flight. They are restored if the write fails.
+    pub(crate) deleted: BTreeMap<WriteId, Vec<DeletedGroup>>,
     pub(crate) offsets: Offsets,
     pub(crate) context: Context,
     /// The last write to the offsets topic failed.
     writes_fail: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum DeletedGroup {
+    Classic(Box<Group>),
+    Consumer(Box<ConsumerGroup>),
 }
 
 /// What a shard holds, for the metrics.
@@ -42,22 +53,27 @@ impl Shard for Coordinator {
     type Config = Config;
     type Request = Request;
     type Reply = Reply;
-    type Call = std::convert::Infallible;
-    type Outcome = std::convert::Infallible;
+    type Call = Job;
+    type Outcome = JobResult;
     type ReplayError = records::RecordError;
 
     fn new(config: Config) -> Self {
-        let (groups, offsets) = (BTreeMap::new(), Offsets::new());
-        Self { groups, offsets, context: Context::new(config), writes_fail: false }
+        Self {
+            groups: BTreeMap::new(),
+            consumer_groups: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            offsets: Offsets::new(),
+            context: Context::new(config),
+            writes_fail: false,
+        }
     }
 
-    /// Records of other kinds of groups (KIP-848 and later) are skipped.
     fn replay(&mut self, record: Replayed<'_>) -> Result<(), Self::ReplayError> {
-        let entry = records::decode(record.key, record.value)?;
-        if let Some(entry) = entry {
-            self.restore(entry);
-        }
-        Ok(())
+        self.restore(record)
+    }
+
+    fn replay_marker(&mut self, producer_id: i64, commit: bool) {
+        self.restore_marker(producer_id, commit);
     }
 
     fn loaded(&mut self, moment: &Moment<'_>) -> Effects {
@@ -69,33 +85,9 @@ impl Shard for Coordinator {
     fn handle(&mut self, token: ReplyToken, request: Request, moment: &Moment<'_>) -> Effects {
         self.context.advance(moment);
         let writes_in_flight = self.context.writes_in_flight();
-        if let Err(error) = admission::admit(&request, &self.context.config, writes_in_flight) {
-            self.context.reply(token, request.refuse(error));
-            return self.context.take_effects();
-        }
-        match request {
-            Request::Join(join) => self.join(join, token),
-            Request::Sync(sync) => self.sync(sync, token),
-            Request::Heartbeat(heartbeat) => {
-                let result = match self.groups.get(&heartbeat.group_id) {
-                    Some(group) => group.heartbeat(&mut self.context, &heartbeat),
-                    None => Err(GroupError::UnknownMemberId),
-                };
-                self.context.reply(token, Reply::Heartbeat(result));
-            }
-            Request::Leave(leave) => self.leave(leave, token),
-            Request::CommitOffsets(commit) => self.commit_offsets(commit, token, moment),
-            Request::FetchOffsets(fetch) => self.fetch_offsets(fetch, token),
-            Request::DeleteOffsets(delete) => self.delete_offsets(&delete, token),
-            Request::DeleteGroups(group_ids) => self.delete_groups(&group_ids, token),
-            Request::DescribeGroups(request) => {
-                let described = describe::describe(&self.groups, &request);
-                self.context.reply(token, Reply::DescribeGroups(described));
-            }
-            Request::ListGroups(request) => {
-                let listed = describe::list(&self.groups, &request);
-                self.context.reply(token, Reply::ListGroups(Ok(listed)));
-            }
+        match admission::admit(&request, &self.context.config, writes_in_flight) {
+            Ok(()) => self.serve(token, request, moment),
+            Err(error) => self.context.reply(token, request.refuse(error)),
         }
         self.context.take_effects()
     }
@@ -110,13 +102,26 @@ impl Shard for Coordinator {
     ) -> Effects {
         self.context.advance(moment);
         let Some(write) = self.context.take_write(id) else { return Effects::default() };
-        for key in &write.offsets {
-            match result {
-                Ok(()) => self.offsets.commit(id, key),
-                Err(_) => {
-                    self.offsets.abort(id, key);
-                    self.remove_if_unused(&key.group_id);
+        let deleted = self.deleted.remove(&id).unwrap_or_default();
+        match (result, write.transaction) {
+            (Ok(()), None | Some(Batch::Plain)) => {
+                write.offsets.iter().for_each(|key| self.offsets.commit(id, key));
+            }
+            (Ok(()), Some(Batch::Transactional { producer_id, .. })) => {
+                write
+                    .offsets
+                    .iter()
+                    .for_each(|key| self.offsets.confirm_pending(id, producer_id, key));
+            }
+            (Ok(()), Some(Batch::Marker(marker))) => {
+                self.offsets.end_transaction(id, marker.producer_id, marker.commit);
+            }
+            (Err(_), _) => {
+                write.offsets.iter().for_each(|key| self.offsets.abort(id, key));
+                for keys in write.offsets.chunk_by(|a, b| a.group_id == b.group_id) {
+                    self.remove_if_unused(&keys[0].group_id);
                 }
+                deleted.into_iter().for_each(|group| self.undelete(group));
             }
         }
         // Clients try again ten times a second each: the first failure says it for all that follow.
@@ -126,12 +131,17 @@ impl Shard for Coordinator {
         {
             warn!(?id, %error, "failed to write to the offsets topic");
         }
-        self.settle(write, result.map_err(|error| Unwritten::Refused(error.into())));
+        self.settle(write, result.map_err(|error| Unwritten::Refused(error.into())), moment);
         self.context.take_effects()
     }
 
-    fn called(&mut self, outcome: Self::Outcome, _: &Moment<'_>) -> Effects {
-        match outcome {}
+    fn called(&mut self, result: JobResult, moment: &Moment<'_>) -> Effects {
+        self.context.advance(moment);
+        self.context.jobs_running -= 1;
+        self.with_consumer_group(&result.group_id.clone(), moment.cluster, |group, context| {
+            group.job_finished(context, moment.cluster, result);
+        });
+        self.context.take_effects()
     }
 
     fn tick(&mut self, moment: &Moment<'_>) -> Effects {
@@ -147,12 +157,30 @@ impl Shard for Coordinator {
                 Timer::Session { group_id, member_id } => {
                     self.with_group(&group_id, |group, context| {
                         group.session_timed_out(context, &member_id);
-                    })
+                    });
+                    self.with_consumer_group(&group_id, moment.cluster, |group, context| {
+                        group.remove_members(
+                            context,
+                            moment.cluster,
+                            &[member_id],
+                            "session timeout",
+                        );
+                    });
+                }
+                Timer::Rebalance { group_id, member_id } => {
+                    self.with_consumer_group(&group_id, moment.cluster, |group, context| {
+                        group.remove_members(
+                            context,
+                            moment.cluster,
+                            &[member_id],
+                            "rebalance timeout",
+                        );
+                    });
                 }
                 Timer::Write(id) => {
                     warn!(?id, "a write to the offsets topic timed out");
                     let overdue = self.context.expire_write(id);
-                    self.settle(overdue, Err(Unwritten::Overdue));
+                    self.settle(overdue, Err(Unwritten::Overdue), moment);
                 }
                 Timer::OffsetExpiry => self.expire_offsets(),
             }
@@ -167,13 +195,22 @@ impl Shard for Coordinator {
 
     fn topics_deleted(&mut self, moment: &Moment<'_>) -> Effects {
         self.context.advance(moment);
-        self.forget_topics(moment);
+        self.forget_topics(moment.cluster);
+        self.metadata_changed(moment)
+    }
+
+    /// Each consumer group looks at the metadata with its next heartbeat.
+    fn metadata_changed(&mut self, _: &Moment<'_>) -> Effects {
+        self.context.metadata_version += 1;
         self.context.take_effects()
     }
 
     fn unload(mut self) -> Vec<(ReplyToken, Reply)> {
         for group in self.groups.values_mut() {
             group.refuse_all(&mut self.context, GroupError::NotCoordinator);
+        }
+        for group in self.consumer_groups.values_mut() {
+            group.reject_waiting(&mut self.context, GroupError::NotCoordinator);
         }
         for write in self.context.take_writes() {
             for (token, reply) in write.replies {
@@ -196,21 +233,75 @@ impl Coordinator {
     /// What the shard holds.
     pub fn gauges(&self) -> Gauges {
         let mut groups = BTreeMap::new();
-        for group in self.groups.values() {
-            *groups.entry(group.state.as_str()).or_default() += 1;
+        for group in self.all_groups() {
+            *groups.entry(group.state).or_default() += 1;
         }
         let writes_in_flight = self.context.writes_in_flight();
         Gauges { groups, offsets: self.offsets.count(), writes_in_flight }
     }
 
-    fn join(&mut self, mut join: Join, token: ReplyToken) {
-        normalise(&mut join);
+    pub(crate) fn has_group(&self, id: &str) -> bool {
+        self.groups.contains_key(id) || self.consumer_groups.contains_key(id)
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.groups.len() + self.consumer_groups.len() >= self.context.config.groups_max
+    }
+
+    /// Offsets that belong to no group get an empty classic one.
+    pub(crate) fn ensure_group(&mut self, id: &Name, created_ms: Option<i64>) {
+        if !self.has_group(id) {
+            let mut group = Group::new(id.clone(), 0);
+            group.state_timestamp_ms = created_ms;
+            self.groups.insert(id.clone(), group);
+        }
+    }
+
+    pub(crate) fn serve(&mut self, token: ReplyToken, mut request: Request, moment: &Moment<'_>) {
+        if let Request::Join(join) = &mut request {
+            normalise(join);
+        }
+        let Some(request) = self.serve_consumer_group(token, request, moment.cluster) else {
+            return;
+        };
+        match request {
+            Request::Join(join) => self.join(join, token),
+            Request::Sync(sync) => self.sync(sync, token),
+            Request::Heartbeat(heartbeat) => {
+                let result = match self.groups.get(&heartbeat.group_id) {
+                    Some(group) => group.heartbeat(&mut self.context, &heartbeat),
+                    None => Err(GroupError::UnknownMemberId),
+                };
+                self.context.reply(token, Reply::Heartbeat(result));
+            }
+            Request::Leave(leave) => self.leave(leave, token),
+            Request::CommitOffsets(commit) => self.commit_offsets(commit, token, moment),
+            Request::FetchOffsets(fetch) => self.fetch_offsets(fetch, token),
+            Request::DeleteOffsets(delete) => self.delete_offsets(&delete, token),
+            Request::DeleteGroups(group_ids) => self.delete_groups(&group_ids, token),
+            Request::WriteMarker(marker) => self.write_marker(marker, token),
+            Request::ConsumerHeartbeat(heartbeat) => {
+                if let Err(error) = self.create_consumer_group(token, &heartbeat, moment.cluster) {
+                    self.context.reply(token, Reply::ConsumerHeartbeat(Err(error)));
+                }
+            }
+            Request::DescribeGroups(it) => {
+                self.context.reply(token, self.describe_classic_groups(&it))
+            }
+            Request::DescribeConsumerGroups(ids) => {
+                self.context.reply(token, self.describe_consumer_groups(&ids, moment.cluster))
+            }
+            Request::ListGroups(it) => self.context.reply(token, self.list_groups(&it)),
+        }
+    }
+
+    fn join(&mut self, join: Join, token: ReplyToken) {
         if let Some(group) = self.groups.get_mut(&join.group_id) {
             return group.join(&mut self.context, join, token);
         }
         let refused = if !join.member_id.is_empty() {
             Some(GroupError::UnknownMemberId)
-        } else if self.groups.len() >= self.context.config.groups_max {
+        } else if self.is_full() {
             Some(GroupError::GroupMaxSizeReached)
         } else {
             None
@@ -247,7 +338,7 @@ impl Coordinator {
     }
 
     /// Does what depended on a write.
-    fn settle(&mut self, write: InFlight, result: Result<(), Unwritten>) {
+    fn settle(&mut self, write: InFlight, result: Result<(), Unwritten>, moment: &Moment<'_>) {
         for (token, reply) in write.replies {
             let reply = match &result {
                 Ok(()) => reply,
@@ -280,14 +371,17 @@ impl Coordinator {
                     group.replaced(context, replacement, result);
                 });
             }
-            Some(Outcome::Deleted(groups)) if result.is_err() => {
-                for mut group in groups {
-                    // Those who were about to join have joined anew, if they still want to.
-                    group.pending_members.clear();
-                    self.groups.entry(group.id.clone()).or_insert(group);
+            Some(Outcome::ConsumerGroup(id)) => match result {
+                Ok(()) => self.consumer_write_succeeded(&id, moment),
+                Err(Unwritten::Refused(error)) => {
+                    self.consumer_write_failed(&id, error, moment.cluster)
                 }
-            }
-            Some(Outcome::Deleted(_)) => {}
+                Err(Unwritten::Overdue) => {
+                    if let Some(group) = self.consumer_groups.get_mut(&id) {
+                        group.write_timed_out(&mut self.context);
+                    }
+                }
+            },
         }
     }
 
@@ -300,7 +394,7 @@ impl Coordinator {
     /// Undoes the creation of a group by a commit that failed.
     fn remove_if_unused(&mut self, group_id: &Name) {
         let is_vacant = self.groups.get(group_id).is_some_and(Group::is_vacant);
-        if is_vacant && self.offsets.latest_of(group_id).is_empty() {
+        if is_vacant && self.offsets.keys_of(group_id).is_empty() {
             self.groups.remove(group_id);
         }
     }

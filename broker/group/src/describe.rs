@@ -1,38 +1,66 @@
 //! Groups as administrators see them.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
+use coordinator::Cluster;
 
 use crate::Name;
-use crate::group::{Group, State};
+use crate::coordinator::Coordinator;
+use crate::group::{CONSUMER, Group, State};
 use crate::member::Member;
-use crate::reply::{DescribedGroup, DescribedMember, GroupError, ListedGroup};
+use crate::reply::{DescribedGroup, DescribedMember, GroupError, ListedGroup, Reply};
 use crate::request::{DescribeGroups, ListGroups};
 
 /// From this version on, an unknown group is an error (KIP-1043).
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
-/// The type of every group here; see KIP-848 for the others.
-const CLASSIC: &str = "classic";
 
-/// Describes groups of this shard.
-pub(crate) fn describe(
-    groups: &BTreeMap<Name, Group>,
-    request: &DescribeGroups,
-) -> Vec<(Name, Result<DescribedGroup, GroupError>)> {
-    let describe_one = |id: &Name| match groups.get(id) {
-        Some(group) => Ok(describe_group(group)),
-        None if request.api_version >= GROUP_ID_NOT_FOUND_VERSION => {
-            Err(GroupError::GroupIdNotFound)
-        }
-        None => Ok(DescribedGroup {
-            state: State::Dead,
-            protocol_type: Name::default(),
-            protocol_name: Name::default(),
-            members: Vec::new(),
-        }),
-    };
-    request.group_ids.iter().map(|id| (id.clone(), describe_one(id))).collect()
+impl Coordinator {
+    pub(crate) fn describe_classic_groups(&self, request: &DescribeGroups) -> Reply {
+        let describe = |id: &Name| match self.groups.get(id) {
+            Some(group) => Ok(describe_group(group)),
+            None if request.api_version < GROUP_ID_NOT_FOUND_VERSION => Ok(DescribedGroup {
+                state: State::Dead.as_str(),
+                protocol_type: Name::default(),
+                protocol_name: Name::default(),
+                members: Vec::new(),
+            }),
+            None if self.has_group(id) => Err(GroupError::NotAClassicGroup),
+            None => Err(GroupError::GroupIdNotFound),
+        };
+        Reply::DescribeGroups(
+            request.group_ids.iter().map(|id| (id.clone(), describe(id))).collect(),
+        )
+    }
+
+    pub(crate) fn describe_consumer_groups(&self, ids: &[Name], cluster: &dyn Cluster) -> Reply {
+        let describe = |id: &Name| match self.consumer_groups.get(id) {
+            Some(group) => Ok(group.describe(&self.context.config, cluster)),
+            None if self.has_group(id) => Err(GroupError::NotAConsumerGroup),
+            None => Err(GroupError::GroupIdNotFound),
+        };
+        Reply::DescribeConsumerGroups(ids.iter().map(|id| (id.clone(), describe(id))).collect())
+    }
+
+    pub(crate) fn list_groups(&self, request: &ListGroups) -> Reply {
+        let is_wanted = |it: &ListedGroup| {
+            matches(&request.types, it.group_type) && matches(&request.states, it.state)
+        };
+        Reply::ListGroups(Ok(self.all_groups().filter(is_wanted).collect()))
+    }
+
+    pub(crate) fn all_groups(&self) -> impl Iterator<Item = ListedGroup> {
+        let classic = self.groups.values().map(|group| ListedGroup {
+            group_id: group.id.clone(),
+            protocol_type: group.protocol_type.clone().unwrap_or_default(),
+            group_type: "classic",
+            state: group.state.as_str(),
+        });
+        classic.chain(self.consumer_groups.values().map(|group| ListedGroup {
+            group_id: group.id.clone(),
+            protocol_type: CONSUMER.into(),
+            group_type: "consumer",
+            state: group.state_name(),
+        }))
+    }
 }
 
 fn describe_group(group: &Group) -> DescribedGroup {
@@ -40,7 +68,7 @@ fn describe_group(group: &Group) -> DescribedGroup {
     let protocol_name = group.protocol_name.clone().filter(|_| group.state == State::Stable);
     let members = group.members.values();
     DescribedGroup {
-        state: group.state,
+        state: group.state.as_str(),
         protocol_type: group.protocol_type.clone().unwrap_or_default(),
         protocol_name: protocol_name.clone().unwrap_or_default(),
         members: members.map(|member| describe_member(member, protocol_name.as_ref())).collect(),
@@ -56,20 +84,6 @@ fn describe_member(member: &Member, protocol_name: Option<&Name>) -> DescribedMe
         metadata: protocol_name.map_or_else(Bytes::new, |name| member.metadata(name)),
         assignment: member.assignment.clone(),
     }
-}
-
-/// Lists groups of this shard that match the filters.
-pub(crate) fn list(groups: &BTreeMap<Name, Group>, request: &ListGroups) -> Vec<ListedGroup> {
-    let is_type_wanted = matches(&request.types, CLASSIC);
-    let wanted = groups
-        .values()
-        .filter(|group| is_type_wanted && matches(&request.states, group.state.as_str()));
-    let listed = wanted.map(|group| ListedGroup {
-        group_id: group.id.clone(),
-        protocol_type: group.protocol_type.clone().unwrap_or_default(),
-        state: group.state,
-    });
-    listed.collect()
 }
 
 /// An empty filter lets everything through; case and spaces around do not matter.

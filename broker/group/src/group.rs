@@ -23,7 +23,7 @@ use crate::timers::Timer;
 use crate::{Name, ReplyToken};
 
 /// The protocol type whose metadata the coordinator looks into.
-const CONSUMER: &str = "consumer";
+pub(crate) const CONSUMER: &str = "consumer";
 
 /// Where a group is in its life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -323,8 +323,28 @@ impl Group {
         }
     }
 
-    /// Disarms everything armed for this group.
-    pub(crate) fn cancel_timers(&self, context: &mut Context) {
+    /// Stops a group that is being deleted or upgraded. It is resumed if that write fails.
+    pub(crate) fn suspend(&mut self, context: &mut Context) {
+        let is_interrupted = self.joined > 0 || self.state == State::CompletingRebalance;
+        self.refuse_all(context, GroupError::RebalanceInProgress);
+        self.cancel_timers(context);
+        self.pending_members.clear();
+        if is_interrupted {
+            self.state = State::PreparingRebalance;
+        }
+    }
+
+    /// Starts a group that was loaded, downgraded or suspended.
+    pub(crate) fn resume(&mut self, context: &mut Context) {
+        for member_id in self.members.keys() {
+            self.renew_session(context, member_id);
+        }
+        if self.state == State::PreparingRebalance {
+            self.prepare_rebalance(context, "the group is migrating between protocols");
+        }
+    }
+
+    fn cancel_timers(&self, context: &mut Context) {
         context.timers.cancel(&Timer::Join { group_id: self.id.clone() });
         context.timers.cancel(&Timer::Sync { group_id: self.id.clone() });
         for member_id in self.members.keys().chain(&self.pending_members) {

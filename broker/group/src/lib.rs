@@ -1,99 +1,64 @@
-//! Classic consumer groups and their offsets: Kafka's group coordinator, as a pure core.
+//! The group coordinator as a pure state machine: classic groups, consumer groups (KIP-848) and their offsets.
 //!
-//! No clock, no socket, no disk, no lock: time is an argument, and what should happen comes out.
-//! One [`Coordinator`] is one [`Shard`]: the groups and offsets that live in one partition of
-//! `__consumer_offsets`, which [`partition_for`] finds. The broker runs a task per shard that it
-//! leads, and that task is all the machinery there is:
-//!
-//! ```text
-//!  a connection          the shard's task                    Coordinator          the log
-//!  ------------          ----------------                    -----------          -------
-//!  request ----token---> handle(token, request, moment) ---> groups, offsets
-//!                        next_timer_ms() due:
-//!                        tick(moment) ---------------------> timers
-//!                                                               |
-//!                        effects <------------------------------+
-//!  response <--token---- effects.replies
-//!                        effects.writes ---------------------------------------> append
-//!                        written(id, outcome, moment) <------------------------ replicated or not
-//! ```
-//!
-//! A request is answered in the effects of the same call, or of a later one: a join when everybody
-//! has joined, a commit when it is replicated. Every token is answered exactly once.
+//! One [`Coordinator`] is one [`Shard`]: the groups and offsets of one partition of `__consumer_offsets`, which
+//! [`partition_for`] finds. It has no clock, socket, disk or lock. The broker passes in requests, time and the
+//! results of writes, and carries out the [`Effects`].
 //!
 //! ```
-//! use group::{Config, Coordinator, Moment, Reply, ReplyToken, Request, Shard};
+//! use coordinator::FixedCluster;
 //! use group::request::Heartbeat;
+//! use group::{Config, Coordinator, GroupError, Moment, Reply, ReplyToken, Request, Shard};
 //!
-//! // The broker became leader of the partition: replay the log to its end, and say so when the
-//! // high watermark has reached that end, for what is loaded counts as replicated.
+//! let cluster = FixedCluster::default();
+//! let moment = Moment { monotonic_ms: 0, wall_ms: 0, leader_epoch: 0, cluster: &cluster };
 //! let mut shard = Coordinator::new(Config::kafka());
-//! # let log: Vec<(bytes::Bytes, Option<bytes::Bytes>)> = Vec::new();
-//! for (key, value) in &log {
-//!     if let Err(error) = shard.replay(key, value.as_ref()) {
-//!         eprintln!("{error}");
-//!     }
-//! }
-//! let no_topics = |_: &str| None;
-//! let at = |monotonic_ms| Moment { monotonic_ms, wall_ms: 1_790_000_000_000, topic_id: &no_topics };
-//! let effects = shard.loaded(&at(1_000));
-//! assert!(effects.replies.is_empty());
+//! shard.loaded(&moment);
 //!
-//! // A request came in. The task keeps the way back to its connection under the token.
 //! let heartbeat = Heartbeat {
 //!     group_id: "shop".into(),
 //!     generation_id: 1,
-//!     member_id: "nobody".into(),
+//!     member_id: "unknown".into(),
 //!     group_instance_id: None,
 //! };
-//! let effects = shard.handle(ReplyToken(7), Request::Heartbeat(heartbeat), &at(1_050));
-//! let (token, reply) = &effects.replies[0];
-//! assert_eq!(*token, ReplyToken(7));
-//! assert!(matches!(reply, Reply::Heartbeat(Err(_))));
-//!
-//! // Whatever a call wants written is appended as one batch, in this order, and its outcome told.
-//! for write in effects.writes {
-//!     // append write.records, wait for the high watermark, then:
-//!     shard.written(write.id, Ok(()), &at(1_060));
-//! }
-//!
-//! // The task sleeps until a message comes, or this:
-//! let due_ms = shard.next_timer_ms();
-//! shard.tick(&at(due_ms.unwrap()));
-//!
-//! // The partition moved away: everybody who waits is sent to look for the new coordinator.
-//! assert!(shard.unload().is_empty());
+//! let effects = shard.handle(ReplyToken(7), Request::Heartbeat(heartbeat), &moment);
+//! assert_eq!(effects.replies, [(ReplyToken(7), Reply::Heartbeat(Err(GroupError::UnknownMemberId)))]);
 //! ```
 //!
-//! Several writes may be appended together and be in flight at once; each is atomic by itself, and
-//! outcomes are told in the order of the log. Answers never precede the write they rest on.
+//! Every token gets exactly one reply, in the effects of the same call or of a later one. A reply never precedes the
+//! replication of the write that it depends on.
 //!
-//! Read `request` and `reply`, then `coordinator`; `group`, `membership` and `rebalance` are the
-//! life of a group, `offsets` and `offset_requests` that of its positions; `records` and `load` are
-//! the log; `wire` translates from and to the messages of the protocol.
+//! | Subject | Modules |
+//! |---|---|
+//! | Interface | `request`, `reply`, `wire`, `coordinator` |
+//! | Classic groups | `group`, `membership`, `rebalance` |
+//! | Consumer groups | `consumer`, `consumer_requests`, `assignor`, `pattern`, `job` |
+//! | Offsets | `offsets`, `offset_requests`, `deletion` |
+//! | The log | `records`, `load` |
 //!
-//! Bounds, besides Kafka's own settings, are in [`Config`]: groups of a shard, pending members of a
-//! group, bytes of a member, writes in flight. What is asked of the broker: to check topics and
-//! authorisation, to turn topic ids into names, and to bound the requests that wait in a shard
-//! (at most one per connection and member, since a join or sync that is repeated ends the first).
-//!
-//! What this does not do: the groups of KIP-848, share and streams groups; transactional offsets.
+//! [`Config`] bounds the state. The broker checks authorization and feature levels, verifies transactions, and bounds
+//! the requests that wait in a shard. Share groups and streams groups are not supported.
 
 pub mod reply;
 pub mod request;
 pub mod wire;
 
 mod admission;
+mod assignor;
 mod config;
+mod consumer;
+mod consumer_requests;
 mod context;
 mod coordinator;
+mod deletion;
 mod describe;
 mod group;
+mod job;
 mod load;
 mod member;
 mod membership;
 mod offset_requests;
 mod offsets;
+mod pattern;
 #[cfg(test)]
 mod property_tests;
 mod rebalance;
@@ -101,14 +66,19 @@ mod records;
 mod subscription;
 mod timers;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use uuid::Uuid;
 
 pub use self::coordinator::{Coordinator, Gauges};
 pub use ::coordinator::{Moment, Record, ReplyToken, Shard, Write, WriteError, WriteId};
-pub use config::Config;
+pub use assignor::Assignor;
+pub use config::{Bounded, Config, ConsumerConfig, GroupConfigError};
 pub use group::State;
+pub use job::{Job, JobResult};
+pub use pattern::{PatternError, TopicPattern, TopicSearch};
+pub use records::RecordError;
 pub use reply::{GroupError, Reply};
 pub use request::Request;
 
@@ -116,7 +86,24 @@ pub use request::Request;
 pub type Name = Arc<str>;
 
 /// What a call wants done.
-pub type Effects = ::coordinator::Effects<Reply>;
+pub type Effects = ::coordinator::Effects<Reply, Job>;
+
+/// A topic id and a partition index.
+pub type PartitionId = (Uuid, i32);
+pub type Partitions = BTreeSet<PartitionId>;
+pub type TopicNames = Arc<BTreeSet<Name>>;
+
+/// Groups sorted partitions by topic, as messages and records list them.
+fn by_topic<'a>(
+    partitions: impl IntoIterator<Item = &'a PartitionId>,
+) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
+    let mut partitions = partitions.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let topic_id = partitions.peek()?.0;
+        let indexes = std::iter::from_fn(|| Some(partitions.next_if(|it| it.0 == topic_id)?.1));
+        Some((topic_id, indexes.collect()))
+    })
+}
 
 /// Something about several partitions of one topic.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,52 +2,88 @@
 
 use std::collections::BTreeSet;
 
+use coordinator::Replayed;
+use mutants::Mutant;
 use tracing::{info, warn};
 
+use crate::consumer::{self, Change, ConsumerGroup, Origin};
 use crate::coordinator::Coordinator;
 use crate::group::{Group, State};
 use crate::member::Member;
-use crate::records::{Entry, GroupMetadata};
+use crate::records::{self, Entry, GroupMetadata, RecordError};
 use crate::request::Protocol;
 use crate::timers::Timer;
-use crate::{Moment, Name, subscription};
+use crate::{Moment, Name, WriteId, subscription};
+
+/// Orders replayed records before all writes of this coordinator.
+const REPLAYED: WriteId = WriteId(0);
 
 impl Coordinator {
-    /// Takes over what a record says.
-    pub(crate) fn restore(&mut self, entry: Entry) {
-        let Self { groups, offsets, context, .. } = self;
-        match entry {
-            Entry::Offset(key, value) => {
-                if value.is_some() && !groups.contains_key(&key.group_id) {
-                    let mut group = Group::new(key.group_id.clone(), context.wall_ms);
-                    group.state_timestamp_ms = None;
-                    groups.insert(key.group_id.clone(), group);
+    /// The records of share groups and streams groups are skipped.
+    pub(crate) fn restore(&mut self, record: Replayed<'_>) -> Result<(), RecordError> {
+        match records::decode(record.key, record.value)? {
+            Some(Entry::Offset(key, value)) => {
+                if value.is_some() {
+                    self.ensure_group(&key.group_id, None);
                 }
-                offsets.set(&key, value);
+                match (record.producer_id, value) {
+                    (Some(producer_id), Some(value)) => {
+                        self.offsets.stage_pending(REPLAYED, producer_id, &key, value);
+                        self.offsets.confirm_pending(REPLAYED, producer_id, &key);
+                    }
+                    (_, value) => self.offsets.apply(REPLAYED, &key, value),
+                }
             }
-            Entry::Group(group_id, Some(metadata)) => {
-                let group = restored(&group_id, metadata);
-                groups.insert(group_id, group);
+            Some(Entry::Group(group_id, Some(metadata))) => {
+                self.consumer_groups.remove(&group_id);
+                self.groups.insert(group_id.clone(), restored(&group_id, metadata));
             }
-            Entry::Group(group_id, None) => {
-                groups.remove(&group_id);
+            Some(Entry::Group(group_id, None)) => drop(self.groups.remove(&group_id)),
+            None => {
+                if let Some((group_id, change)) = consumer::decode(record.key, record.value)? {
+                    self.restore_change(group_id, change);
+                }
             }
+        }
+        Ok(())
+    }
+
+    /// Compaction can remove any earlier record, so any value creates the group and determines its type.
+    fn restore_change(&mut self, id: Name, change: Change) {
+        if change == Change::GroupEpoch(None) {
+            self.consumer_groups.remove(&id);
+        } else if !change.is_tombstone() || self.consumer_groups.contains_key(&id) {
+            self.groups.remove(&id);
+            let group = self.consumer_groups.entry(id);
+            group
+                .or_insert_with_key(|id| ConsumerGroup::new(id.clone(), Origin::Stored))
+                .state
+                .apply(change);
         }
     }
 
-    /// The log is replayed: every member has a whole session to be heard of from now on, and what
-    /// happened to topics while nobody coordinated is made up for.
+    pub(crate) fn restore_marker(&mut self, producer_id: i64, commit: bool) {
+        let commit = commit || mutants::active(Mutant::ReplayAbortedOffsets);
+        self.offsets.end_transaction(REPLAYED, producer_id, commit);
+    }
+
+    /// Gives every member a full session, and catches up with the topics that were deleted meanwhile.
     pub(crate) fn finish_loading(&mut self, moment: &Moment<'_>) {
-        let Self { groups, offsets, context, .. } = self;
+        // A group that Kafka converted to an unsupported type keeps its offsets.
+        for group_id in self.offsets.group_ids() {
+            self.ensure_group(&group_id, None);
+        }
+        let Self { groups, consumer_groups, offsets, context, .. } = self;
         info!(
-            groups = groups.len(),
+            groups = groups.len() + consumer_groups.len(),
             offsets = offsets.count(),
             "loaded a shard of the coordinator"
         );
+        for group in consumer_groups.values_mut() {
+            group.loaded(context, moment.cluster);
+        }
         for group in groups.values_mut() {
-            for member_id in group.members.keys() {
-                group.renew_session(context, member_id);
-            }
+            group.resume(context);
             if group.members.len() > context.config.group_max_size {
                 warn!(group = &*group.id, "the group exceeds group.max.size");
                 group.prepare_rebalance(context, "the group exceeds its maximum size");
@@ -56,7 +92,7 @@ impl Coordinator {
         let interval_ms = context.config.offsets_retention_check_interval_ms;
         context.schedule(Timer::OffsetExpiry, interval_ms);
         offsets.assign_topic_ids(&|name| moment.cluster.topic(name).map(|it| it.id));
-        self.forget_topics(moment);
+        self.forget_topics(moment.cluster);
     }
 }
 
@@ -96,7 +132,9 @@ fn restored(group_id: &Name, metadata: GroupMetadata) -> Group {
         group.insert(member, &metadata.protocol_type);
     }
     if !group.members.is_empty() {
-        group.state = State::Stable;
+        // Only the record of a downgrade has members but no leader.
+        group.state =
+            if metadata.leader.is_some() { State::Stable } else { State::PreparingRebalance };
         if let Some(leader) = metadata.leader.filter(|leader| group.members.contains_key(leader)) {
             group.leader = Some(leader);
         }

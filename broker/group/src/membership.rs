@@ -13,7 +13,7 @@ use crate::request::{Heartbeat, Join, LeavingMember, Protocol, Sync};
 use crate::{Name, ReplyToken, records, subscription};
 
 /// From this version on, members are first given an id, and join with it (KIP-394).
-const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
+pub(crate) const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 /// From this version on, the leader can be told to keep the present assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 /// From this version on, a sync must say what protocol it is about (KIP-559).
@@ -64,8 +64,7 @@ impl Group {
     }
 
     fn join_new(&mut self, context: &mut Context, join: Join, token: ReplyToken) {
-        let prefix = join.group_instance_id.as_ref().unwrap_or(&join.client_id);
-        let member_id = Name::from(format!("{prefix}-{}", join.new_member_uuid));
+        let member_id = join.new_member_id();
         let known = join.group_instance_id.as_ref().and_then(|id| self.static_members.get(id));
         if let Some(old_id) = known.cloned() {
             return self.take_over(context, &old_id, member_id, join, token);
@@ -164,6 +163,13 @@ impl Group {
             // old id; only another rebalance gets it any.
             State::CompletingRebalance => {
                 let reason = reason("a static member rejoined", join.reason.as_ref());
+                self.prepare_rebalance(context, &reason);
+            }
+            State::Stable
+                if subscription::differs(self, &predecessor, &self.members[&member_id]) =>
+            {
+                let reason =
+                    reason("a static member changed its subscription", join.reason.as_ref());
                 self.prepare_rebalance(context, &reason);
             }
             State::Stable if self.vote() == self.protocol_name => {

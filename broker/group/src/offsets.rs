@@ -4,12 +4,15 @@
 //! by readers once it is *committed* (replicated). So each partition has a committed value and,
 //! while writes are in flight, a queue of staged ones, in the order of the log.
 
-use std::collections::BTreeMap;
+mod pending;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use mutants::Mutant;
 use uuid::Uuid;
 
 use crate::{Name, WriteId};
+use pending::Pending;
 
 /// A group's position in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,7 +29,7 @@ pub(crate) struct CommittedOffset {
 }
 
 /// Names the position of one group in one partition.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct OffsetKey {
     pub(crate) group_id: Name,
     pub(crate) topic: Name,
@@ -53,6 +56,9 @@ type Staged = Vec<(WriteId, Option<CommittedOffset>)>;
 pub(crate) struct Offsets {
     committed: OffsetMap<CommittedOffset>,
     staged: OffsetMap<Staged>,
+    pending: OffsetMap<Vec<Pending>>,
+    /// By producer id: the keys of its open transaction's replicated records.
+    transactions: BTreeMap<i64, BTreeSet<OffsetKey>>,
     count: usize,
 }
 
@@ -89,7 +95,13 @@ impl<V> OffsetMap<V> {
 
 impl Offsets {
     pub(crate) fn new() -> Self {
-        Self { committed: OffsetMap(BTreeMap::new()), staged: OffsetMap(BTreeMap::new()), count: 0 }
+        Self {
+            committed: OffsetMap(BTreeMap::new()),
+            staged: OffsetMap(BTreeMap::new()),
+            pending: OffsetMap(BTreeMap::new()),
+            transactions: BTreeMap::new(),
+            count: 0,
+        }
     }
 
     /// How many offsets are committed.
@@ -128,25 +140,37 @@ impl Offsets {
         self.committed.group(group_id)
     }
 
-    /// Appended values of a group, by topic and partition.
-    pub(crate) fn latest_of(&self, group_id: &str) -> BTreeMap<(&Name, i32), &CommittedOffset> {
-        let committed = self.committed.group(group_id);
-        let mut latest: BTreeMap<_, _> =
-            committed.map(|(topic, partition, value)| ((topic, partition), value)).collect();
-        for (topic, partition, staged) in self.staged.group(group_id) {
-            match staged.last() {
-                Some((_, Some(value))) => latest.insert((topic, partition), value),
-                Some((_, None)) => latest.remove(&(topic, partition)),
-                None => None,
-            };
-        }
-        latest
+    /// The appended value, and those that open transactions may commit.
+    pub(crate) fn values(&self, key: &OffsetKey) -> impl Iterator<Item = &CommittedOffset> {
+        let OffsetKey { group_id, topic, partition } = key;
+        let pending = self.pending.get(group_id, topic, *partition).into_iter().flatten();
+        pending.filter_map(|it| it.value.as_ref()).chain(self.latest(group_id, topic, *partition))
     }
 
-    /// Groups that have appended values, or had until a write in flight removed them.
-    pub(crate) fn group_ids(&self) -> impl Iterator<Item = &Name> {
-        let staged_only = |id: &&Name| !self.committed.0.contains_key(*id);
-        self.committed.0.keys().chain(self.staged.0.keys().filter(staged_only))
+    /// The keys of a group that have [`Offsets::values`], in order.
+    pub(crate) fn keys_of(&self, group_id: &Name) -> Vec<OffsetKey> {
+        let partitions: BTreeSet<(&Name, i32)> =
+            (self.committed.group(group_id).map(|it| (it.0, it.1)))
+                .chain(self.staged.group(group_id).map(|it| (it.0, it.1)))
+                .chain(self.pending.group(group_id).map(|it| (it.0, it.1)))
+                .collect();
+        let keys = partitions.into_iter().map(|(topic, partition)| OffsetKey {
+            group_id: group_id.clone(),
+            topic: topic.clone(),
+            partition,
+        });
+        keys.filter(|key| self.values(key).next().is_some()).collect()
+    }
+
+    /// The groups that have committed, staged or pending offsets.
+    pub(crate) fn group_ids(&self) -> BTreeSet<Name> {
+        self.committed
+            .0
+            .keys()
+            .chain(self.staged.0.keys())
+            .chain(self.pending.0.keys())
+            .cloned()
+            .collect()
     }
 
     /// The last write in flight that touches offsets of the group.
@@ -154,8 +178,18 @@ impl Offsets {
         self.staged.group(group_id).filter_map(|(_, _, staged)| Some(staged.last()?.0)).max()
     }
 
-    /// Stores a value that is replicated already.
-    pub(crate) fn set(&mut self, key: &OffsetKey, value: Option<CommittedOffset>) {
+    /// Stores a replicated record that is not part of a transaction.
+    pub(crate) fn apply(
+        &mut self,
+        write: WriteId,
+        key: &OffsetKey,
+        value: Option<CommittedOffset>,
+    ) {
+        self.supersede_pending(write, key, value.is_none());
+        self.set(key, value);
+    }
+
+    fn set(&mut self, key: &OffsetKey, value: Option<CommittedOffset>) {
         let previous = match value {
             Some(value) => {
                 self.count += 1;
@@ -181,6 +215,12 @@ impl Offsets {
                 offset.topic_id = topic_id(topic).unwrap_or_default();
             }
         }
+        for (topic, partitions) in self.pending.0.values_mut().flatten() {
+            let offsets = partitions.values_mut().flatten().filter_map(|it| it.value.as_mut());
+            for offset in offsets.filter(|it| it.topic_id.is_nil()) {
+                offset.topic_id = topic_id(topic).unwrap_or_default();
+            }
+        }
     }
 
     /// Stores a value that the write appends.
@@ -196,13 +236,14 @@ impl Offsets {
     /// The write is replicated, and so are those before it.
     pub(crate) fn commit(&mut self, write: WriteId, key: &OffsetKey) {
         for (_, value) in self.unstage(key, |staged| staged <= write) {
-            self.set(key, value);
+            self.apply(write, key, value);
         }
     }
 
     /// The write never reached the log.
     pub(crate) fn abort(&mut self, write: WriteId, key: &OffsetKey) {
         self.unstage(key, |staged| staged == write);
+        self.discard_pending(write, key);
     }
 
     fn unstage(&mut self, key: &OffsetKey, is_done: impl Fn(WriteId) -> bool) -> Staged {

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use kafka::messages::consumer_offsets::MemberMetadata;
 use kafka::messages::{GroupMetadataKey, GroupMetadataValue, OffsetCommitKey, OffsetCommitValue};
-use kafka::{Data, DecodeError, OffsetsKey, Str};
+use kafka::{Data, DecodeError, EncodeError, OffsetsKey, Str};
 
 use crate::group::Group;
 use crate::offsets::{CommittedOffset, OffsetKey};
@@ -20,6 +20,8 @@ use crate::{Name, Record};
 const OFFSET_VALUE_VERSION: i16 = 4;
 const EXPIRING_OFFSET_VALUE_VERSION: i16 = 1;
 const GROUP_VALUE_VERSION: i16 = 3;
+/// Up to this size every string of a record can be encoded again. Decoding turns an invalid byte into three.
+const ALWAYS_WRITABLE_BYTES: usize = i16::MAX as usize / 3;
 
 /// Why a record cannot be replayed: it is damaged, or was written by something newer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -30,6 +32,9 @@ pub enum RecordError {
     /// The value; the key says what it should be.
     #[error("cannot decode the value of a __consumer_offsets record: {0}")]
     Value(DecodeError),
+    /// It could not be written again, for example as a tombstone.
+    #[error("a __consumer_offsets record has a string that is too long: {0}")]
+    Oversized(EncodeError),
 }
 
 /// What a record says; an absent value deletes.
@@ -127,9 +132,9 @@ pub(crate) fn group_tombstone(group_id: &Name) -> Record {
     Record { key: group_key(group_id), value: None }
 }
 
-/// Reads a record; `None` for kinds of records that are not ours.
+/// Reads a record; `None` unless it is an offset or a classic group.
 pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Entry>, RecordError> {
-    match OffsetsKey::from_bytes(key.clone()).map_err(RecordError::Key)? {
+    match read_key(key)? {
         OffsetsKey::OffsetCommit(key) => {
             let key = OffsetKey {
                 group_id: name(&key.group),
@@ -145,9 +150,21 @@ pub(crate) fn decode(key: &Bytes, value: Option<&Bytes>) -> Result<Option<Entry>
     }
 }
 
-fn read<V: Data>(value: Option<&Bytes>) -> Result<Option<V>, RecordError> {
-    let value = value.map(|value| V::from_versioned(value.clone()));
-    value.transpose().map_err(RecordError::Value)
+pub(crate) fn read<V: Data>(value: Option<&Bytes>) -> Result<Option<V>, RecordError> {
+    let Some(bytes) = value else { return Ok(None) };
+    let value = V::from_versioned(bytes.clone()).map_err(RecordError::Value)?;
+    if bytes.len() > ALWAYS_WRITABLE_BYTES {
+        value.to_versioned(*V::VERSIONS.end()).map_err(RecordError::Oversized)?;
+    }
+    Ok(Some(value))
+}
+
+pub(crate) fn read_key(bytes: &Bytes) -> Result<OffsetsKey, RecordError> {
+    let key = OffsetsKey::from_bytes(bytes.clone()).map_err(RecordError::Key)?;
+    if bytes.len() > ALWAYS_WRITABLE_BYTES {
+        key.to_bytes().map_err(RecordError::Oversized)?;
+    }
+    Ok(key)
 }
 
 fn committed_offset(value: OffsetCommitValue) -> CommittedOffset {
@@ -204,14 +221,14 @@ fn group_key(group_id: &Name) -> Bytes {
     key.to_bytes().expect("names of admitted requests can be written")
 }
 
-fn encode<V: Data>(value: &V, version: i16) -> Bytes {
+pub(crate) fn encode<V: Data>(value: &V, version: i16) -> Bytes {
     value.to_versioned(version).expect("what admitted requests say can be written")
 }
 
-fn string(name: &Name) -> Str {
+pub(crate) fn string(name: &Name) -> Str {
     Str::from(&**name)
 }
 
-fn name(string: &Str) -> Name {
+pub(crate) fn name(string: &Str) -> Name {
     Name::from(&**string)
 }

@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use coordinator::Refusal;
+use kafka::messages::consumer_group_describe;
 
 use crate::request::LeavingMember;
-use crate::{Name, State, TopicPartitions, WriteError};
+use crate::{Name, Partitions, TopicPartitions, WriteError};
 
 /// The answer to the [`Request`](crate::Request) of the same name.
 #[derive(Clone, Debug, PartialEq)]
@@ -29,6 +30,21 @@ pub enum Reply {
     DescribeGroups(Vec<(Name, Result<DescribedGroup, GroupError>)>),
     /// This shard's groups that match.
     ListGroups(Result<Vec<ListedGroup>, GroupError>),
+    ConsumerHeartbeat(Result<MemberStatus, GroupError>),
+    DescribeConsumerGroups(
+        Vec<(Name, Result<consumer_group_describe::DescribedGroup, GroupError>)>,
+    ),
+    WriteMarker(Result<(), GroupError>),
+}
+
+/// The reply to a heartbeat of the consumer protocol.
+#[derive(Clone, Debug, PartialEq)]
+pub struct MemberStatus {
+    pub member_id: Name,
+    pub member_epoch: i32,
+    pub heartbeat_interval_ms: i32,
+    /// The partitions that the member may consume; `None` if it already knows them.
+    pub assignment: Option<Partitions>,
 }
 
 /// The answer to a join: the new generation, or an error together with the member id to use next.
@@ -110,13 +126,15 @@ pub struct FetchedOffset {
     pub leader_epoch: i32,
     /// What the client kept with it.
     pub metadata: String,
+    /// An open transaction may change it, so it is withheld.
+    pub is_unstable: bool,
 }
 
 /// A group, for DescribeGroups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedGroup {
-    /// [`State::Dead`] stands for a group that does not exist (before version 6).
-    pub state: State,
+    /// `Dead` for a group that does not exist (before version 6).
+    pub state: &'static str,
     /// Empty when unknown.
     pub protocol_type: Name,
     /// The protocol in use, known while the group is stable.
@@ -142,15 +160,17 @@ pub struct DescribedMember {
     pub assignment: Bytes,
 }
 
-/// A group, for ListGroups. Its type is always `classic`.
+/// A group, for ListGroups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListedGroup {
     /// Its id.
     pub group_id: Name,
     /// Empty when unknown.
     pub protocol_type: Name,
-    /// Its state.
-    pub state: State,
+    /// `classic` or `consumer`.
+    pub group_type: &'static str,
+    /// The two types have different states.
+    pub state: &'static str,
 }
 
 /// Why a request is refused. Each stands for the Kafka error of the same name; the texts say what
@@ -214,6 +234,32 @@ pub enum GroupError {
     /// The log failed in a way that has no other name.
     #[error("the coordinator failed to persist a change")]
     UnknownServerError,
+    #[error("invalid request: {0}")]
+    InvalidRequest(&'static str),
+    #[error("the member epoch is fenced: abandon all partitions and rejoin")]
+    FencedMemberEpoch,
+    #[error("the member epoch is stale: retry after the next heartbeat")]
+    StaleMemberEpoch,
+    #[error("another member still uses this group.instance.id")]
+    UnreleasedInstanceId,
+    #[error(
+        "the assignor is not supported: set group.remote.assignor to one of the broker's group.consumer.assignors"
+    )]
+    UnsupportedAssignor,
+    #[error("the consumer protocol requires OffsetCommit version 9 or later")]
+    UnsupportedVersion,
+    #[error("the group is not a consumer group")]
+    NotAConsumerGroup,
+    #[error("the group is not a classic group")]
+    NotAClassicGroup,
+    #[error("cannot convert the classic group to a consumer group: {0}")]
+    CannotUpgrade(&'static str),
+    #[error("the producer epoch is stale")]
+    InvalidProducerEpoch,
+    #[error("the transaction has ended")]
+    InvalidTxnState,
+    #[error("the transaction coordinator's epoch is stale")]
+    TransactionCoordinatorFenced,
 }
 
 impl From<WriteError> for GroupError {
@@ -221,7 +267,10 @@ impl From<WriteError> for GroupError {
         match error {
             WriteError::NotEnoughReplicas => Self::CoordinatorNotAvailable,
             WriteError::NotLeader => Self::NotCoordinator,
-            _ => Self::UnknownServerError,
+            WriteError::InvalidProducerEpoch => Self::InvalidProducerEpoch,
+            WriteError::InvalidTxnState => Self::InvalidTxnState,
+            WriteError::CoordinatorFenced => Self::TransactionCoordinatorFenced,
+            WriteError::TooLarge | WriteError::Failed => Self::UnknownServerError,
         }
     }
 }
@@ -270,6 +319,11 @@ impl Reply {
                 Self::DescribeGroups(groups.into_iter().map(|(id, _)| (id, Err(error))).collect())
             }
             Self::ListGroups(_) => Self::ListGroups(Err(error)),
+            Self::ConsumerHeartbeat(_) => Self::ConsumerHeartbeat(Err(error)),
+            Self::DescribeConsumerGroups(groups) => Self::DescribeConsumerGroups(
+                groups.into_iter().map(|(id, _)| (id, Err(error))).collect(),
+            ),
+            Self::WriteMarker(_) => Self::WriteMarker(Err(error)),
         }
     }
 }

@@ -1,10 +1,19 @@
 //! What a shard is asked. Plain values: `wire` makes them from the requests of the Kafka protocol.
 
 use bytes::Bytes;
+use coordinator::{Batch, Marker};
 use uuid::Uuid;
 
+use crate::pattern::TopicSearch;
 use crate::reply::{GroupError, JoinReply, LeftMember, PartitionResult, Reply};
-use crate::{Name, TopicPartitions};
+use crate::{Name, Partitions, TopicNames, TopicPartitions};
+
+/// The member epoch with which a consumer joins.
+pub const JOIN_EPOCH: i32 = 0;
+/// The member epoch with which a consumer leaves.
+pub const LEAVE_EPOCH: i32 = -1;
+/// The member epoch with which a static member leaves and keeps its partitions reserved.
+pub const STATIC_LEAVE_EPOCH: i32 = -2;
 
 /// A request to one shard: every group it names belongs to that shard.
 #[derive(Clone, Debug, PartialEq)]
@@ -17,7 +26,7 @@ pub enum Request {
     Heartbeat(Heartbeat),
     /// LeaveGroup; answered at once.
     Leave(Leave),
-    /// OffsetCommit; answered when the offsets are replicated.
+    /// OffsetCommit and TxnOffsetCommit; answered when the offsets are replicated.
     CommitOffsets(CommitOffsets),
     /// One group of OffsetFetch; answered at once, or after the writes it must not overtake.
     FetchOffsets(FetchOffsets),
@@ -29,6 +38,41 @@ pub enum Request {
     DescribeGroups(DescribeGroups),
     /// ListGroups; answered at once with this shard's share.
     ListGroups(ListGroups),
+    /// ConsumerGroupHeartbeat; the reply waits until the group's changes are replicated.
+    ConsumerHeartbeat(ConsumerHeartbeat),
+    /// ConsumerGroupDescribe, for the groups of this shard.
+    DescribeConsumerGroups(Vec<Name>),
+    /// Ends a transaction; the reply waits until the marker is replicated.
+    WriteMarker(Marker),
+}
+
+/// A heartbeat of the consumer protocol. `None` means unchanged since the member's last heartbeat.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ConsumerHeartbeat {
+    pub group_id: Name,
+    pub member_id: Name,
+    pub member_epoch: i32,
+    pub instance_id: Option<Name>,
+    pub rack_id: Option<Name>,
+    pub client_id: Name,
+    pub client_host: Name,
+    pub rebalance_timeout_ms: Option<i32>,
+    pub topics: Option<TopicNames>,
+    /// A regular expression that the broker has validated. The empty string removes the previous one.
+    pub pattern: Option<Name>,
+    pub assignor: Option<Name>,
+    /// The partitions that the member is consuming.
+    pub owned: Option<Partitions>,
+    pub search: TopicSearch,
+}
+
+impl ConsumerHeartbeat {
+    /// A client sends all fields when it joins and after an error, and then expects its assignment.
+    pub(crate) fn is_full(&self) -> bool {
+        self.rebalance_timeout_ms.is_some()
+            && (self.topics.is_some() || self.pattern.is_some())
+            && self.owned.is_some()
+    }
 }
 
 /// A consumer (or Connect worker, or anything else) asks to take part in the next generation.
@@ -59,6 +103,24 @@ pub struct Join {
     /// Version 4 and later must first be given a member id (KIP-394); version 9 and later can be
     /// told to keep the present assignment (KIP-814).
     pub api_version: i16,
+}
+
+impl Join {
+    pub(crate) fn new_member_id(&self) -> Name {
+        let prefix = self.group_instance_id.as_ref().unwrap_or(&self.client_id);
+        format!("{prefix}-{}", self.new_member_uuid).into()
+    }
+
+    /// Whether an empty classic group would accept this request.
+    pub(crate) fn check_first_member(&self) -> Result<(), GroupError> {
+        if !self.member_id.is_empty() {
+            Err(GroupError::UnknownMemberId)
+        } else if self.protocol_type.is_empty() || self.protocols.is_empty() {
+            Err(GroupError::InconsistentGroupProtocol)
+        } else {
+            Ok(())
+        }
+    }
 }
 
 /// One way of sharing the work out, with the member's own data for it.
@@ -129,7 +191,7 @@ pub struct LeavingMember {
 pub struct CommitOffsets {
     /// The group; may be the empty string, as in Kafka.
     pub group_id: Name,
-    /// -1 from clients that do not use group membership.
+    /// The generation or the member epoch; -1 from clients that do not use group membership.
     pub generation_id: i32,
     /// Empty from clients that do not use group membership.
     pub member_id: Name,
@@ -141,6 +203,22 @@ pub struct CommitOffsets {
     pub topics: Vec<TopicPartitions<CommitPartition>>,
     /// The request's version.
     pub api_version: i16,
+    /// Transactional for TxnOffsetCommit.
+    pub batch: Batch,
+}
+
+impl CommitOffsets {
+    /// The producer whose transaction includes these offsets.
+    pub(crate) fn producer_id(&self) -> Option<i64> {
+        match self.batch {
+            Batch::Transactional { producer_id, .. } => Some(producer_id),
+            Batch::Plain | Batch::Marker(_) => None,
+        }
+    }
+
+    pub(crate) fn names_no_member(&self) -> bool {
+        self.generation_id < 0 && self.member_id.is_empty() && self.group_instance_id.is_none()
+    }
 }
 
 /// One position to keep.
@@ -165,8 +243,10 @@ pub struct FetchOffsets {
     pub group_id: Name,
     /// `None` asks for everything the group has.
     pub topics: Option<Vec<TopicPartitions<i32>>>,
-    /// Wait for commits under way rather than answer without them (KIP-447).
+    /// Wait for commits in flight, and report the offsets of open transactions as unstable (KIP-447).
     pub require_stable: bool,
+    /// The member id and epoch, from a member that uses the consumer protocol.
+    pub member: Option<(Name, i32)>,
 }
 
 /// Positions to forget.
@@ -220,7 +300,7 @@ impl Request {
             Self::CommitOffsets(commit) => {
                 let refused = |partition: &CommitPartition| PartitionResult {
                     partition: partition.partition,
-                    result: Err(error),
+                    result: Err(if partition.exists { error } else { GroupError::UnknownTopic }),
                 };
                 Reply::CommitOffsets(commit.topics.iter().map(|topic| topic.map(refused)).collect())
             }
@@ -238,6 +318,25 @@ impl Request {
                 describe.group_ids.iter().map(|id| (id.clone(), Err(error))).collect(),
             ),
             Self::ListGroups(_) => Reply::ListGroups(Err(error)),
+            Self::ConsumerHeartbeat(_) => Reply::ConsumerHeartbeat(Err(error)),
+            Self::DescribeConsumerGroups(ids) => Reply::DescribeConsumerGroups(
+                ids.iter().map(|id| (id.clone(), Err(error))).collect(),
+            ),
+            Self::WriteMarker(_) => Reply::WriteMarker(Err(error)),
+        }
+    }
+
+    /// For a request about membership: the group, and the member whose session it renews.
+    pub(crate) fn membership(&self) -> Option<(&Name, Option<&Name>)> {
+        match self {
+            Self::Join(Join { group_id, member_id, .. })
+            | Self::Sync(Sync { group_id, member_id, .. })
+            | Self::Heartbeat(Heartbeat { group_id, member_id, .. })
+            | Self::ConsumerHeartbeat(ConsumerHeartbeat { group_id, member_id, .. }) => {
+                Some((group_id, Some(member_id)))
+            }
+            Self::Leave(leave) => Some((&leave.group_id, None)),
+            _ => None,
         }
     }
 
@@ -248,12 +347,16 @@ impl Request {
             | Self::Sync(_)
             | Self::CommitOffsets(_)
             | Self::DeleteOffsets(_)
+            | Self::WriteMarker(_)
             | Self::DeleteGroups(_) => true,
+            // Existing members must keep their sessions, and their group has at most one write in flight.
+            Self::ConsumerHeartbeat(heartbeat) => heartbeat.member_epoch == JOIN_EPOCH,
             // Leaving frees what the bound protects, so it is always let through.
             Self::Leave(_)
             | Self::Heartbeat(_)
             | Self::FetchOffsets(_)
             | Self::DescribeGroups(_)
+            | Self::DescribeConsumerGroups(_)
             | Self::ListGroups(_) => false,
         }
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use crate::Name;
 use crate::group::Group;
+use crate::member::Member;
 
 /// Topics of all members; `None` when the coordinator cannot know (KIP-211).
 pub(crate) fn topics(group: &Group) -> Option<BTreeSet<Name>> {
@@ -20,6 +21,13 @@ pub(crate) fn topics(group: &Group) -> Option<BTreeSet<Name>> {
         topics.extend(parse(&member.metadata(protocol_name))?);
     }
     Some(topics)
+}
+
+/// Whether two consumers subscribe to different topics. The rest of the metadata changes with every restart.
+pub(crate) fn differs(group: &Group, old: &Member, new: &Member) -> bool {
+    let protocol_name = group.protocol_name.as_deref().unwrap_or_default();
+    let topics = |member: &Member| parse(&member.metadata(protocol_name)).map(BTreeSet::from_iter);
+    group.is_consumer_group() && topics(old) != topics(new)
 }
 
 /// Reads the start of a `ConsumerProtocolSubscription`: all versions begin with a version and the

@@ -13,6 +13,8 @@ pub(crate) enum Timer {
     Sync { group_id: Name },
     /// A member, pending ones included, has not been heard of.
     Session { group_id: Name, member_id: Name },
+    /// A member of a consumer group has not revoked its partitions, rejoined or synced.
+    Rebalance { group_id: Name, member_id: Name },
     /// A write has not been replicated in time.
     Write(WriteId),
     /// Expired offsets and empty groups are looked for.

@@ -1,6 +1,8 @@
 //! From the messages of the Kafka protocol to requests, and from replies back.
 
+mod consumer;
 mod offsets;
+mod transactions;
 
 use bytes::Bytes;
 use kafka::messages::describe_groups::DescribedGroupMember;
@@ -15,14 +17,18 @@ use kafka::messages::{
 use kafka::{ErrorCode, Str};
 use uuid::Uuid;
 
+use crate::records::{name, string};
 use crate::reply::{DescribedGroup, GroupError, JoinReply, LeftMember, ListedGroup, Synced};
 use crate::request::{Heartbeat, Join, Leave, LeavingMember, ListGroups, Protocol, Sync};
 use crate::{Name, State};
 
+pub use consumer::{consumer_heartbeat, consumer_heartbeat_response, described_consumer_group};
+pub use coordinator::Topic;
 pub use offsets::{
-    FetchGroup, Topic, commit_offsets, commit_offsets_response, delete_offsets,
-    delete_offsets_response, fetch_offsets, fetch_offsets_group, fetch_offsets_response,
+    FetchGroup, commit_offsets, commit_offsets_response, delete_offsets, delete_offsets_response,
+    fetch_offsets, fetch_offsets_group, fetch_offsets_response,
 };
+pub use transactions::{txn_commit_offsets, txn_commit_offsets_response};
 
 /// Who sent a request.
 #[derive(Clone, Copy, Debug)]
@@ -55,6 +61,18 @@ impl From<GroupError> for ErrorCode {
             GroupError::OffsetMetadataTooLarge => Self::OffsetMetadataTooLarge,
             GroupError::MessageTooLarge => Self::MessageTooLarge,
             GroupError::UnknownServerError => Self::UnknownServerError,
+            GroupError::InvalidRequest(_) => Self::InvalidRequest,
+            GroupError::FencedMemberEpoch => Self::FencedMemberEpoch,
+            GroupError::StaleMemberEpoch => Self::StaleMemberEpoch,
+            GroupError::UnreleasedInstanceId => Self::UnreleasedInstanceId,
+            GroupError::UnsupportedAssignor => Self::UnsupportedAssignor,
+            GroupError::UnsupportedVersion => Self::UnsupportedVersion,
+            GroupError::NotAConsumerGroup => Self::GroupIdNotFound,
+            GroupError::NotAClassicGroup => Self::GroupIdNotFound,
+            GroupError::CannotUpgrade(_) => Self::GroupIdNotFound,
+            GroupError::InvalidProducerEpoch => Self::InvalidProducerEpoch,
+            GroupError::InvalidTxnState => Self::InvalidTxnState,
+            GroupError::TransactionCoordinatorFenced => Self::TransactionCoordinatorFenced,
         }
     }
 }
@@ -223,14 +241,14 @@ pub fn described_group(
     let mut response =
         describe_groups::DescribedGroup { group_id: string(group_id), ..Default::default() };
     match result {
-        Err(GroupError::GroupIdNotFound) => {
-            response.error_code = code(Err(GroupError::GroupIdNotFound));
-            response.error_message = Some(Str::from(format!("Group {group_id} not found.")));
+        Err(error @ (GroupError::GroupIdNotFound | GroupError::NotAClassicGroup)) => {
+            response.error_code = code(Err(*error));
+            response.error_message = Some(error_message(group_id, *error));
             response.group_state = Str::from_static(State::Dead.as_str());
         }
         Err(error) => response.error_code = code(Err(*error)),
         Ok(group) => {
-            response.group_state = Str::from_static(group.state.as_str());
+            response.group_state = Str::from_static(group.state);
             response.protocol_type = string(&group.protocol_type);
             response.protocol_data = string(&group.protocol_name);
             let members = group.members.iter().map(|member| DescribedGroupMember {
@@ -265,10 +283,22 @@ pub fn list_groups_response(groups: &[ListedGroup]) -> ListGroupsResponse {
     let groups = groups.iter().map(|group| WireListedGroup {
         group_id: string(&group.group_id),
         protocol_type: string(&group.protocol_type),
-        group_state: Str::from_static(group.state.as_str()),
-        group_type: Str::from_static("classic"),
+        group_state: Str::from_static(group.state),
+        group_type: Str::from_static(group.group_type),
     });
     ListGroupsResponse { groups: groups.collect(), ..Default::default() }
+}
+
+/// Tools match on these texts.
+fn error_message(group_id: &Name, error: GroupError) -> Str {
+    // The id may be as long as a whole string of the protocol.
+    let group_id = &group_id[..group_id.floor_char_boundary(1_000)];
+    Str::from(match error {
+        GroupError::GroupIdNotFound => format!("Group {group_id} not found."),
+        GroupError::NotAClassicGroup => format!("Group {group_id} is not a classic group."),
+        GroupError::NotAConsumerGroup => format!("Group {group_id} is not a consumer group."),
+        _ => error.to_string(),
+    })
 }
 
 fn code(result: Result<(), GroupError>) -> i16 {
@@ -278,12 +308,4 @@ fn code(result: Result<(), GroupError>) -> i16 {
 /// A slice would keep the whole frame of the request in memory for as long as the member lives.
 fn kept(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
-}
-
-fn string(name: &Name) -> Str {
-    Str::from(&**name)
-}
-
-fn name(string: &Str) -> Name {
-    Name::from(&**string)
 }

@@ -12,6 +12,7 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use bytes::Bytes;
+use coordinator::{Batch, Cluster, Replayed, Topic};
 use goldenscript::{Argument, Command, Context};
 use group::reply::{JoinReply, PartitionResult};
 use group::request::{
@@ -46,6 +47,32 @@ struct Story {
     clock_ms: i64,
     tokens: u64,
     joins: u128,
+}
+
+/// Classic groups look up topics only by name.
+struct Topics<'a>(&'a BTreeMap<String, Option<Uuid>>);
+
+impl Cluster for Topics<'_> {
+    fn topic(&self, name: &str) -> Option<Topic> {
+        let id = self.0.get(name).copied().unwrap_or(Some(Uuid::nil()))?;
+        Some(Topic { name: name.into(), id, partitions: i32::MAX })
+    }
+
+    fn topic_by_id(&self, _: Uuid) -> Option<Topic> {
+        None
+    }
+
+    fn topics(&self) -> Box<dyn Iterator<Item = Topic> + '_> {
+        Box::new(std::iter::empty())
+    }
+
+    fn group_config(&self, _: &str, _: &str) -> Option<&str> {
+        None
+    }
+
+    fn feature(&self, _: &str) -> i16 {
+        0
+    }
 }
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
@@ -177,9 +204,9 @@ impl Story {
 
     /// Lets the shard take a step at this moment.
     fn step<T>(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> T) -> T {
-        let known = |name: &str| self.topics.get(name).copied().unwrap_or(Some(Uuid::nil()));
+        let cluster = Topics(&self.topics);
         let (monotonic_ms, wall_ms) = (self.now_ms, self.now_ms + self.clock_ms);
-        let moment = Moment { monotonic_ms, wall_ms, topic_id: &known };
+        let moment = Moment { monotonic_ms, wall_ms, leader_epoch: 0, cluster: &cluster };
         step(self.coordinator.as_mut().expect("the shard is loaded"), &moment)
     }
 
@@ -239,7 +266,12 @@ impl Story {
                 let topic_id = id(args.number("id", 0)?);
                 let topics = topics(args, topic_id)?;
                 let topics = Some(topics).filter(|topics| !topics.is_empty());
-                Request::FetchOffsets(FetchOffsets { group_id, topics, require_stable })
+                Request::FetchOffsets(FetchOffsets {
+                    group_id,
+                    topics,
+                    require_stable,
+                    member: None,
+                })
             }
             "delete_offsets" => {
                 let group_id = args.next()?.into();
@@ -334,13 +366,13 @@ impl Story {
     fn unload(&mut self) -> Result<String> {
         let replies = self.coordinator.take().map(Coordinator::unload).unwrap_or_default();
         self.held.clear();
-        self.show(Effects { replies, writes: Vec::new() })
+        self.show(Effects { replies, ..Effects::default() })
     }
 
     fn loading(&mut self) -> Result<String> {
         let mut shard = Coordinator::new(self.config.clone());
         for record in &self.log {
-            shard.replay(&record.key, record.value.as_ref())?;
+            shard.replay(Replayed::plain(0, &record.key, record.value.as_ref()))?;
         }
         self.coordinator = Some(shard);
         let effects = self.step(|shard, moment| shard.loaded(moment));
@@ -397,6 +429,7 @@ fn commit(args: &mut Args) -> Result<Request> {
         member_id,
         group_instance_id,
         retention_time_ms,
+        batch: Batch::Plain,
         topics,
         api_version,
     }))
@@ -531,9 +564,7 @@ fn show_reply(reply: &Reply) -> String {
                 write!(
                     output,
                     "\n  {id} {} {}/{}",
-                    group.state.as_str(),
-                    group.protocol_type,
-                    group.protocol_name
+                    group.state, group.protocol_type, group.protocol_name
                 )
                 .unwrap();
                 for member in &group.members {
@@ -555,10 +586,11 @@ fn show_reply(reply: &Reply) -> String {
         Reply::ListGroups(Err(error)) => format!("list: {}", show_error(*error)),
         Reply::ListGroups(Ok(groups)) => {
             let groups = groups.iter().map(|group| {
-                format!("{} {:?} {}", group.group_id, group.protocol_type, group.state.as_str())
+                format!("{} {:?} {}", group.group_id, group.protocol_type, group.state)
             });
             format!("list: [{}]", groups.collect::<Vec<_>>().join(", "))
         }
+        other => format!("{other:?}"),
     }
 }
 

@@ -233,6 +233,7 @@ fn fetches_of_all_versions() {
             topic: "t".into(),
             topic_id: Uuid::from_u128(7),
             partitions: vec![FetchedOffset {
+                is_unstable: false,
                 partition: 1,
                 offset: 5,
                 leader_epoch: 4,
@@ -303,7 +304,7 @@ fn administration_of_all_versions() {
 
     for version in DescribeGroupsRequest::VERSIONS {
         let group = DescribedGroup {
-            state: State::Stable,
+            state: State::Stable.as_str(),
             protocol_type: "consumer".into(),
             protocol_name: "range".into(),
             members: vec![DescribedMember {
@@ -340,9 +341,10 @@ fn administration_of_all_versions() {
             ((version >= 4).into(), (version >= 5).into())
         );
         let listed = [ListedGroup {
+            group_type: "classic",
             group_id: "g".into(),
             protocol_type: "consumer".into(),
-            state: State::Stable,
+            state: State::Stable.as_str(),
         }];
         let response = sent(&wire::list_groups_response(&listed), version);
         assert_eq!(response.groups[0].group_id, "g");

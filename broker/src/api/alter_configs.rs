@@ -107,7 +107,7 @@ async fn alter(
         .iter()
         .map(|change| match twice.contains(&(change.kind, change.name.clone())) {
             true => Err(Refusal::invalid_request("Each resource must appear at most once.")),
-            false => command(change, how, me),
+            false => command(change, how, me).and_then(|it| check_group(context, it)),
         })
         .collect();
     let asked: Vec<Command> =
@@ -121,6 +121,22 @@ async fn alter(
         (change.kind, change.name, outcome)
     });
     results.collect()
+}
+
+/// The limits of a group's timeouts are broker settings, which the controller does not know.
+fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs, Refusal> {
+    if let ConfigResource::Group(_) = command.resource {
+        let image = context.broker.image();
+        let old = |key: &str| image.configs.get(&command.resource)?.get(key).map(String::as_str);
+        let new = |key: &str| match command.operations.iter().find(|(name, _)| name == key) {
+            Some((_, ConfigOperation::Set(value))) => Some(value.as_str()),
+            None if !command.replace => old(key),
+            _ => None,
+        };
+        let checked = context.broker.groups.consumer_config.validate_change(old, new);
+        checked.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+    }
+    Ok(command)
 }
 
 /// Only for topics and groups Kafka calls a value that cannot be used an invalid configuration

@@ -14,6 +14,7 @@ use crate::transactions::{STATE_TOPIC, is_enabled, state_partition};
 /// FindCoordinator's key types.
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
 
 pub(super) async fn find_coordinator(
     context: Context,
@@ -60,6 +61,10 @@ fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> 
         TRANSACTION if is_enabled(image) => state_partition(image, &key).and_then(|it| it.leader),
         // InitProducerId is rejected next, which stops every client. Some would retry an error here for ever.
         TRANSACTION => Some(context.broker.options.id),
+        SHARE => {
+            let error_message = Some(Str::from_static("Janus does not support share groups."));
+            return Coordinator { error_message, ..refuse(ErrorCode::InvalidRequest) };
+        }
         _ => return refuse(ErrorCode::InvalidRequest),
     };
     let endpoint = coordinator.and_then(|id| endpoint_of(image, id, &context.caller.listener));

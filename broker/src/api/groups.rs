@@ -1,4 +1,4 @@
-//! The APIs of classic consumer groups: translated to and from the pure core, asked of its shards.
+//! The APIs of the classic group protocol, and those for the offsets and the administration of all groups.
 
 use ::metadata::{ClusterImage, Uuid};
 use group::reply::FetchedOffset;
@@ -8,8 +8,8 @@ use kafka::messages::*;
 
 use super::Context;
 
-/// Answers of another kind than the question would be a defect of the core.
-macro_rules! expect {
+/// A reply of another type than the request would be a bug in the coordinator.
+macro_rules! expect_reply {
     ($reply:expr, $kind:path) => {
         match $reply {
             $kind(it) => it,
@@ -17,25 +17,26 @@ macro_rules! expect {
         }
     };
 }
+pub(super) use expect_reply;
 
 pub(super) async fn join_group(context: Context, request: JoinGroupRequest) -> JoinGroupResponse {
     let host = format!("/{}", context.caller.address.ip());
     let client = wire::Client { id: &context.client_id, host: &host };
     let join = wire::join(&request, context.version, client, Uuid::new_v4());
     let reply = context.broker.groups.ask(&request.group_id, Request::Join(join)).await;
-    wire::join_response(&expect!(reply, Reply::Join), context.version)
+    wire::join_response(&expect_reply!(reply, Reply::Join), context.version)
 }
 
 pub(super) async fn sync_group(context: Context, request: SyncGroupRequest) -> SyncGroupResponse {
     let sync = Request::Sync(wire::sync(&request, context.version));
     let reply = context.broker.groups.ask(&request.group_id, sync).await;
-    wire::sync_response(&expect!(reply, Reply::Sync))
+    wire::sync_response(&expect_reply!(reply, Reply::Sync))
 }
 
 pub(super) async fn heartbeat(context: Context, request: HeartbeatRequest) -> HeartbeatResponse {
     let heartbeat = Request::Heartbeat(wire::heartbeat(&request));
     let reply = context.broker.groups.ask(&request.group_id, heartbeat).await;
-    wire::heartbeat_response(expect!(reply, Reply::Heartbeat))
+    wire::heartbeat_response(expect_reply!(reply, Reply::Heartbeat))
 }
 
 pub(super) async fn leave_group(
@@ -44,7 +45,7 @@ pub(super) async fn leave_group(
 ) -> LeaveGroupResponse {
     let leave = Request::Leave(wire::leave(&request, context.version));
     let reply = context.broker.groups.ask(&request.group_id, leave).await;
-    wire::leave_response(&expect!(reply, Reply::Leave), context.version)
+    wire::leave_response(&expect_reply!(reply, Reply::Leave), context.version)
 }
 
 pub(super) async fn offset_commit(
@@ -56,7 +57,7 @@ pub(super) async fn offset_commit(
         wire::commit_offsets(&request, context.version, |name, id| resolve(&image, name, id));
     let commit = Request::CommitOffsets(commit);
     let reply = context.broker.groups.ask(&request.group_id, commit).await;
-    wire::commit_offsets_response(&expect!(reply, Reply::CommitOffsets), refused)
+    wire::commit_offsets_response(&expect_reply!(reply, Reply::CommitOffsets), refused)
 }
 
 pub(super) async fn offset_fetch(
@@ -76,7 +77,7 @@ pub(super) async fn offset_fetch(
     for group in wire::fetch_offsets(&request, context.version, find) {
         let ask = Request::FetchOffsets(group.request.clone());
         let reply = context.broker.groups.ask(&group.request.group_id, ask).await;
-        let mut found = expect!(reply, Reply::FetchOffsets);
+        let mut found = expect_reply!(reply, Reply::FetchOffsets);
         if let Ok(topics) = &mut found {
             // Offsets of deleted topics may not have been forgotten yet.
             topics.retain(is_there);
@@ -95,7 +96,7 @@ pub(super) async fn offset_delete(
         wire::delete_offsets(&request, |name| resolve(&image, name, Uuid::nil()));
     let delete = Request::DeleteOffsets(delete);
     let reply = context.broker.groups.ask(&request.group_id, delete).await;
-    wire::delete_offsets_response(&expect!(reply, Reply::DeleteOffsets), refused)
+    wire::delete_offsets_response(&expect_reply!(reply, Reply::DeleteOffsets), refused)
 }
 
 pub(super) async fn delete_groups(
@@ -107,7 +108,7 @@ pub(super) async fn delete_groups(
     for (_, ids) in context.broker.groups.by_shard(names) {
         let Some(first) = ids.first().cloned() else { continue };
         let reply = context.broker.groups.ask(&first, Request::DeleteGroups(ids)).await;
-        for (id, result) in expect!(reply, Reply::DeleteGroups) {
+        for (id, result) in expect_reply!(reply, Reply::DeleteGroups) {
             results.push(wire::deleted_group(&id, result));
         }
     }
@@ -126,7 +127,7 @@ pub(super) async fn describe_groups(
             api_version: context.version,
         });
         let reply = context.broker.groups.ask(&first, ask).await;
-        for (id, result) in expect!(reply, Reply::DescribeGroups) {
+        for (id, result) in expect_reply!(reply, Reply::DescribeGroups) {
             groups.push(wire::described_group(&id, &result));
         }
     }
@@ -141,7 +142,7 @@ pub(super) async fn list_groups(
     let mut listed = Vec::new();
     let mut problem = None;
     for reply in context.broker.groups.ask_all(ask).await {
-        match expect!(reply, Reply::ListGroups) {
+        match expect_reply!(reply, Reply::ListGroups) {
             Ok(groups) => listed.extend(groups),
             // A shard that has just moved away lists nothing here.
             Err(GroupError::NotCoordinator) => {}
@@ -155,7 +156,11 @@ pub(super) async fn list_groups(
     response
 }
 
-fn resolve(image: &ClusterImage, name: &str, id: Uuid) -> Result<wire::Topic, ErrorCode> {
+pub(super) fn resolve(
+    image: &ClusterImage,
+    name: &str,
+    id: Uuid,
+) -> Result<wire::Topic, ErrorCode> {
     if !id.is_nil() {
         let name = image.topic_names.get(&id);
         let topic =

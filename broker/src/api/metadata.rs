@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ::metadata::control::check_topic_name;
-use ::metadata::{BrokerId, ClusterImage, Topic};
+use ::metadata::{BrokerId, ClusterImage, Partition, Topic};
 use kafka::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
@@ -19,7 +19,7 @@ use crate::replica::is_internal;
 /// Authorised operations that were not asked for, or are not known (KIP-430).
 pub(super) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 /// Without an authoriser everything is allowed: the bits of Kafka's AclOperation.
-const TOPIC_OPERATIONS: i32 = 0b0000_1101_1111_1000;
+pub(super) const TOPIC_OPERATIONS: i32 = 0b0000_1101_1111_1000;
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b0001_1111_1010_0000;
 
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -124,34 +124,7 @@ fn describe(image: &ClusterImage, topic: &Topic, context: &Context) -> MetadataR
     let in_doubt = broker.may_have_been_replaced();
     let partitions = image
         .partitions_of(&topic.name)
-        .map(|partition| {
-            let reachable = |id: &i32| {
-                endpoint_of(image, *id, &context.caller.listener).is_some_and(|it| !it.0.fenced)
-            };
-            // A broker that was replaced as leader, and does not know it, would send clients to itself for ever.
-            let leader = partition.leader.filter(|_| !in_doubt || !broker.is_deserted(partition));
-            let code = match leader {
-                None => ErrorCode::LeaderNotAvailable,
-                Some(id) if endpoint_of(image, id, &context.caller.listener).is_none() => {
-                    ErrorCode::ListenerNotFound
-                }
-                Some(_) => ErrorCode::None,
-            };
-            MetadataResponsePartition {
-                error_code: code.code(),
-                partition_index: partition.id.partition,
-                leader_id: leader.unwrap_or(-1),
-                leader_epoch: partition.leader_epoch,
-                replica_nodes: partition.replicas.to_vec(),
-                isr_nodes: partition.isr.to_vec(),
-                offline_replicas: partition
-                    .replicas
-                    .iter()
-                    .copied()
-                    .filter(|id| !reachable(id))
-                    .collect(),
-            }
-        })
+        .map(|partition| describe_partition(image, partition, context, in_doubt))
         .collect();
     MetadataResponseTopic {
         error_code: ErrorCode::None.code(),
@@ -160,6 +133,35 @@ fn describe(image: &ClusterImage, topic: &Topic, context: &Context) -> MetadataR
         is_internal: is_internal(&topic.name),
         partitions,
         ..Default::default()
+    }
+}
+
+/// `in_doubt`: this broker may have been replaced as a leader without knowing it.
+pub(super) fn describe_partition(
+    image: &ClusterImage,
+    partition: &Partition,
+    context: &Context,
+    in_doubt: bool,
+) -> MetadataResponsePartition {
+    let reachable =
+        |id: &i32| endpoint_of(image, *id, &context.caller.listener).is_some_and(|it| !it.0.fenced);
+    // A broker that was replaced as leader, and does not know it, would send clients to itself for ever.
+    let leader = partition.leader.filter(|_| !in_doubt || !context.broker.is_deserted(partition));
+    let code = match leader {
+        None => ErrorCode::LeaderNotAvailable,
+        Some(id) if endpoint_of(image, id, &context.caller.listener).is_none() => {
+            ErrorCode::ListenerNotFound
+        }
+        Some(_) => ErrorCode::None,
+    };
+    MetadataResponsePartition {
+        error_code: code.code(),
+        partition_index: partition.id.partition,
+        leader_id: leader.unwrap_or(-1),
+        leader_epoch: partition.leader_epoch,
+        replica_nodes: partition.replicas.to_vec(),
+        isr_nodes: partition.isr.to_vec(),
+        offline_replicas: partition.replicas.iter().copied().filter(|id| !reachable(id)).collect(),
     }
 }
 

@@ -17,6 +17,7 @@ mod alter_partition_reassignments;
 mod api_versions;
 mod caller;
 mod config_resource;
+mod consumer_groups;
 mod context;
 mod create_partitions;
 mod create_topics;
@@ -27,6 +28,7 @@ mod describe_configs;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_quorum;
+mod describe_topic_partitions;
 mod describe_transactions;
 mod elect_leaders;
 mod fetch;
@@ -48,6 +50,7 @@ mod sasl;
 mod strays;
 mod topics_on_demand;
 mod transactions;
+mod txn_offset_commit;
 mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
@@ -170,6 +173,12 @@ impl Asked {
             }
             ApiKey::ListPartitionReassignments => {
                 self.answer(list_partition_reassignments::list_partition_reassignments)
+            }
+            ApiKey::TxnOffsetCommit => self.answer(txn_offset_commit::txn_offset_commit),
+            ApiKey::ConsumerGroupHeartbeat => self.answer(consumer_groups::heartbeat),
+            ApiKey::ConsumerGroupDescribe => self.answer(consumer_groups::describe),
+            ApiKey::DescribeTopicPartitions => {
+                self.answer(describe_topic_partitions::describe_topic_partitions)
             }
             ApiKey::OffsetDelete => self.answer(groups::offset_delete),
             ApiKey::DescribeQuorum => self.answer(describe_quorum::describe_quorum),

@@ -1,9 +1,10 @@
 //! The metadata image as shards see it.
 
 use coordinator::{Cluster, Topic};
-use metadata::{ClusterImage, ConfigResource, Uuid};
+use metadata::{ClusterImage, ConfigResource, TopicPartition, Uuid};
 
-pub(super) struct ImageView<'a>(pub(super) &'a ClusterImage);
+/// The image, and the partition of the shard that reads it.
+pub(super) struct ImageView<'a>(pub(super) &'a ClusterImage, pub(super) &'a TopicPartition);
 
 impl Cluster for ImageView<'_> {
     fn topic(&self, name: &str) -> Option<Topic> {
@@ -19,7 +20,13 @@ impl Cluster for ImageView<'_> {
     }
 
     fn group_config(&self, group_id: &str, key: &str) -> Option<&str> {
-        self.0.configs.get(&ConfigResource::Group(group_id.into()))?.get(key).map(String::as_str)
+        let get = |resource, key: &str| self.0.configs.get(&resource)?.get(key).map(String::as_str);
+        get(ConfigResource::Group(group_id.into()), key).or_else(|| {
+            let (key, coordinator) =
+                (format!("group.{key}"), self.0.partitions.get(self.1)?.leader?);
+            get(ConfigResource::Broker(coordinator), &key)
+                .or(get(ConfigResource::BrokerDefault, &key))
+        })
     }
 
     fn feature(&self, name: &str) -> i16 {

@@ -139,7 +139,7 @@ impl<S: Shard> Serving<S> {
             monotonic_ms: timer_ms(),
             wall_ms: now_ms(),
             leader_epoch: self.leader_epoch,
-            cluster: &ImageView(&image),
+            cluster: &ImageView(&image, &self.partition.id),
         };
         let effects = step(&mut self.shard, &moment);
         for (token, reply) in effects.replies {

@@ -182,7 +182,25 @@ impl Observer {
             ("numgroupsdead", State::Dead),
         ] {
             let help = format!("Groups in the state {}", state.as_str());
-            gauge(name, &help, states.iter().filter(|it| **it == state).count());
+            gauge(name, &help, states.iter().filter(|it| it.1 == state.as_str()).count());
+        }
+        let name = "kafka_server_group_coordinator_metrics_group_count";
+        let mut family =
+            page.family(name, Kind::Gauge, "Groups that this broker coordinates, by type");
+        for protocol in ["classic", "consumer"] {
+            family.sample(
+                &[("protocol", protocol)],
+                states.iter().filter(|it| it.0 == protocol).count(),
+            );
+        }
+        let name = "kafka_server_group_coordinator_metrics_consumer_group_count";
+        let mut family =
+            page.family(name, Kind::Gauge, "Groups that use the consumer protocol, by state");
+        for state in ["Empty", "Assigning", "Reconciling", "Stable"] {
+            family.sample(
+                &[("state", state)],
+                states.iter().filter(|it| **it == ("consumer", state)).count(),
+            );
         }
         page.gauge(
             "janus_metrics_groups_left_out",
@@ -259,7 +277,8 @@ struct Position {
 
 #[derive(Default)]
 struct Coordinated {
-    states: Vec<State>,
+    /// The type and the state of each group.
+    states: Vec<(&'static str, &'static str)>,
     offsets: Vec<Position>,
     left_out: usize,
 }
@@ -270,14 +289,19 @@ async fn ask_groups(groups: Arc<Groups>) -> Coordinated {
     let mut ids = Vec::new();
     for reply in groups.ask_all(list).await {
         let Reply::ListGroups(Ok(listed)) = reply else { continue };
-        found.states.extend(listed.iter().map(|group| group.state));
+        found.states.extend(listed.iter().map(|group| (group.group_type, group.state)));
         ids.extend(listed.into_iter().map(|group| group.group_id));
     }
     ids.sort();
     found.left_out = ids.len().saturating_sub(MEASURED_GROUPS);
     ids.truncate(MEASURED_GROUPS);
     for group in ids {
-        let fetch = FetchOffsets { group_id: group.clone(), topics: None, require_stable: false };
+        let fetch = FetchOffsets {
+            group_id: group.clone(),
+            topics: None,
+            require_stable: false,
+            member: None,
+        };
         let reply = groups.ask(&group, Request::FetchOffsets(fetch)).await;
         let Reply::FetchOffsets(Ok(topics)) = reply else { continue };
         for topic in topics {

@@ -51,7 +51,10 @@ impl Applier {
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {
             broker.groups.topics_deleted();
         } else if records.iter().any(|record| {
-            matches!(record, Record::Topic(_) | Record::Config(_) | Record::FeatureLevels(_))
+            matches!(
+                record,
+                Record::Topic(_) | Record::Config(_) | Record::FeatureLevels(_) | Record::Acls(_)
+            )
         }) {
             broker.groups.metadata_changed();
         }

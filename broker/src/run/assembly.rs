@@ -16,7 +16,7 @@ use crate::broker::{Broker, Options};
 use crate::control::{
     Controllers, Membership, MetadataCheckpoint, Registration, Session, SessionOptions, Update,
 };
-use crate::groups::{self, Groups};
+use crate::groups::Groups;
 use crate::limits::{Descriptors, ISR_QUEUE, TAIL_CACHE_BYTES};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -95,8 +95,7 @@ pub(super) fn assemble(
         isr_wanted.clone(),
         leadership_changes,
     ));
-    let groups =
-        Groups::new(groups::config_of(&settings), membership.images.clone(), isr_wanted.clone());
+    let groups = Groups::new(&settings, membership.images.clone(), isr_wanted.clone());
     let (groups, producer_ids) = (Arc::new(groups), Arc::<ProducerIds>::default());
     let transactions = Transactions::new(
         &settings,

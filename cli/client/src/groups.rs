@@ -24,6 +24,9 @@ pub struct Group {
     pub group: String,
     /// As the coordinator calls it, such as `Stable`.
     pub state: String,
+    /// `classic` or `consumer`.
+    #[serde(rename = "type")]
+    pub group_type: &'static str,
     /// How partitions are assigned.
     pub protocol: String,
     /// The broker that coordinates it.
@@ -48,6 +51,23 @@ pub struct Member {
     /// What it reads.
     #[serde(serialize_with = "as_names")]
     pub partitions: Vec<PartitionName>,
+    /// Its `group.instance.id`.
+    pub instance_id: Option<String>,
+    /// Only in a group of the type `consumer`.
+    #[serde(flatten)]
+    pub reconciliation: Option<Reconciliation>,
+}
+
+/// How far a member has converged to the assignment that the coordinator computed (KIP-848).
+#[derive(Clone, Debug, Serialize)]
+pub struct Reconciliation {
+    /// The member's `group.protocol`, or `unknown`. A group has members of both protocols while it migrates.
+    pub protocol: &'static str,
+    /// The member epoch.
+    pub epoch: i32,
+    /// The partitions that it will read.
+    #[serde(serialize_with = "as_names")]
+    pub target_partitions: Vec<PartitionName>,
 }
 
 /// How far a group is in one partition.
@@ -141,9 +161,22 @@ impl Client {
         let request =
             ConsumerGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
         let Ok(response) = self.call_broker(coordinator, &request).await else { return Ok(None) };
-        let Some(found) = response.groups.into_iter().next().filter(|it| it.error_code == 0) else {
+        let found = response
+            .groups
+            .into_iter()
+            .next()
+            .context("the response does not include the group")?;
+        if let ErrorCode::GroupIdNotFound
+        | ErrorCode::UnsupportedVersion
+        | ErrorCode::InvalidGroupId = found.error_code.into()
+        {
             return Ok(None);
-        };
+        }
+        check(
+            format!("cannot describe group '{group}'"),
+            found.error_code,
+            found.error_message.as_deref(),
+        )?;
         let names = |topics: &[TopicPartitions]| {
             let all = topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|partition| (topic.topic_name.to_string(), *partition))
@@ -155,10 +188,21 @@ impl Client {
             client_id: member.client_id.to_string(),
             host: member.client_host.to_string(),
             partitions: names(&member.assignment.topic_partitions),
+            instance_id: member.instance_id.as_deref().map(str::to_owned),
+            reconciliation: Some(Reconciliation {
+                protocol: match member.member_type {
+                    0 => "classic",
+                    1 => "consumer",
+                    _ => "unknown",
+                },
+                epoch: member.member_epoch,
+                target_partitions: names(&member.target_assignment.topic_partitions),
+            }),
         });
         Ok(Some(Group {
             group: group.to_owned(),
             state: found.group_state.to_string(),
+            group_type: "consumer",
             protocol: found.assignor_name.to_string(),
             coordinator,
             members: members.collect(),
@@ -186,10 +230,13 @@ impl Client {
             client_id: member.client_id.to_string(),
             host: member.client_host.to_string(),
             partitions: assigned(member.member_assignment.clone()),
+            instance_id: member.group_instance_id.as_deref().map(str::to_owned),
+            reconciliation: None,
         });
         Ok(Group {
             group: group.to_owned(),
             state: found.group_state.to_string(),
+            group_type: "classic",
             protocol: found.protocol_data.to_string(),
             coordinator,
             members: members.collect(),

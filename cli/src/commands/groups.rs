@@ -130,6 +130,7 @@ impl Describe {
     async fn run(self, common: &Common) -> Result<()> {
         let group = common.client().await?.describe_group(&self.group).await?;
         Ok(common.output().show(&group, || match self.members {
+            true if group.group_type == "consumer" => reconciliation_table(&group),
             true => member_table(&group),
             false => offset_table(&group),
         })?)
@@ -164,13 +165,33 @@ fn member_table(group: &Group) -> Table {
     table
 }
 
+fn reconciliation_table(group: &Group) -> Table {
+    let mut table =
+        Table::new(["member", "client", "host", "partitions", "target", "epoch", "protocol"]);
+    for it in &group.members {
+        let Some(progress) = &it.reconciliation else { continue };
+        table.row([
+            it.id.clone(),
+            it.client_id.clone(),
+            it.host.clone(),
+            names(&it.partitions).join(","),
+            names(&progress.target_partitions).join(","),
+            progress.epoch.to_string(),
+            progress.protocol.to_owned(),
+        ]);
+    }
+    caption(&mut table, group);
+    table
+}
+
 fn caption(table: &mut Table, group: &Group) {
     table.title(format!(
-        "group {}, {}, {}, coordinator {}",
+        "group {}, {}, {}, coordinator {}, type {}",
         group.group,
         group.state,
         plural(group.members.len(), "member"),
-        group.coordinator
+        group.coordinator,
+        group.group_type
     ));
     table.footer(format!("total lag: {}", group.lag));
 }

@@ -14,46 +14,47 @@ table! {
     "group.max.size": int = "2147483647", at_least(1), broker;
     /// Time that the group coordinator waits to batch writes. Set to -1 for an adaptive delay.
     "group.coordinator.append.linger.ms": int = "-1", at_least(-1), broker, unused;
-    /// Number of background threads in the group coordinator.
-    "group.coordinator.background.threads": int = "2", at_least(1), broker, unused;
+    /// Number of threads that compute large assignments and evaluate regular expressions.
+    "group.coordinator.background.threads": int = "2", at_least(1), broker;
     /// Maximum size of a write buffer that the group coordinator retains for reuse.
     "group.coordinator.cached.buffer.max.bytes": int = "1048588",
         at_least(524_288), broker, cluster_wide, unused;
-    /// Rebalance protocols enabled on the group coordinator.
+    /// Rebalance protocols enabled on the group coordinator. `classic` is always enabled;
+    /// `share` and `streams` are not supported.
     "group.coordinator.rebalance.protocols": list = "classic,consumer,streams",
-        one_of(&["consumer", "classic", "share", "streams"]), broker, unused;
+        one_of(&["consumer", "classic", "share", "streams"]), broker;
     /// Number of group coordinator threads.
     "group.coordinator.threads": int = "4", at_least(1), broker, unused;
     /// Interval between assignment updates for a consumer group.
     "group.consumer.assignment.interval.ms": int = "1000",
-        at_least(0), broker, cluster_wide, unused;
+        at_least(0), broker, cluster_wide;
     /// Server-side assignors available to consumer groups. The first is the default.
-    "group.consumer.assignors": list = "uniform,range", broker, unused;
+    "group.consumer.assignors": list = "uniform,range", broker;
     /// Default heartbeat interval for consumer group members.
-    "group.consumer.heartbeat.interval.ms": int = "5000", at_least(1), broker, unused;
+    "group.consumer.heartbeat.interval.ms": int = "5000", at_least(1), broker;
     /// Maximum assignment interval allowed for a consumer group.
-    "group.consumer.max.assignment.interval.ms": int = "15000", at_least(0), broker, unused;
+    "group.consumer.max.assignment.interval.ms": int = "15000", at_least(0), broker;
     /// Maximum heartbeat interval allowed for a consumer group.
-    "group.consumer.max.heartbeat.interval.ms": int = "15000", at_least(1), broker, unused;
+    "group.consumer.max.heartbeat.interval.ms": int = "15000", at_least(1), broker;
     /// Maximum session timeout allowed for a consumer group.
-    "group.consumer.max.session.timeout.ms": int = "60000", at_least(1), broker, unused;
+    "group.consumer.max.session.timeout.ms": int = "60000", at_least(1), broker;
     /// Maximum number of members in a group that uses the consumer protocol.
-    "group.consumer.max.size": int = "2147483647", at_least(1), broker, unused;
+    "group.consumer.max.size": int = "2147483647", at_least(1), broker;
     /// Directions in which groups can migrate between the classic and consumer protocols.
     "group.consumer.migration.policy": string = "bidirectional",
         one_of_ignoring_case(&["DISABLED", "DOWNGRADE", "UPGRADE", "BIDIRECTIONAL"]),
-        broker, unused;
+        broker;
     /// Minimum assignment interval allowed for a consumer group.
-    "group.consumer.min.assignment.interval.ms": int = "0", at_least(0), broker, unused;
+    "group.consumer.min.assignment.interval.ms": int = "0", at_least(0), broker;
     /// Minimum heartbeat interval allowed for a consumer group.
-    "group.consumer.min.heartbeat.interval.ms": int = "5000", at_least(1), broker, unused;
+    "group.consumer.min.heartbeat.interval.ms": int = "5000", at_least(1), broker;
     /// Minimum session timeout allowed for a consumer group.
-    "group.consumer.min.session.timeout.ms": int = "45000", at_least(1), broker, unused;
+    "group.consumer.min.session.timeout.ms": int = "45000", at_least(1), broker;
     /// Interval at which regular expression subscriptions are refreshed.
     "group.consumer.regex.refresh.interval.ms": int = "600000",
-        at_least(10_000), broker, internal, unused;
+        at_least(10_000), broker, internal;
     /// Default session timeout for members that use the consumer protocol.
-    "group.consumer.session.timeout.ms": int = "45000", at_least(1), broker, unused;
+    "group.consumer.session.timeout.ms": int = "45000", at_least(1), broker;
     /// Maximum size of the metadata attached to a committed offset.
     "offset.metadata.max.bytes": int = "4096", broker;
     /// Maximum time to wait for an offset commit to be replicated.

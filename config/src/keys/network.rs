@@ -56,7 +56,7 @@ table! {
     /// sockets. Set to -1 for no limit.
     "queued.max.request.bytes": long = "268435456", between_or(1, i64::MAX, -1), broker;
     /// Maximum number of partitions described in one response.
-    "max.request.partition.size.limit": int = "2000", at_least(1), broker, unused;
+    "max.request.partition.size.limit": int = "2000", at_least(1), broker;
     /// Maximum number of cached incremental fetch sessions.
     "max.incremental.fetch.session.cache.slots": int = "1000", at_least(0), broker;
     /// Maximum size of a fetch response.

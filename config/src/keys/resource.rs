@@ -4,11 +4,11 @@ use crate::key::table;
 
 table! {
     /// Interval between assignment updates for this consumer group.
-    "consumer.assignment.interval.ms": int = "1000", at_least(0), group, unused;
+    "consumer.assignment.interval.ms": int = "1000", at_least(0), group;
     /// Heartbeat interval for members of this consumer group.
-    "consumer.heartbeat.interval.ms": int = "5000", at_least(1), group, unused;
+    "consumer.heartbeat.interval.ms": int = "5000", at_least(1), group;
     /// Session timeout for members of this consumer group.
-    "consumer.session.timeout.ms": int = "45000", at_least(1), group, unused;
+    "consumer.session.timeout.ms": int = "45000", at_least(1), group;
     /// Interval between assignment updates for this share group.
     "share.assignment.interval.ms": int = "1000", at_least(0), group, unused;
     /// Strategy that determines the initial offset of this share group.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use ::coordinator::{Batch, FixedCluster, Replayed, Topic};
 use bytes::Bytes;
 use uuid::Uuid;
 
@@ -92,15 +93,24 @@ impl World {
 
     /// Lets the shard take a step at this moment.
     fn step_shard(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> Effects) {
-        let topic_id = self.topic_id;
-        let known = |_: &str| Some(topic_id);
-        let moment = self.moment(&known);
+        let cluster = self.cluster();
+        let moment = self.moment(&cluster);
         let effects = step(&mut self.coordinator, &moment);
         self.observe(effects);
     }
 
-    fn moment<'a>(&self, topic_id: &'a dyn Fn(&str) -> Option<Uuid>) -> Moment<'a> {
-        Moment { monotonic_ms: self.now_ms, wall_ms: self.now_ms + self.clock_ms, topic_id }
+    fn cluster(&self) -> FixedCluster {
+        let topics = vec![Topic { name: "t".into(), id: self.topic_id, partitions: 2 }];
+        FixedCluster { topics, ..FixedCluster::default() }
+    }
+
+    fn moment<'a>(&self, cluster: &'a FixedCluster) -> Moment<'a> {
+        Moment {
+            monotonic_ms: self.now_ms,
+            wall_ms: self.now_ms + self.clock_ms,
+            leader_epoch: 0,
+            cluster,
+        }
     }
 
     /// Lets something happen.
@@ -119,7 +129,12 @@ impl World {
             Event::Fetch { group, partition, require_stable } => {
                 let group_id = group_id(group);
                 let topics = partition.map(|partition| partitions(partition, self.topic_id));
-                let fetch = FetchOffsets { group_id: group_id.clone(), topics, require_stable };
+                let fetch = FetchOffsets {
+                    group_id: group_id.clone(),
+                    topics,
+                    require_stable,
+                    member: None,
+                };
                 self.request(&group_id, Request::FetchOffsets(fetch));
             }
             Event::DeleteOffsets { group, partition } => {
@@ -254,6 +269,7 @@ impl World {
             member_id: member_id.clone(),
             group_instance_id: instance_id,
             retention_time_ms: retention_ms,
+            batch: Batch::Plain,
             topics: partitions(partition, self.topic_id),
             api_version,
         };
@@ -311,7 +327,7 @@ impl World {
         }
         let (loaded, effects) = self.load();
         let replies = std::mem::replace(&mut self.coordinator, loaded).unload();
-        self.observe(Effects { replies, writes: Vec::new() });
+        self.observe(Effects { replies, ..Effects::default() });
         assert!(self.waiting.is_empty(), "an unloaded shard leaves nobody waiting");
         self.observe(effects);
     }
@@ -319,9 +335,11 @@ impl World {
     fn load(&self) -> (Coordinator, Effects) {
         let mut loaded = Coordinator::new(config());
         for record in &self.log {
-            loaded.replay(&record.key, record.value.as_ref()).expect("what was written is read");
+            loaded
+                .replay(Replayed::plain(0, &record.key, record.value.as_ref()))
+                .expect("what was written is read");
         }
-        let effects = loaded.loaded(&self.moment(&|_| Some(self.topic_id)));
+        let effects = loaded.loaded(&self.moment(&self.cluster()));
         (loaded, effects)
     }
 
@@ -426,7 +444,8 @@ impl World {
         assert!(timers.is_armed(&Timer::OffsetExpiry));
         for group in self.coordinator.groups.values() {
             group.check();
-            let is_assigning = self.coordinator.context.is_assigning(group);
+            let is_assigning =
+                self.coordinator.context.is_assigning(&group.id, group.generation_id);
             assert!(!group.is_assigning || is_assigning, "an assignment has an end");
             let group_id = group.id.clone();
             match group.state {

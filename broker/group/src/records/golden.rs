@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use coordinator::{FixedCluster, Replayed};
 use uuid::Uuid;
 
 use crate::group::State;
@@ -87,8 +88,13 @@ fn groups_of_every_version_are_read_and_written_as_kafka_writes_them() {
     for (version, value) in GROUP_VALUES.iter().enumerate() {
         let mut shard = Coordinator::new(Config::kafka());
         let record = golden(GROUP_KEY, Some(value));
-        shard.replay(&record.key, record.value.as_ref()).unwrap();
-        shard.loaded(&Moment { monotonic_ms: 0, wall_ms: 0, topic_id: &|_| None });
+        shard.replay(Replayed::plain(0, &record.key, record.value.as_ref())).unwrap();
+        shard.loaded(&Moment {
+            monotonic_ms: 0,
+            wall_ms: 0,
+            leader_epoch: 0,
+            cluster: &FixedCluster::default(),
+        });
         let group = &shard.groups["group"];
         assert_eq!((group.state, group.generation_id), (State::Stable, 5));
         assert_eq!(group.leader.as_deref(), Some("a-1"));
@@ -112,14 +118,14 @@ fn groups_of_every_version_are_read_and_written_as_kafka_writes_them() {
 #[test]
 fn records_of_other_groups_are_passed_over_and_damaged_ones_reported() {
     let mut shard = Coordinator::new(Config::kafka());
-    // A consumer group's epoch (KIP-848) and a kind that does not exist yet.
-    for key in ["0003000567726f7570", "7fff"] {
-        assert_eq!(shard.replay(&bytes(key), Some(&bytes("0000"))), Ok(()));
+    // A share group's epoch and a kind that does not exist yet.
+    for key in ["000b000567726f7570", "7fff"] {
+        assert_eq!(shard.replay(Replayed::plain(0, &bytes(key), Some(&bytes("0000")))), Ok(()));
     }
     for (key, value) in
         [("", "0000"), ("0001", "0000"), (GROUP_KEY, "0003"), (GROUP_KEY, "0009"), (OFFSET_KEY, "")]
     {
-        let replayed = shard.replay(&bytes(key), Some(&bytes(value)));
+        let replayed = shard.replay(Replayed::plain(0, &bytes(key), Some(&bytes(value))));
         assert!(replayed.is_err(), "{key} {value}");
     }
     assert!(shard.groups.is_empty());

@@ -4,6 +4,7 @@
 //! who may see it. It therefore gives a `resolve` function; topics which that refuses come back in
 //! a form ready for the response, and the shard never hears of them.
 
+use coordinator::{Batch, Topic};
 use kafka::messages::offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use kafka::messages::offset_delete::{OffsetDeleteResponsePartition, OffsetDeleteResponseTopic};
 use kafka::messages::offset_fetch::{
@@ -21,17 +22,6 @@ use super::{code, name, string};
 use crate::reply::{FetchedOffset, GroupError, PartitionResult};
 use crate::request::{CommitOffsets, CommitPartition, DeleteOffsets, FetchOffsets};
 use crate::{Name, TopicPartitions};
-
-/// A topic, as the broker knows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Topic {
-    /// Its name.
-    pub name: Name,
-    /// Its id; zero if the broker gives topics none.
-    pub id: Uuid,
-    /// How many it has.
-    pub partitions: i32,
-}
 
 /// OffsetCommit, and those of its topics that `resolve` refuses by name (until version 9) or id.
 pub fn commit_offsets(
@@ -76,6 +66,7 @@ pub fn commit_offsets(
         retention_time_ms: Some(request.retention_time_ms).filter(|ms| *ms != -1),
         topics,
         api_version,
+        batch: Batch::Plain,
     };
     (commit, refused)
 }
@@ -119,7 +110,7 @@ pub fn fetch_offsets(
     api_version: i16,
     mut resolve: impl FnMut(&Name, &str, Uuid) -> Result<Topic, ErrorCode>,
 ) -> Vec<FetchGroup> {
-    let mut fetch = |group_id: &Str, topics: Option<Vec<(&Str, Uuid, &Vec<i32>)>>| {
+    let mut fetch = |group_id: &Str, member, topics: Option<Vec<(&Str, Uuid, &Vec<i32>)>>| {
         let group_id = name(group_id);
         let mut refused = Vec::new();
         let topics = topics.map(|topics| {
@@ -142,20 +133,24 @@ pub fn fetch_offsets(
             });
             resolved.collect()
         });
-        let request = FetchOffsets { group_id, topics, require_stable: request.require_stable };
+        let request =
+            FetchOffsets { group_id, topics, require_stable: request.require_stable, member };
         FetchGroup { request, refused }
     };
     if api_version < 8 {
         let topics = request.topics.as_ref().map(|topics| {
             topics.iter().map(|it| (&it.name, Uuid::nil(), &it.partition_indexes)).collect()
         });
-        return vec![fetch(&request.group_id, topics)];
+        return vec![fetch(&request.group_id, None, topics)];
     }
     let groups = request.groups.iter().map(|group| {
         let topics = group.topics.as_ref().map(|topics| {
             topics.iter().map(|it| (&it.name, it.topic_id, &it.partition_indexes)).collect()
         });
-        fetch(&group.group_id, topics)
+        let is_member = group.member_id.is_some() || group.member_epoch >= 0;
+        let member = is_member
+            .then(|| (group.member_id.as_ref().map(name).unwrap_or_default(), group.member_epoch));
+        fetch(&group.group_id, member, topics)
     });
     groups.collect()
 }
@@ -185,7 +180,11 @@ pub fn fetch_offsets_group(
                 committed_offset: found.offset,
                 committed_leader_epoch: found.leader_epoch,
                 metadata: Some(Str::from(found.metadata.as_str())),
-                error_code: 0,
+                error_code: if found.is_unstable {
+                    ErrorCode::UnstableOffsetCommit.code()
+                } else {
+                    0
+                },
             })
             .collect(),
     });

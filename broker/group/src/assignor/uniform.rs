@@ -1,0 +1,112 @@
+//! The uniform assignor.
+//!
+//! Topics with the same subscribers form a pool of interchangeable partitions. Members keep their partitions,
+//! unassigned ones go to the least loaded subscriber, and then partitions move from the most to the least loaded
+//! subscriber of each pool. If all members have the same subscription, there is one pool, loads differ by at most
+//! one, and no balanced assignment moves fewer partitions.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::GroupSpec;
+use crate::{PartitionId, Partitions};
+
+/// Balancing one pool can unbalance another. Every round improves the result, which is valid after any round.
+const ROUNDS_MAX: usize = 32;
+
+struct Pool {
+    /// By the index of each subscriber.
+    assigned: BTreeMap<usize, Vec<PartitionId>>,
+    unassigned: Vec<PartitionId>,
+}
+
+pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {
+    let mut pools = pools(spec);
+    let mut loads = vec![0; spec.members.len()];
+    for (&member, partitions) in pools.iter().flat_map(|pool| &pool.assigned) {
+        loads[member] += partitions.len();
+    }
+    // The pools with the least choice go first.
+    pools.sort_by_key(|pool| pool.assigned.len());
+    for pool in &mut pools {
+        pool.fill(&mut loads);
+    }
+    for _ in 0..ROUNDS_MAX {
+        if pools.iter_mut().map(|pool| pool.balance(&mut loads)).sum::<usize>() == 0 {
+            break;
+        }
+    }
+    let mut targets = vec![Partitions::new(); spec.members.len()];
+    for (member, partitions) in pools.into_iter().flat_map(|pool| pool.assigned) {
+        targets[member].extend(partitions);
+    }
+    targets
+}
+
+/// The pools, with the part of the previous assignment that is still valid.
+fn pools(spec: &GroupSpec) -> Vec<Pool> {
+    let mut owners = BTreeMap::new();
+    for (index, member) in spec.members.iter().enumerate() {
+        owners.extend(member.target.iter().map(|partition| (*partition, index)));
+    }
+    let pools = spec.topics_by_subscribers().into_iter().map(|(subscribers, topics)| {
+        let assigned = subscribers.into_iter().map(|member| (member, Vec::new())).collect();
+        let mut pool = Pool { assigned, unassigned: Vec::new() };
+        for topic in topics {
+            for partition in (0..topic.partitions).map(|index| (topic.id, index)) {
+                let kept = owners.get(&partition).and_then(|owner| pool.assigned.get_mut(owner));
+                kept.unwrap_or(&mut pool.unassigned).push(partition);
+            }
+        }
+        // Partitions move from the end. In this order a member gives up some of each topic, not whole topics.
+        for partitions in pool.assigned.values_mut() {
+            partitions.sort_by_key(|&(_, index)| index);
+        }
+        pool
+    });
+    pools.collect()
+}
+
+impl Pool {
+    fn by_load(&self, loads: &[usize]) -> BTreeSet<(usize, usize)> {
+        self.assigned.keys().map(|&member| (loads[member], member)).collect()
+    }
+
+    fn fill(&mut self, loads: &mut [usize]) {
+        let mut receivers = self.by_load(loads);
+        for partition in std::mem::take(&mut self.unassigned) {
+            self.give(partition, &mut receivers, loads);
+        }
+    }
+
+    /// Returns how many partitions moved.
+    fn balance(&mut self, loads: &mut [usize]) -> usize {
+        let mut members = self.by_load(loads);
+        let mut moved = 0;
+        while let Some((load, donor)) = members.pop_last()
+            && members.first().is_some_and(|(lowest, _)| lowest + 1 < load)
+        {
+            // A member whose whole load is in other pools has nothing to give.
+            let Some(partition) = self.assigned.get_mut(&donor).and_then(Vec::pop) else {
+                continue;
+            };
+            self.give(partition, &mut members, loads);
+            loads[donor] -= 1;
+            members.insert((loads[donor], donor));
+            moved += 1;
+        }
+        moved
+    }
+
+    /// Assigns a partition to the least loaded of `members`.
+    fn give(
+        &mut self,
+        partition: PartitionId,
+        members: &mut BTreeSet<(usize, usize)>,
+        loads: &mut [usize],
+    ) {
+        let (_, member) = members.pop_first().expect("a pool has a subscriber");
+        self.assigned.entry(member).or_default().push(partition);
+        loads[member] += 1;
+        members.insert((loads[member], member));
+    }
+}

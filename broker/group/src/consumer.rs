@@ -1,0 +1,87 @@
+//! Groups that use the consumer protocol (KIP-848).
+//!
+//! The group epoch rises when members, subscriptions or topics change. An assignor then computes a target
+//! assignment (`target`), and each member converges to it with its own heartbeats (`heartbeat`, `reconcile`). A
+//! member receives a partition only after the previous owner has revoked it or was removed.
+//!
+//! All persistent state (`state`) changes through [`Change`]s, each of which is one record (`records`). The
+//! `journal` writes them, holds responses until they are replicated, and undoes them if a write fails. Members that
+//! use the classic protocol are served by `classic`, and `migration` converts a group in both directions.
+
+mod classic;
+mod describe;
+mod embedded;
+mod heartbeat;
+mod journal;
+mod members;
+mod migration;
+mod offsets;
+mod patterns;
+mod reconcile;
+mod records;
+mod state;
+mod target;
+
+use std::collections::BTreeMap;
+
+use crate::Name;
+use crate::group::Group;
+use crate::job::JobId;
+use journal::Journal;
+pub(crate) use migration::Downgrade;
+use patterns::Refresh;
+pub(crate) use records::decode;
+pub(crate) use state::Change;
+use state::GroupState;
+
+#[derive(Debug)]
+pub(crate) struct ConsumerGroup {
+    pub(crate) id: Name,
+    /// Includes the changes that are not replicated yet.
+    pub(crate) state: GroupState,
+    journal: Journal,
+    pub(crate) origin: Origin,
+    pub(crate) downgrade: Option<Downgrade>,
+    /// The shard's metadata version at which the subscribed topics were last compared with the cluster.
+    checked_version: Option<u64>,
+    /// The job that is computing the next target assignment.
+    assigning: Option<JobId>,
+    /// Monotonic time of the last target assignment.
+    assigned_ms: Option<i64>,
+    /// By regular expression.
+    refreshes: BTreeMap<Name, Refresh>,
+    /// Wall-clock time at which a member was last removed, if that happened on this coordinator.
+    member_removed_ms: Option<i64>,
+}
+
+/// What remains of a group if its next write fails.
+#[derive(Debug)]
+pub(crate) enum Origin {
+    /// The group is in the log.
+    Stored,
+    /// Nothing.
+    New,
+    /// The classic group that it replaces.
+    Upgraded(Box<Group>),
+}
+
+impl ConsumerGroup {
+    pub(crate) fn new(id: Name, origin: Origin) -> Self {
+        Self {
+            id,
+            state: GroupState::default(),
+            journal: Journal::default(),
+            origin,
+            downgrade: None,
+            checked_version: None,
+            assigning: None,
+            assigned_ms: None,
+            refreshes: BTreeMap::new(),
+            member_removed_ms: None,
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.state.members.is_empty()
+    }
+}

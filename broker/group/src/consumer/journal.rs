@@ -1,0 +1,136 @@
+//! The changes of a consumer group that are not replicated yet, and the responses that wait for them.
+//!
+//! A group has at most one write in flight. Otherwise a write could succeed after an earlier one that it depends on
+//! has failed. The operations that arrive meanwhile share the next batch, and no operation spans two batches.
+
+use std::collections::VecDeque;
+use std::mem::take;
+
+use super::{Change, ConsumerGroup, Origin, records};
+use crate::context::{Context, InFlight, Outcome};
+use crate::reply::{GroupError, Reply};
+use crate::{Record, ReplyToken};
+
+/// An upper bound of the bytes that a record takes in a batch besides its key and value.
+const RECORD_OVERHEAD: usize = 24;
+
+#[derive(Debug, Default)]
+pub(super) struct Journal {
+    /// The changes of the operation in progress.
+    open: Batch,
+    /// The first one is in flight.
+    batches: VecDeque<Batch>,
+    /// The write in flight has exceeded `offsets.commit.timeout.ms`. It may still succeed.
+    is_overdue: bool,
+}
+
+#[derive(Debug, Default)]
+struct Batch {
+    records: Vec<Record>,
+    bytes: usize,
+    undo: Vec<Change>,
+    replies: Vec<(ReplyToken, Reply)>,
+}
+
+pub(super) fn size(record: &Record) -> usize {
+    RECORD_OVERHEAD + record.key.len() + record.value.as_ref().map_or(0, |value| value.len())
+}
+
+impl ConsumerGroup {
+    /// Applies a change as part of the operation in progress.
+    pub(super) fn change(&mut self, change: Change) {
+        self.append(records::encode(&self.id, &change));
+        self.journal.open.undo.push(self.state.apply(change));
+    }
+
+    /// Adds a record that does not change the state of this group.
+    pub(super) fn append(&mut self, record: Record) {
+        self.journal.open.bytes += size(&record);
+        self.journal.open.records.push(record);
+    }
+
+    pub(super) fn has_open_changes(&self) -> bool {
+        !self.journal.open.records.is_empty()
+    }
+
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.journal.batches.is_empty()
+    }
+
+    pub(crate) fn is_overdue(&self) -> bool {
+        self.journal.is_overdue
+    }
+
+    /// Ends the operation in progress.
+    pub(crate) fn flush(&mut self, context: &mut Context) {
+        if !self.has_open_changes() {
+            return;
+        }
+        let open = take(&mut self.journal.open);
+        let batches = &mut self.journal.batches;
+        match batches.iter_mut().skip(1).next_back() {
+            Some(last) if last.bytes + open.bytes <= context.config.write_bytes_max => {
+                last.records.extend(open.records);
+                last.undo.extend(open.undo);
+                last.bytes += open.bytes;
+            }
+            _ => batches.push_back(open),
+        }
+        if batches.len() == 1 {
+            self.write_first(context);
+        }
+    }
+
+    /// Sends a response once all changes so far are replicated.
+    pub(crate) fn reply(&mut self, context: &mut Context, token: ReplyToken, reply: Reply) {
+        match self.journal.batches.back_mut() {
+            Some(batch) => batch.replies.push((token, reply)),
+            None => context.reply(token, reply),
+        }
+    }
+
+    fn write_first(&mut self, context: &mut Context) {
+        if let Some(batch) = self.journal.batches.front_mut() {
+            let outcome = Some(Outcome::ConsumerGroup(self.id.clone()));
+            context.write(take(&mut batch.records), InFlight { outcome, ..InFlight::default() });
+        }
+    }
+
+    pub(crate) fn write_succeeded(&mut self, context: &mut Context) {
+        self.origin = Origin::Stored;
+        self.journal.is_overdue = false;
+        for (token, reply) in self.journal.batches.pop_front().unwrap_or_default().replies {
+            context.reply(token, reply);
+        }
+        self.write_first(context);
+    }
+
+    pub(crate) fn write_timed_out(&mut self, context: &mut Context) {
+        self.journal.is_overdue = true;
+        self.reject_waiting(context, GroupError::CoordinatorNotAvailable);
+    }
+
+    /// Returns to the replicated state.
+    pub(crate) fn write_failed(&mut self, context: &mut Context, error: GroupError) {
+        self.reject_waiting(context, error);
+        for undo in take(&mut self.journal).batches.into_iter().flat_map(|it| it.undo).rev() {
+            if let Change::Member(member_id, None) = &undo {
+                self.cancel_member_timers(context, member_id);
+            }
+            self.state.apply(undo);
+        }
+        self.downgrade = None;
+        self.checked_version = None;
+        self.assigning = None;
+        self.refreshes.clear();
+    }
+
+    pub(crate) fn reject_waiting(&mut self, context: &mut Context, error: GroupError) {
+        for (token, reply) in self.journal.batches.iter_mut().flat_map(|it| take(&mut it.replies)) {
+            context.reply(token, reply.fail(error));
+        }
+        for (token, request) in self.downgrade.iter_mut().flat_map(|it| take(&mut it.parked)) {
+            context.reply(token, request.refuse(error));
+        }
+    }
+}

@@ -1,0 +1,65 @@
+//! Which offset commits and fetches a consumer group accepts, and which offsets it keeps.
+
+use super::ConsumerGroup;
+use crate::Name;
+use crate::reply::GroupError;
+use crate::request::CommitOffsets;
+
+/// The first version of OffsetCommit whose clients know member epochs.
+const MEMBER_EPOCH_VERSION: i16 = 9;
+
+impl ConsumerGroup {
+    pub(crate) fn validate_commit(&self, commit: &CommitOffsets) -> Result<(), GroupError> {
+        let (epoch, is_transactional) = (commit.generation_id, commit.producer_id().is_some());
+        if epoch < 0 && self.is_empty() || is_transactional && commit.names_no_member() {
+            return Ok(());
+        }
+        let member = self.member(&commit.member_id, None)?;
+        let knows_epochs = member.classic.is_none() && !is_transactional;
+        if knows_epochs && commit.api_version < MEMBER_EPOCH_VERSION {
+            return Err(GroupError::UnsupportedVersion);
+        }
+        // A commit can race with the heartbeat that advances the epoch. It is valid if the member has owned the
+        // partitions since the epoch that it names (KIP-1251).
+        let current = self.state.current(&commit.member_id);
+        let mut partitions = commit.topics.iter().flat_map(|topic| {
+            topic.partitions.iter().filter(|it| it.exists).map(|it| (topic.topic_id, it.partition))
+        });
+        let is_owned = |partition| {
+            let since = current.assigned.get(&partition).or(current.revoking.get(&partition));
+            since.is_some_and(|since| *since <= epoch)
+        };
+        if epoch == current.epoch || epoch < current.epoch && partitions.all(is_owned) {
+            Ok(())
+        } else {
+            Err(stale(knows_epochs))
+        }
+    }
+
+    pub(crate) fn validate_fetch(&self, member_id: &Name, epoch: i32) -> Result<(), GroupError> {
+        let member = self.member(member_id, None)?;
+        if epoch == self.state.current(member_id).epoch {
+            Ok(())
+        } else {
+            Err(stale(member.classic.is_none()))
+        }
+    }
+
+    /// A regular expression that is not resolved yet may match any topic.
+    pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
+        self.state.topics.contains_key(topic)
+            || self.state.resolved.len() < self.state.patterns.len()
+    }
+
+    /// When the retention of an offset started; `None` while it cannot expire. A restart of all members must not
+    /// expire the offsets of an idle topic, so an empty group counts from when it became empty.
+    pub(crate) fn retention_start_ms(&self, topic: &str, committed_ms: i64) -> Option<i64> {
+        let emptied_ms = self.member_removed_ms.filter(|_| self.is_empty());
+        (self.is_replicated() && !self.is_subscribed_to(topic))
+            .then(|| committed_ms.max(emptied_ms.unwrap_or(i64::MIN)))
+    }
+}
+
+fn stale(knows_epochs: bool) -> GroupError {
+    if knows_epochs { GroupError::StaleMemberEpoch } else { GroupError::IllegalGeneration }
+}

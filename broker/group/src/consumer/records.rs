@@ -1,0 +1,233 @@
+//! The records of consumer groups in `__consumer_offsets`, in Kafka 4.3's formats.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use kafka::OffsetsKey;
+use kafka::messages::consumer_group_current_member_assignment::TopicPartitions;
+use kafka::messages::consumer_group_member_metadata::{ClassicMemberMetadata, ClassicProtocol};
+use kafka::messages::consumer_group_target_assignment_member::TopicPartition;
+use kafka::messages::{
+    ConsumerGroupCurrentMemberAssignmentKey as CurrentKey,
+    ConsumerGroupCurrentMemberAssignmentValue as CurrentValue,
+    ConsumerGroupMemberMetadataKey as MemberKey, ConsumerGroupMemberMetadataValue as MemberValue,
+    ConsumerGroupMetadataKey as GroupKey, ConsumerGroupMetadataValue as GroupValue,
+    ConsumerGroupPartitionMetadataKey as PartitionMetadataKey,
+    ConsumerGroupRegularExpressionKey as PatternKey,
+    ConsumerGroupRegularExpressionValue as PatternValue,
+    ConsumerGroupTargetAssignmentMemberKey as TargetKey,
+    ConsumerGroupTargetAssignmentMemberValue as TargetValue,
+    ConsumerGroupTargetAssignmentMetadataKey as TargetEpochKey,
+    ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue,
+};
+
+use super::ConsumerGroup;
+use super::state::{
+    Change, Classic, Current, GroupEpoch, Member, Owned, Progress, Resolved, TargetEpoch,
+};
+use crate::records::{self, RecordError, name, read, string};
+use crate::request::Protocol;
+use crate::{Name, Partitions, Record, by_topic};
+
+const VALUE_VERSION: i16 = 0;
+
+impl ConsumerGroup {
+    /// The records that delete the group, in the order that Kafka's replay requires.
+    pub(crate) fn tombstones(&self) -> Vec<Record> {
+        let state = &self.state;
+        let changes = (state.currents.keys().map(|id| Change::Current(id.clone(), None)))
+            .chain(state.targets.keys().map(|id| Change::Target(id.clone(), None)))
+            .chain([Change::TargetEpoch(None)])
+            .chain(state.members.keys().map(|id| Change::Member(id.clone(), None)))
+            .chain(state.resolved.keys().map(|it| Change::Pattern(it.clone(), None)));
+        let mut records: Vec<Record> = changes.map(|it| encode(&self.id, &it)).collect();
+        // Kafka 4.0 may have written this record.
+        let key = PartitionMetadataKey { group_id: string(&self.id) };
+        records.push(record(&OffsetsKey::PartitionMetadata(key), None::<GroupValue>));
+        records.push(encode(&self.id, &Change::GroupEpoch(None)));
+        records
+    }
+}
+
+pub(super) fn encode(group_id: &Name, change: &Change) -> Record {
+    let group_id = string(group_id);
+    match change {
+        Change::GroupEpoch(value) => record(
+            &OffsetsKey::ConsumerGroup(GroupKey { group_id }),
+            value.map(|it| GroupValue { epoch: it.epoch, metadata_hash: it.metadata_hash }),
+        ),
+        Change::TargetEpoch(value) => record(
+            &OffsetsKey::TargetAssignmentMetadata(TargetEpochKey { group_id }),
+            value.map(|it| TargetEpochValue {
+                assignment_epoch: it.epoch,
+                assignment_timestamp: it.timestamp_ms,
+            }),
+        ),
+        Change::Member(id, value) => record(
+            &OffsetsKey::MemberMetadata(MemberKey { group_id, member_id: string(id) }),
+            value.as_ref().map(member_value),
+        ),
+        Change::Target(id, value) => record(
+            &OffsetsKey::TargetAssignmentMember(TargetKey { group_id, member_id: string(id) }),
+            value.as_deref().map(target_value),
+        ),
+        Change::Current(id, value) => record(
+            &OffsetsKey::CurrentMemberAssignment(CurrentKey { group_id, member_id: string(id) }),
+            value.as_deref().map(current_value),
+        ),
+        Change::Pattern(pattern, value) => record(
+            &OffsetsKey::RegularExpression(PatternKey {
+                group_id,
+                regular_expression: string(pattern),
+            }),
+            value.as_ref().map(|it| PatternValue {
+                topics: it.topics.iter().map(string).collect(),
+                // In Kafka this is an offset of the metadata log. Those are not ordered across a mode switch.
+                version: 0,
+                timestamp: it.timestamp_ms,
+            }),
+        ),
+    }
+}
+
+/// Returns the group id and the change, or `None` for other record types.
+pub(crate) fn decode(
+    key: &Bytes,
+    value: Option<&Bytes>,
+) -> Result<Option<(Name, Change)>, RecordError> {
+    let (group_id, change) = match records::read_key(key)? {
+        OffsetsKey::ConsumerGroup(key) => {
+            let epoch =
+                |it: GroupValue| GroupEpoch { epoch: it.epoch, metadata_hash: it.metadata_hash };
+            (key.group_id, Change::GroupEpoch(read(value)?.map(epoch)))
+        }
+        OffsetsKey::TargetAssignmentMetadata(key) => {
+            let epoch = |it: TargetEpochValue| TargetEpoch {
+                epoch: it.assignment_epoch,
+                timestamp_ms: it.assignment_timestamp,
+            };
+            (key.group_id, Change::TargetEpoch(read(value)?.map(epoch)))
+        }
+        OffsetsKey::MemberMetadata(key) => {
+            (key.group_id, Change::Member(name(&key.member_id), read(value)?.map(member)))
+        }
+        OffsetsKey::TargetAssignmentMember(key) => {
+            (key.group_id, Change::Target(name(&key.member_id), read(value)?.map(target)))
+        }
+        OffsetsKey::CurrentMemberAssignment(key) => {
+            (key.group_id, Change::Current(name(&key.member_id), read(value)?.map(current)))
+        }
+        OffsetsKey::RegularExpression(key) => {
+            let resolved = read(value)?.map(|it: PatternValue| Resolved {
+                topics: Arc::new(it.topics.iter().map(name).collect()),
+                timestamp_ms: it.timestamp,
+            });
+            (key.group_id, Change::Pattern(name(&key.regular_expression), resolved))
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some((name(&group_id), change)))
+}
+
+fn record(key: &OffsetsKey, value: Option<impl kafka::Data>) -> Record {
+    Record {
+        key: key.to_bytes().expect("admission limits the length of names"),
+        value: value.map(|value| records::encode(&value, VALUE_VERSION)),
+    }
+}
+
+fn member_value(member: &Member) -> MemberValue {
+    let protocol =
+        |it: &Protocol| ClassicProtocol { name: string(&it.name), metadata: it.metadata.clone() };
+    MemberValue {
+        instance_id: member.instance_id.as_ref().map(string),
+        rack_id: member.rack_id.as_ref().map(string),
+        client_id: string(&member.client_id),
+        client_host: string(&member.client_host),
+        subscribed_topic_names: member.topics.iter().map(string).collect(),
+        subscribed_topic_regex: Some(member.pattern.as_ref().map(string).unwrap_or_default()),
+        rebalance_timeout_ms: member.rebalance_timeout_ms,
+        server_assignor: member.assignor.as_ref().map(string),
+        classic_member_metadata: member.classic.as_ref().map(|classic| ClassicMemberMetadata {
+            session_timeout_ms: classic.session_timeout_ms,
+            supported_protocols: classic.protocols.iter().map(protocol).collect(),
+        }),
+    }
+}
+
+fn member(value: MemberValue) -> Member {
+    // A slice would keep the whole batch in memory.
+    let protocol = |it: &ClassicProtocol| Protocol {
+        name: name(&it.name),
+        metadata: Bytes::copy_from_slice(&it.metadata),
+    };
+    let classic = value.classic_member_metadata.filter(|it| !it.supported_protocols.is_empty());
+    Member {
+        instance_id: value.instance_id.as_ref().map(name),
+        rack_id: value.rack_id.as_ref().map(name),
+        client_id: name(&value.client_id),
+        client_host: name(&value.client_host),
+        topics: Arc::new(value.subscribed_topic_names.iter().map(name).collect()),
+        pattern: value.subscribed_topic_regex.as_ref().filter(|it| !it.is_empty()).map(name),
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        assignor: value.server_assignor.as_ref().map(name),
+        classic: classic.map(|it| Classic {
+            session_timeout_ms: it.session_timeout_ms,
+            protocols: it.supported_protocols.iter().map(protocol).collect(),
+        }),
+    }
+}
+
+fn target_value(target: &Partitions) -> TargetValue {
+    let topics =
+        by_topic(target).map(|(topic_id, partitions)| TopicPartition { topic_id, partitions });
+    TargetValue { topic_partitions: topics.collect() }
+}
+
+fn target(value: TargetValue) -> Arc<Partitions> {
+    let topics = value.topic_partitions.iter();
+    Arc::new(
+        topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect(),
+    )
+}
+
+fn current_value(current: &Current) -> CurrentValue {
+    let topics = |owned: &Owned| {
+        let topics = by_topic(owned.keys()).map(|(topic_id, partitions)| {
+            let epochs = partitions.iter().map(|index| owned[&(topic_id, *index)]).collect();
+            TopicPartitions { topic_id, partitions, assignment_epochs: Some(epochs) }
+        });
+        topics.collect()
+    };
+    CurrentValue {
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        state: current.progress as i8,
+        assigned_partitions: topics(&current.assigned),
+        partitions_pending_revocation: topics(&current.revoking),
+    }
+}
+
+fn current(value: CurrentValue) -> Arc<Current> {
+    let owned = |topics: &[TopicPartitions]| {
+        let partitions = topics.iter().flat_map(|topic| {
+            // Kafka before 4.3 stores no assignment epochs.
+            let stored = topic.assignment_epochs.iter().flatten().copied();
+            let epochs = stored.chain(std::iter::repeat(value.member_epoch.max(0)));
+            topic.partitions.iter().map(|index| (topic.topic_id, *index)).zip(epochs)
+        });
+        partitions.collect()
+    };
+    Arc::new(Current {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        progress: match value.state {
+            0 => Progress::Stable,
+            2 => Progress::Unreleased,
+            // For an unknown state too: the member keeps its partitions until it reports what it owns.
+            _ => Progress::Unrevoked,
+        },
+        assigned: owned(&value.assigned_partitions),
+        revoking: owned(&value.partitions_pending_revocation),
+    })
+}

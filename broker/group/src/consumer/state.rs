@@ -1,0 +1,263 @@
+//! The persistent state of a consumer group, and indexes over it.
+//!
+//! There is one field per record type, and any change is valid in any state. So every compacted log replays.
+
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::replace;
+use std::sync::Arc;
+
+use crate::request::Protocol;
+use crate::{Name, PartitionId, Partitions, TopicNames};
+
+/// The epoch of a group that has had no assignment. 0 is reserved for members that join.
+const INITIAL_EPOCH: i32 = 1;
+
+/// The new value of one record; `None` is a tombstone.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Change {
+    GroupEpoch(Option<GroupEpoch>),
+    TargetEpoch(Option<TargetEpoch>),
+    Member(Name, Option<Member>),
+    Target(Name, Option<Arc<Partitions>>),
+    Current(Name, Option<Arc<Current>>),
+    Pattern(Name, Option<Resolved>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct GroupEpoch {
+    pub(super) epoch: i32,
+    /// Of the ids and partition counts of the subscribed topics.
+    pub(super) metadata_hash: i64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct TargetEpoch {
+    /// The group epoch for which the target assignment was computed.
+    pub(super) epoch: i32,
+    pub(super) timestamp_ms: i64,
+}
+
+/// A member's identity and subscription.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Member {
+    pub(super) instance_id: Option<Name>,
+    pub(super) rack_id: Option<Name>,
+    pub(super) client_id: Name,
+    pub(super) client_host: Name,
+    pub(super) topics: TopicNames,
+    pub(super) pattern: Option<Name>,
+    pub(super) rebalance_timeout_ms: i32,
+    pub(super) assignor: Option<Name>,
+    /// Set if the member uses the classic protocol.
+    pub(super) classic: Option<Classic>,
+}
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) struct Classic {
+    pub(super) session_timeout_ms: i32,
+    /// Never empty. The member uses the first one.
+    pub(super) protocols: Vec<Protocol>,
+}
+
+/// Partitions, each with the member epoch at which it was assigned (KIP-1251).
+pub(super) type Owned = BTreeMap<PartitionId, i32>;
+
+/// A member's epoch and current assignment.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Current {
+    pub(super) epoch: i32,
+    pub(super) previous_epoch: i32,
+    pub(super) progress: Progress,
+    pub(super) assigned: Owned,
+    /// Partitions that the member was told to revoke and may still be reading.
+    pub(super) revoking: Owned,
+}
+
+/// How far a member has converged. The numbers are stored.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Progress {
+    /// It has the whole target assignment of its epoch.
+    #[default]
+    Stable = 0,
+    /// It must revoke partitions before its epoch advances.
+    Unrevoked = 1,
+    /// It waits for other members to revoke partitions.
+    Unreleased = 2,
+}
+
+/// The topics that match a regular expression.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Resolved {
+    pub(super) topics: TopicNames,
+    pub(super) timestamp_ms: i64,
+}
+
+/// Modified only by [`GroupState::apply`].
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct GroupState {
+    pub(super) group_epoch: Option<GroupEpoch>,
+    pub(super) target_epoch: Option<TargetEpoch>,
+    pub(super) members: BTreeMap<Name, Member>,
+    pub(super) targets: BTreeMap<Name, Arc<Partitions>>,
+    pub(super) currents: BTreeMap<Name, Arc<Current>>,
+    pub(super) resolved: BTreeMap<Name, Resolved>,
+
+    /// Topics that a member names or that a regular expression matches.
+    pub(super) topics: Counts<Name>,
+    pub(super) patterns: Counts<Name>,
+    pub(super) assignors: Counts<Name>,
+    /// Partitions that a member has or is revoking.
+    pub(super) owned: Counts<PartitionId>,
+    pub(super) classic_members: usize,
+    /// Instance id and member id.
+    instances: BTreeSet<(Name, Name)>,
+}
+
+impl Change {
+    pub(crate) fn is_tombstone(&self) -> bool {
+        matches!(
+            self,
+            Self::GroupEpoch(None)
+                | Self::TargetEpoch(None)
+                | Self::Member(_, None)
+                | Self::Target(_, None)
+                | Self::Current(_, None)
+                | Self::Pattern(_, None)
+        )
+    }
+}
+
+impl Current {
+    fn partitions(&self) -> impl Iterator<Item = &PartitionId> {
+        self.assigned.keys().chain(self.revoking.keys())
+    }
+}
+
+impl GroupState {
+    /// Applies a change, and returns the one that undoes it.
+    pub(crate) fn apply(&mut self, change: Change) -> Change {
+        match change {
+            Change::GroupEpoch(new) => Change::GroupEpoch(replace(&mut self.group_epoch, new)),
+            Change::TargetEpoch(new) => Change::TargetEpoch(replace(&mut self.target_epoch, new)),
+            Change::Member(id, new) => {
+                let old = self.set_member(&id, new);
+                Change::Member(id, old)
+            }
+            Change::Target(id, new) => {
+                let old = set(&mut self.targets, &id, new);
+                Change::Target(id, old)
+            }
+            Change::Current(id, new) => {
+                self.owned.add(new.iter().flat_map(|it| it.partitions()));
+                let old = set(&mut self.currents, &id, new);
+                self.owned.remove(old.iter().flat_map(|it| it.partitions()));
+                Change::Current(id, old)
+            }
+            Change::Pattern(pattern, new) => {
+                self.topics.add(new.iter().flat_map(|it| it.topics.iter()));
+                let old = set(&mut self.resolved, &pattern, new);
+                self.topics.remove(old.iter().flat_map(|it| it.topics.iter()));
+                Change::Pattern(pattern, old)
+            }
+        }
+    }
+
+    fn set_member(&mut self, id: &Name, new: Option<Member>) -> Option<Member> {
+        let old = self.members.remove(id);
+        if let Some(old) = &old {
+            self.topics.remove(old.topics.iter());
+            self.patterns.remove(old.pattern.iter());
+            self.assignors.remove(old.assignor.iter());
+            self.classic_members -= usize::from(old.classic.is_some());
+            if let Some(instance_id) = &old.instance_id {
+                self.instances.remove(&(instance_id.clone(), id.clone()));
+            }
+        }
+        if let Some(new) = new {
+            self.topics.add(new.topics.iter());
+            self.patterns.add(new.pattern.iter());
+            self.assignors.add(new.assignor.iter());
+            self.classic_members += usize::from(new.classic.is_some());
+            self.instances.extend(new.instance_id.clone().map(|it| (it, id.clone())));
+            self.members.insert(id.clone(), new);
+        }
+        old
+    }
+
+    pub(super) fn epoch(&self) -> i32 {
+        self.group_epoch.map_or(INITIAL_EPOCH, |it| it.epoch)
+    }
+
+    pub(super) fn assignment_epoch(&self) -> i32 {
+        self.target_epoch.map_or(INITIAL_EPOCH, |it| it.epoch)
+    }
+
+    pub(super) fn current(&self, member_id: &str) -> Arc<Current> {
+        self.currents.get(member_id).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn target(&self, member_id: &str) -> Arc<Partitions> {
+        self.targets.get(member_id).cloned().unwrap_or_default()
+    }
+
+    /// The id of the member that has this instance id.
+    pub(super) fn static_member(&self, instance_id: &Name) -> Option<&Name> {
+        let (found, id) = self.instances.range((instance_id.clone(), Name::default())..).next()?;
+        (found == instance_id).then_some(id)
+    }
+
+    /// The topics that the member's regular expression matches, once it is resolved.
+    pub(super) fn matched_topics(&self, member: &Member) -> Option<&TopicNames> {
+        Some(&self.resolved.get(member.pattern.as_ref()?)?.topics)
+    }
+
+    pub(super) fn is_reconciled(&self, member_id: &str) -> bool {
+        let current = self.current(member_id);
+        current.progress == Progress::Stable && current.epoch == self.assignment_epoch()
+    }
+
+    /// Whether every member has its part of an up-to-date target assignment.
+    pub(super) fn is_stable(&self) -> bool {
+        self.epoch() <= self.assignment_epoch()
+            && self.members.keys().all(|id| self.is_reconciled(id))
+    }
+}
+
+fn set<V>(map: &mut BTreeMap<Name, V>, key: &Name, value: Option<V>) -> Option<V> {
+    match value {
+        Some(value) => map.insert(key.clone(), value),
+        None => map.remove(key),
+    }
+}
+
+/// A multiset.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Counts<K>(BTreeMap<K, usize>);
+
+impl<K: Ord + Clone + 'static> Counts<K> {
+    fn add<'a>(&mut self, keys: impl Iterator<Item = &'a K>) {
+        for key in keys {
+            *self.0.entry(key.clone()).or_default() += 1;
+        }
+    }
+
+    fn remove<'a>(&mut self, keys: impl Iterator<Item = &'a K>) {
+        for key in keys {
+            if let Entry::Occupied(mut count) = self.0.entry(key.clone()) {
+                *count.get_mut() -= 1;
+                if *count.get() == 0 {
+                    count.remove();
+                }
+            }
+        }
+    }
+}
+
+impl<K> std::ops::Deref for Counts<K> {
+    type Target = BTreeMap<K, usize>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}

@@ -1,0 +1,54 @@
+//! Computations that are too slow for the shard's task. The broker runs them on background threads.
+
+use crate::assignor::{Assignor, GroupSpec};
+use crate::pattern::{TopicPattern, TopicSearch};
+use crate::{Name, Partitions, TopicNames};
+
+/// Unique within a shard, so that a group can recognize a result that it no longer expects.
+pub(crate) type JobId = u64;
+
+#[derive(Debug, PartialEq)]
+pub struct Job {
+    pub(crate) id: JobId,
+    pub(crate) group_id: Name,
+    pub(crate) input: Input,
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Input {
+    Assign { epoch: i32, assignor: Assignor, spec: GroupSpec },
+    Resolve { pattern: Name, search: TopicSearch },
+}
+
+#[derive(Debug)]
+pub struct JobResult {
+    pub(crate) id: JobId,
+    pub(crate) group_id: Name,
+    pub(crate) output: Output,
+}
+
+#[derive(Debug)]
+pub(crate) enum Output {
+    Assigned { epoch: i32, targets: Vec<(Name, Partitions)> },
+    Resolved { pattern: Name, topics: Option<TopicNames> },
+}
+
+impl Job {
+    pub fn run(self) -> JobResult {
+        let Self { id, group_id, input } = self;
+        let output = match input {
+            Input::Assign { epoch, assignor, spec } => {
+                Output::Assigned { epoch, targets: assignor.assign(&spec) }
+            }
+            Input::Resolve { pattern, search } => {
+                // Requests are validated, but a log that Kafka wrote can hold a pattern that exceeds the limits.
+                let compiled = TopicPattern::compile(&pattern).inspect_err(|error| {
+                    let error = error.to_string();
+                    tracing::warn!(group = &*group_id, error, "cannot refresh a subscription");
+                });
+                Output::Resolved { pattern, topics: compiled.ok().map(|it| search.0(&it).into()) }
+            }
+        };
+        JobResult { id, group_id, output }
+    }
+}

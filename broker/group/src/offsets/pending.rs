@@ -1,0 +1,91 @@
+//! Offsets that were committed in transactions that have not ended.
+//!
+//! Of two commits for one partition, the later record wins, whenever the markers arrive. Compaction decides the
+//! same way, so a compacted log yields the same offsets.
+
+use super::{CommittedOffset, OffsetKey, Offsets};
+use crate::WriteId;
+
+/// One transactional record. Those of a partition are kept in log order.
+#[derive(Debug)]
+pub(super) struct Pending {
+    write: WriteId,
+    producer_id: i64,
+    /// `None` once a later record has taken effect.
+    pub(super) value: Option<CommittedOffset>,
+}
+
+impl Offsets {
+    pub(crate) fn is_pending(&self, group_id: &str, topic: &str, partition: i32) -> bool {
+        self.pending.get(group_id, topic, partition).is_some()
+    }
+
+    /// Stores a transactional record that `write` appends.
+    pub(crate) fn stage_pending(
+        &mut self,
+        write: WriteId,
+        producer_id: i64,
+        key: &OffsetKey,
+        value: CommittedOffset,
+    ) {
+        self.pending.entry(key).or_default().push(Pending {
+            write,
+            producer_id,
+            value: Some(value),
+        });
+    }
+
+    /// The record is replicated. It replaces the earlier ones of its transaction, and the next marker decides it.
+    pub(crate) fn confirm_pending(&mut self, write: WriteId, producer_id: i64, key: &OffsetKey) {
+        self.update_pending(key, |records| {
+            let is_own = |it: &Pending| it.producer_id == producer_id && it.write <= write;
+            let last = records.iter().rposition(is_own).unwrap_or(0);
+            records.extract_if(..last, |it| is_own(it)).for_each(drop);
+        });
+        self.transactions.entry(producer_id).or_default().insert(key.clone());
+    }
+
+    /// The marker that `write` appended is replicated.
+    pub(crate) fn end_transaction(&mut self, write: WriteId, producer_id: i64, commit: bool) {
+        for key in self.transactions.remove(&producer_id).unwrap_or_default() {
+            let mut committed = None;
+            self.update_pending(&key, |records| {
+                let is_own = |it: &Pending| it.producer_id == producer_id && it.write <= write;
+                let Some(index) = records.iter().position(is_own) else { return };
+                committed = records.remove(index).value.filter(|_| commit);
+                if commit {
+                    records[..index].iter_mut().for_each(|earlier| earlier.value = None);
+                }
+            });
+            if committed.is_some() {
+                self.set(&key, committed);
+            }
+        }
+    }
+
+    /// A record outside a transaction is replicated.
+    pub(super) fn supersede_pending(
+        &mut self,
+        write: WriteId,
+        key: &OffsetKey,
+        is_tombstone: bool,
+    ) {
+        self.update_pending(key, |records| {
+            records.retain(|it| !is_tombstone || it.write > write);
+            records.iter_mut().filter(|it| it.write <= write).for_each(|it| it.value = None);
+        });
+    }
+
+    /// The write never reached the log.
+    pub(super) fn discard_pending(&mut self, write: WriteId, key: &OffsetKey) {
+        self.update_pending(key, |records| records.retain(|it| it.write != write));
+    }
+
+    fn update_pending(&mut self, key: &OffsetKey, update: impl FnOnce(&mut Vec<Pending>)) {
+        let Some(mut records) = self.pending.remove(key) else { return };
+        update(&mut records);
+        if !records.is_empty() {
+            self.pending.entry(key).or_insert(records);
+        }
+    }
+}

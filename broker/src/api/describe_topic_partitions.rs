@@ -1,0 +1,120 @@
+//! DescribeTopicPartitions (KIP-966): topics in pages, sorted by name, with their eligible leader replicas.
+
+use std::collections::BTreeSet;
+
+use ::metadata::control::check_topic_name;
+use ::metadata::{ClusterImage, Partition};
+use kafka::messages::describe_topic_partitions::{
+    Cursor, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse,
+    DescribeTopicPartitionsResponsePartition as DescribedPartition,
+    DescribeTopicPartitionsResponseTopic as DescribedTopic, ResponseCursor,
+};
+use kafka::{ErrorCode, Str};
+
+use super::Context;
+use super::metadata::{TOPIC_OPERATIONS, describe_partition};
+use crate::replica::is_internal;
+
+pub(super) async fn describe_topic_partitions(
+    context: Context,
+    request: DescribeTopicPartitionsRequest,
+) -> DescribeTopicPartitionsResponse {
+    let named: BTreeSet<&str> = request.topics.iter().map(|it| &*it.name).collect();
+    let is_invalid = |cursor: &Cursor| {
+        cursor.partition_index < 0 || !named.is_empty() && !named.contains(&*cursor.topic_name)
+    };
+    if request.cursor.as_ref().is_some_and(is_invalid) {
+        let topics = request.topics.iter().map(|it| failed(&it.name, ErrorCode::InvalidRequest));
+        return DescribeTopicPartitionsResponse { topics: topics.collect(), ..Default::default() };
+    }
+    let image = context.broker.membership.images.settled().await;
+    let start = request.cursor.unwrap_or_default();
+    let limit = context.broker.settings.i32("max.request.partition.size.limit");
+    let limit = limit.min(request.response_partition_limit).max(1);
+    if named.is_empty() {
+        let remaining =
+            image.topics.keys().map(|it| &**it).skip_while(|it| **it < *start.topic_name);
+        let visible = remaining.filter(|name| context.can_describe_topic(&image, name));
+        page(&context, &image, visible, &start, limit)
+    } else {
+        page(&context, &image, named.range(&*start.topic_name..).copied(), &start, limit)
+    }
+}
+
+fn page<'a>(
+    context: &Context,
+    image: &ClusterImage,
+    names: impl Iterator<Item = &'a str>,
+    start: &Cursor,
+    mut room: i32,
+) -> DescribeTopicPartitionsResponse {
+    let mut response = DescribeTopicPartitionsResponse::default();
+    let in_doubt = context.broker.may_have_been_replaced();
+    for name in names {
+        let cursor =
+            |partition_index| Some(ResponseCursor { topic_name: name.into(), partition_index });
+        if room == 0 {
+            response.next_cursor = cursor(0);
+            break;
+        }
+        let Some(topic) = image.topics.get(name) else {
+            let code = check_topic_name(name)
+                .map_or(ErrorCode::InvalidTopicException, |()| ErrorCode::UnknownTopicOrPartition);
+            response.topics.push(DescribedTopic {
+                topic_authorized_operations: TOPIC_OPERATIONS,
+                ..failed(name, code)
+            });
+            continue;
+        };
+        let first = if *name == *start.topic_name {
+            start.partition_index.min(topic.partitions)
+        } else {
+            0
+        };
+        let end = topic.partitions.min(first.saturating_add(room));
+        room -= end - first;
+        let partitions = (first..end).filter_map(|index| image.partition(&topic.name, index));
+        response.topics.push(DescribedTopic {
+            error_code: ErrorCode::None.code(),
+            name: Some(name.into()),
+            topic_id: topic.id,
+            is_internal: is_internal(name),
+            partitions: partitions.map(|it| describe(context, image, it, in_doubt)).collect(),
+            topic_authorized_operations: TOPIC_OPERATIONS,
+        });
+        if end < topic.partitions {
+            response.next_cursor = cursor(end);
+            break;
+        }
+    }
+    response
+}
+
+fn describe(
+    context: &Context,
+    image: &ClusterImage,
+    partition: &Partition,
+    in_doubt: bool,
+) -> DescribedPartition {
+    let described = describe_partition(image, partition, context, in_doubt);
+    DescribedPartition {
+        error_code: ErrorCode::None.code(),
+        partition_index: described.partition_index,
+        leader_id: if described.error_code == 0 { described.leader_id } else { -1 },
+        leader_epoch: described.leader_epoch,
+        replica_nodes: described.replica_nodes,
+        isr_nodes: described.isr_nodes,
+        eligible_leader_replicas: Some(partition.elr.to_vec()),
+        last_known_elr: Some(partition.last_known_leader.into_iter().collect()),
+        offline_replicas: described.offline_replicas,
+    }
+}
+
+fn failed(name: &str, code: ErrorCode) -> DescribedTopic {
+    DescribedTopic {
+        error_code: code.code(),
+        name: Some(Str::from(name)),
+        is_internal: is_internal(name),
+        ..Default::default()
+    }
+}

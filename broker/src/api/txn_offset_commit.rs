@@ -1,0 +1,64 @@
+//! TxnOffsetCommit: offsets that take effect when the producer's transaction commits.
+
+use ::metadata::Uuid;
+use coordinator::Batch;
+use group::{Reply, Request, wire};
+use kafka::ErrorCode;
+use kafka::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+
+use super::Context;
+use super::groups::{expect_reply, resolve};
+use crate::transactions::Verification;
+
+/// From this version on, clients know TRANSACTION_ABORTABLE.
+const ABORTABLE_FROM: i16 = 4;
+/// From this version on, the request itself adds the offsets partition to the transaction (KIP-890).
+const ADDS_PARTITION_FROM: i16 = 5;
+
+pub(super) async fn txn_offset_commit(
+    context: Context,
+    request: TxnOffsetCommitRequest,
+) -> TxnOffsetCommitResponse {
+    let (image, version) = (context.broker.image(), context.version);
+    let mut commit =
+        wire::txn_commit_offsets(&request, version, |name| resolve(&image, name, Uuid::nil()).ok());
+    let has_offsets = commit.topics.iter().flat_map(|it| &it.partitions).any(|it| it.exists);
+    let verified = if has_offsets {
+        verify(&context, &request).await
+    } else {
+        Err(ErrorCode::UnknownTopicOrPartition)
+    };
+    match verified {
+        Ok(batch) => {
+            commit.batch = batch;
+            let reply =
+                context.broker.groups.ask(&request.group_id, Request::CommitOffsets(commit)).await;
+            wire::txn_commit_offsets_response(
+                &expect_reply!(reply, Reply::CommitOffsets),
+                version,
+                |it| (it.partition, it.result.map_or_else(ErrorCode::from, |()| ErrorCode::None)),
+            )
+        }
+        Err(code) => wire::txn_commit_offsets_response(&commit.topics, version, |it| {
+            (it.partition, if it.exists { code } else { ErrorCode::UnknownTopicOrPartition })
+        }),
+    }
+}
+
+/// Makes sure that a marker will follow the offsets. Without one they would stay unstable forever.
+async fn verify(context: &Context, request: &TxnOffsetCommitRequest) -> Result<Batch, ErrorCode> {
+    if request.group_id.is_empty() {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    let TxnOffsetCommitRequest { producer_id, producer_epoch, .. } = *request;
+    let verification = Verification {
+        transactional_id: request.transactional_id.clone(),
+        producer_id,
+        producer_epoch,
+        add: context.version >= ADDS_PARTITION_FROM,
+        abortable: context.version >= ABORTABLE_FROM,
+    };
+    let guard =
+        context.broker.transactions.verify_offsets(&verification, &request.group_id).await?;
+    Ok(Batch::Transactional { producer_id, producer_epoch, guard })
+}
