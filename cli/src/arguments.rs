@@ -12,7 +12,7 @@ use indicatif::ProgressBar;
 use crate::Usage;
 use crate::commands::{
     bench, brokers, completions, config, console, consume, context, demo, features, format, groups,
-    lab, metadata, mode, produce, quorum, servers, status, strays, topics, up,
+    lab, metadata, mode, produce, quorum, servers, status, strays, topics, transactions, up,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, confirm, is_person_there};
@@ -99,6 +99,8 @@ enum Command {
     #[command(subcommand)]
     Groups(groups::Groups),
     #[command(subcommand)]
+    Transactions(transactions::Transactions),
+    #[command(subcommand)]
     Config(config::Config),
     #[command(subcommand)]
     Mode(mode::Mode),
@@ -143,6 +145,7 @@ impl Arguments {
             Command::Produce(it) => it.run(common).await,
             Command::Consume(it) => it.run(common).await,
             Command::Groups(it) => it.run(common).await,
+            Command::Transactions(it) => it.run(common).await,
             Command::Config(it) => it.run(common).await,
             Command::Mode(it) => it.run(common).await,
             Command::Quorum(it) => it.run(common).await,

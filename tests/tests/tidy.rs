@@ -78,7 +78,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "transaction",
         ],
     ),
-    ("client", &["strays", "config", "kafka"]),
+    ("client", &["strays", "config", "kafka", "records"]),
     ("cluster", &["strays", "client", "config", "grpc", "kafka", "metadata"]),
     ("container", &["client", "config", "kafka"]),
     ("lab", &["client", "cluster", "kafka"]),

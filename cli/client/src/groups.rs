@@ -134,14 +134,16 @@ impl Client {
         let topics: Vec<String> = topics.into_iter().collect();
         let metadata = self.metadata(Some(&topics)).await?;
         let ends = self.offsets(&metadata, LATEST).await?;
+        let markers = self.markers_in_backlogs(&metadata, &committed, &ends).await;
         let offset = |name: PartitionName| {
             let owns = |member: &&Member| member.partitions.contains(&name);
             let committed = committed.get(&name).copied();
             let end = ends.get(&name).and_then(|end| end.as_ref().ok()).copied();
+            let markers = markers.get(&name).copied().unwrap_or(0);
             PartitionOffset {
                 committed,
                 end,
-                lag: committed.zip(end).map(|(committed, end)| (end - committed).max(0)),
+                lag: committed.zip(end).map(|(committed, end)| (end - committed - markers).max(0)),
                 member: group.members.iter().find(owns).map(|member| member.id.clone()),
                 topic: name.0,
                 partition: name.1,

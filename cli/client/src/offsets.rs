@@ -14,6 +14,24 @@ pub const LATEST: i64 = -1;
 /// Ask for its beginning.
 pub const EARLIEST: i64 = -2;
 
+/// Which records of transactions a reader sees.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Isolation {
+    /// All records below the high watermark.
+    Uncommitted,
+    /// Those below the last stable offset that were not aborted.
+    #[default]
+    Committed,
+}
+
+impl Isolation {
+    /// `IsolationLevel` in a request.
+    pub fn level(self) -> i8 {
+        (self == Self::Committed).into()
+    }
+}
+
 /// Topic and partition.
 pub type PartitionName = (String, i32);
 /// Offsets, or why there is none.
@@ -27,6 +45,16 @@ impl Client {
         &mut self,
         metadata: &MetadataResponse,
         timestamp: i64,
+    ) -> Result<Offsets> {
+        self.visible_offsets(metadata, timestamp, Isolation::Uncommitted).await
+    }
+
+    /// Like [`Self::offsets`], for a reader with this isolation level.
+    pub async fn visible_offsets(
+        &mut self,
+        metadata: &MetadataResponse,
+        timestamp: i64,
+        isolation: Isolation,
     ) -> Result<Offsets> {
         let mut offsets = Offsets::new();
         let mut by_leader: BTreeMap<i32, BTreeMap<String, Vec<i32>>> = BTreeMap::new();
@@ -56,6 +84,7 @@ impl Client {
             });
             let request = ListOffsetsRequest {
                 replica_id: -1,
+                isolation_level: isolation.level(),
                 topics: topics.collect(),
                 ..Default::default()
             };

@@ -51,7 +51,11 @@ export function records(root, topic, partitions) {
     choice('radio', 'start', 'offset', 'at an offset'), choice('radio', 'start', 'time', 'at a time'), choice('radio', 'start', 'follow', 'live tail'), place);
   const find = h('input', { type: 'search', id: 'find', 'aria-label': 'Find' });
   const looks = h('span', { class: 'a1', role: 'group', 'aria-label': 'Search in' }, ['key', 'value', 'headers'].map(it => choice('checkbox', 'look', it, it, true)));
-  const form = h('form', { class: 'ask' }, h('label', { class: 'q', for: 'partition' }, 'Partition'), h('div', { class: 'a1' }, partition), h('span', { class: 'q' }, 'Start'), starts,
+  const uncommitted = h('input', { type: 'checkbox', id: 'uncommitted' });
+  const isolation = () => uncommitted.checked ? 'uncommitted' : 'committed';
+  const consume = () => `janus consume ${topic}${uncommitted.checked ? ' --isolation uncommitted' : ''}`;
+  const form = h('form', { class: 'ask' }, h('label', { class: 'q', for: 'partition' }, 'Partition'), h('div', { class: 'a1' }, partition, h('label', null, uncommitted, 'include open and aborted transactions')),
+    h('span', { class: 'q' }, 'Start'), starts,
     h('label', { class: 'q', for: 'find' }, 'Find'), h('div', { class: 'a1' }, find, looks, h('button', { type: 'submit' }, 'Read')));
   const words = h('span', { role: 'status' }), stop = h('button', { type: 'button', hidden: true }, 'Stop'), bar = h('i');
   const reach = h('div', { class: 'reach', role: 'progressbar', 'aria-label': 'Records read', hidden: true }, bar);
@@ -68,12 +72,12 @@ export function records(root, topic, partitions) {
 
   function wanted() {
     const from = { offset: () => ({ offset: Math.max(0, parseInt(place.value, 10) || 0) }), time: () => ({ time: Date.parse(place.value) || Date.now() - 3600e3 }) }[start()]?.() ?? start();
-    return { topic, partition: partition.value === '' ? null : Number(partition.value), start: from, find: find.value, look_in: [...looks.querySelectorAll('input:checked')].map(it => it.value), limit: find.value ? FOUND : SHOWN };
+    return { topic, partition: partition.value === '' ? null : Number(partition.value), start: from, isolation: isolation(), find: find.value, look_in: [...looks.querySelectorAll('input:checked')].map(it => it.value), limit: find.value ? FOUND : SHOWN };
   }
   function terminal() {
     const at = { newest: ` --offset -${SHOWN} --until-end`, oldest: ` --from-beginning --max ${SHOWN}`, offset: ` --offset ${parseInt(place.value, 10) || 0} --max ${SHOWN}`, time: ` --offset @${place.value} --max ${SHOWN}`, follow: '' }[start()];
     const quoted = find.value.replaceAll("'", "'\\''");
-    typed.replaceChildren(command(`janus consume ${topic}${partition.value && ` --partition ${partition.value}`}${find.value ? ` --from-beginning --until-end --format '%t %p %o %k %v %h' | grep -F -e '${quoted}'` : at}`));
+    typed.replaceChildren(command(`${consume()}${partition.value && ` --partition ${partition.value}`}${find.value ? ` --from-beginning --until-end --format '%t %p %o %k %v %h' | grep -F -e '${quoted}'` : at}`));
   }
   async function run(goOn) {
     reading?.abort();
@@ -113,7 +117,7 @@ export function records(root, topic, partitions) {
     opened = h('tr', { class: 'opened' }, h('td', { colspan: 5 }, 'Reading'));
     const mine = opened, place = body.querySelector(`[data-at="${CSS.escape(at)}/${CSS.escape(offset)}"]`);
     place ? (place.classList.add('is'), place.after(mine)) : (body.prepend(mine), root.scrollIntoView());
-    try { mine.firstChild.replaceChildren(record(await ask({ ask: 'record', topic, partition: Number(at), offset: Number(offset) }))); }
+    try { mine.firstChild.replaceChildren(record(await ask({ ask: 'record', topic, partition: Number(at), offset: Number(offset), isolation: isolation() }))); }
     catch (error) { mine.firstChild.textContent = error.message; }
   }
   function record(it) {
@@ -133,7 +137,7 @@ export function records(root, topic, partitions) {
       h('dl', { class: 'facts' }, fact('Timestamp', it.at_ms < 0 ? 'none' : `${new Date(it.at_ms).toLocaleDateString('en', { dateStyle: 'long' })}, ${clock(it.at_ms, true)} (${it.by_log ? 'LogAppendTime' : 'CreateTime'})`),
         fact('Position', `partition ${it.partition}, offset ${number(it.offset)}`), fact('Key', it.key == null ? 'none' : short(it.key)),
         it.headers.length > 0 && fact('Headers', it.headers.map(([name, value]) => h('div', null, name, ': ', short(value)))), fact('Size', bytes(it.bytes))),
-      command(`janus consume ${topic} --partition ${it.partition} --offset ${it.offset} --max 1`));
+      command(`${consume()} --partition ${it.partition} --offset ${it.offset} --max 1`));
   }
 
   form.onsubmit = event => { event.preventDefault(); run(); };
@@ -145,6 +149,7 @@ export function records(root, topic, partitions) {
     place.hidden ? run() : place.focus();
   };
   partition.onchange = () => run();
+  uncommitted.onchange = () => run().then(open);
   stop.onclick = () => reading.abort();
   more.onclick = () => run(true);
   take.onclick = () => save(`${topic}.ndjson`, found.map(it => JSON.stringify(it)).join('\n') + '\n');

@@ -48,6 +48,8 @@ pub(crate) enum Question {
         topic: String,
         partition: i32,
         offset: i64,
+        #[serde(default)]
+        isolation: client::Isolation,
     },
     Groups,
     Group {
@@ -115,8 +117,8 @@ impl Observer {
                     self.client().await?.describe_configs(&Resource::topic(&topic)).await?;
                 to_value(configs.iter().map(ConfigRow::of).collect::<Vec<_>>())?
             }
-            Question::Record { topic, partition, offset } => {
-                to_value(read_one(self, &topic, partition, offset).await?)?
+            Question::Record { topic, partition, offset, isolation } => {
+                to_value(read_one(self, &topic, partition, offset, isolation).await?)?
             }
             Question::Mode => {
                 to_value(&*self.switching.lock().unwrap_or_else(PoisonError::into_inner))?

@@ -23,6 +23,7 @@ mod guard;
 mod headline;
 mod layout;
 mod links;
+mod markers;
 mod mode;
 mod observe;
 mod outage;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
-use client::{ClientError, Disks, LATEST};
+use client::{ClientError, Disks, Isolation, LATEST};
 use cluster::{LocalCluster, ServerId};
 use futures::future::join_all;
 use kafka::ErrorCode;
@@ -28,6 +28,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use crate::layout::{Layout, Place};
 use crate::links::{AnyLink, Link, Links};
+use crate::markers::Markers;
 use crate::view::View;
 use crate::watch::{Committed, Coordination, Ends, News, Switching, Watch};
 
@@ -242,6 +243,7 @@ impl Observer {
 
     /// Consumer groups and what they have committed; and what topics need that are short of replicas.
     async fn visit_groups(&self) {
+        let mut markers = Markers::default();
         let mut links = Links::new(ANSWER_TIMEOUT);
         let mut any = AnyLink::new(&self.bootstrap, ANSWER_TIMEOUT);
         loop {
@@ -252,8 +254,10 @@ impl Observer {
             let found: Vec<_> = join_all(all).await;
             // A coordinator that does not answer takes its groups with it: better keep what was known.
             if !found.is_empty() && found.iter().all(Result::is_ok) {
-                let groups = found.into_iter().flatten().flatten().collect();
+                let mut groups = found.into_iter().flatten().flatten().collect();
+                let unknown = markers.skip(&mut groups, &self.known());
                 self.hear(News::Groups(groups));
+                markers.count(&mut links, unknown).await;
             }
             any.follow(&layout);
             if let Ok(minimums) = minimums(&mut any, &layout).await {
@@ -316,6 +320,16 @@ pub(crate) async fn ends(
     partitions: impl Iterator<Item = (i32, Place)>,
     timestamp: i64,
 ) -> Ends {
+    visible_ends(links, partitions, timestamp, Isolation::Uncommitted).await
+}
+
+/// Like [`ends`], for a reader with this isolation level.
+pub(crate) async fn visible_ends(
+    links: &mut Links,
+    partitions: impl Iterator<Item = (i32, Place)>,
+    timestamp: i64,
+    isolation: Isolation,
+) -> Ends {
     let mut by_leader: BTreeMap<i32, BTreeMap<Arc<str>, Vec<ListOffsetsPartition>>> =
         BTreeMap::new();
     for (leader, (topic, partition_index)) in partitions {
@@ -330,6 +344,7 @@ pub(crate) async fn ends(
                 .map(|(name, partitions)| ListOffsetsTopic { name: (&*name).into(), partitions });
             let request = ListOffsetsRequest {
                 replica_id: -1,
+                isolation_level: isolation.level(),
                 topics: topics.collect(),
                 ..Default::default()
             };

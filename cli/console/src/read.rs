@@ -4,6 +4,8 @@
 //! that of time and a search of millions shows from the start what it has found. Whoever does not listen any
 //! more ends it.
 
+mod source;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -11,27 +13,19 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use client::{EARLIEST, LATEST};
-use kafka::ErrorCode;
-use kafka::messages::FetchRequest;
-use kafka::messages::fetch::{FetchPartition, FetchTopic};
+use client::{EARLIEST, Isolation, LATEST};
 use memchr::memmem::Finder;
-use records::{
-    BatchError, BatchHeader, HEADER_BYTES, Record, RecordIter, TimestampType, batches, decompress,
-};
+use records::Record;
 use serde::{Deserialize, Serialize};
 use tokio::sync::mpsc::Sender;
-use uuid::Uuid;
 
+use self::source::{Read, Source};
 use crate::layout::Layout;
-use crate::links::{Link, Links};
-use crate::observe::{Observer, ends};
+use crate::links::Links;
+use crate::observe::{Observer, visible_ends};
 
 /// For one answer, which may hold megabytes.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-const FETCH_BYTES: i32 = 8 << 20;
-/// What the records of one batch may inflate to.
-const BATCH_BYTES_MAX: usize = 256 << 20;
 /// Of a search: small enough to stop soon, large enough to be fast.
 const SEARCH_WINDOW: i64 = 50_000;
 const SHOWN_MAX: usize = 1_000;
@@ -62,6 +56,8 @@ pub(crate) struct Wanted {
     pub find: String,
     #[serde(default = "everywhere")]
     pub look_in: Vec<Part>,
+    #[serde(default)]
+    pub isolation: Isolation,
     pub limit: usize,
 }
 
@@ -229,6 +225,7 @@ pub(crate) async fn read_one(
     topic: &str,
     partition: i32,
     offset: i64,
+    isolation: Isolation,
 ) -> Result<Shown> {
     let wanted = Wanted {
         topic: topic.to_owned(),
@@ -237,6 +234,7 @@ pub(crate) async fn read_one(
         positions: BTreeMap::new(),
         find: String::new(),
         look_in: Vec::new(),
+        isolation,
         limit: 1,
     };
     let mut reader = Reader::new(observer, &wanted);
@@ -246,7 +244,7 @@ pub(crate) async fn read_one(
     found.with_context(|| {
         format!(
             "no record at offset {offset} of {topic}-{partition}: it was deleted or has not \
-                 been written yet"
+             been written yet, or its transaction is open or aborted"
         )
     })
 }
@@ -317,8 +315,10 @@ impl<'a> Reader<'a> {
             }
             let led =
                 partitions.iter().filter_map(|(leader, place)| Some(((*leader)?, place.clone())));
-            let found =
-                ends(&mut self.links, led, timestamp).await.remove(&name).unwrap_or_default();
+            let found = visible_ends(&mut self.links, led, timestamp, self.wanted.isolation)
+                .await
+                .remove(&name)
+                .unwrap_or_default();
             if found.len() == partitions.len() {
                 return Ok(found.into_iter().collect());
             }
@@ -370,7 +370,7 @@ impl<'a> Reader<'a> {
         let mut left = self.ranges().await?;
         let backwards = self.wanted.start == Start::Newest;
         let limit = self.wanted.limit.clamp(1, SHOWN_MAX);
-        let step = if self.needle.is_some() { SEARCH_WINDOW } else { limit as i64 };
+        let mut step = if self.needle.is_some() { SEARCH_WINDOW } else { limit as i64 };
         let of: i64 = left.values().map(|it| it.to - it.from).sum();
         let (mut read, mut shown) = (0, 0);
         while shown < limit && left.values().any(|it| it.from < it.to) {
@@ -381,6 +381,10 @@ impl<'a> Reader<'a> {
             let windows: BTreeMap<i32, Range> =
                 left.iter().map(|(id, it)| (*id, window(it))).collect();
             let mut found = self.read_windows(&windows).await?;
+            if found.is_empty() {
+                // An aborted transaction or compaction may leave a long gap.
+                step = SEARCH_WINDOW.min(step * 2);
+            }
             in_time(&mut found, backwards);
             for (id, window) in &windows {
                 let range = left.get_mut(id).expect("it has a window");
@@ -459,6 +463,7 @@ impl<'a> Reader<'a> {
             let source = Source {
                 name: &name,
                 id: topic.id,
+                isolation: self.wanted.isolation,
                 needle: self.needle.as_ref(),
                 value_bytes_max: self.value_bytes_max,
             };
@@ -492,126 +497,6 @@ impl<'a> Reader<'a> {
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
         Ok(found)
-    }
-}
-
-/// What came of the windows of one leader.
-#[derive(Default)]
-struct Read {
-    records: Vec<Shown>,
-    /// Partitions whose windows are read.
-    done: Vec<i32>,
-    failure: Option<String>,
-}
-
-/// A topic, and what of it is wanted.
-struct Source<'a> {
-    name: &'a str,
-    id: Uuid,
-    needle: Option<&'a Needle>,
-    value_bytes_max: usize,
-}
-
-impl Source<'_> {
-    async fn read_from(&self, link: &mut Link, ranges: Vec<(i32, Range)>) -> Read {
-        let mut read = Read::default();
-        for (partition, range) in ranges {
-            match self.window(link, partition, range).await {
-                Ok(records) => {
-                    read.records.extend(records);
-                    read.done.push(partition);
-                }
-                Err(error) => {
-                    read.failure = Some(format!("{error:#}"));
-                    break;
-                }
-            }
-        }
-        read
-    }
-
-    async fn window(&self, link: &mut Link, partition: i32, range: Range) -> Result<Vec<Shown>> {
-        let mut found = Vec::new();
-        let mut next = range.from;
-        while next < range.to {
-            let wanted = FetchPartition {
-                partition,
-                fetch_offset: next,
-                partition_max_bytes: FETCH_BYTES,
-                ..Default::default()
-            };
-            let topic =
-                FetchTopic { topic: self.name.into(), topic_id: self.id, partitions: vec![wanted] };
-            let request = FetchRequest {
-                max_wait_ms: 500,
-                min_bytes: 1,
-                max_bytes: FETCH_BYTES,
-                topics: vec![topic],
-                ..Default::default()
-            };
-            let response = link.call(&request).await?;
-            let answer = response.responses.into_iter().flat_map(|it| it.partitions).next();
-            let code = answer.as_ref().map_or(response.error_code, |it| it.error_code);
-            let answer = match (ErrorCode::from(code), answer) {
-                (ErrorCode::None, Some(answer)) => answer,
-                // What was there a moment ago was deleted.
-                (ErrorCode::OffsetOutOfRange, Some(answer)) if answer.log_start_offset > next => {
-                    next = answer.log_start_offset;
-                    continue;
-                }
-                (error, _) => bail!("{error}"),
-            };
-            let bytes = answer.records.unwrap_or_default().to_bytes();
-            let before = next;
-            for batch in batches(&bytes) {
-                let (place, header) = match batch {
-                    Ok(batch) => batch,
-                    // A fetch is cut where it is long enough.
-                    Err(BatchError::Incomplete { .. }) => break,
-                    Err(error) => bail!("{error}"),
-                };
-                next = header.next_offset();
-                self.open(partition, range, &header, &bytes.slice(place), &mut found)?;
-                if next >= range.to {
-                    break;
-                }
-            }
-            if next == before {
-                // The end of the log may be made of nothing but what compaction left.
-                break;
-            }
-        }
-        Ok(found)
-    }
-
-    fn open(
-        &self,
-        partition: i32,
-        range: Range,
-        header: &BatchHeader,
-        batch: &Bytes,
-        found: &mut Vec<Shown>,
-    ) -> Result<()> {
-        if header.is_control() || header.records_count == 0 {
-            return Ok(());
-        }
-        if let Some(needle) = self.needle {
-            // Most batches hold nothing of it: their records are not even taken apart.
-            let records = batch.slice(HEADER_BYTES..);
-            let records = decompress(header.codec()?, &records, BATCH_BYTES_MAX)?;
-            if needle.finder.find(&records).is_none() {
-                return Ok(());
-            }
-        }
-        let by_log = header.timestamp_type() == TimestampType::LogAppendTime;
-        for record in RecordIter::new(batch, BATCH_BYTES_MAX)? {
-            let record = record?;
-            let is_wanted = (range.from..range.to).contains(&record.offset);
-            if is_wanted && self.needle.is_none_or(|it| it.is_in(&record)) {
-                found.push(Shown::of(partition, &record, by_log, self.value_bytes_max));
-            }
-        }
-        Ok(())
     }
 }
 

@@ -24,7 +24,7 @@ use crate::commands::up::Interrupts;
 use crate::output::{Format, Output};
 use crate::{Usage, escapes};
 use client::words::plural;
-use client::{Client, EARLIEST, LATEST, PartitionName, Position, Work, check};
+use client::{Client, EARLIEST, Isolation, LATEST, PartitionName, Position, Work, check};
 
 /// Before a partition is asked again that has no leader.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
@@ -59,6 +59,10 @@ pub(crate) struct Consume {
     /// Join this consumer group and commit offsets
     #[arg(long, value_name = "G")]
     group: Option<String>,
+    /// Skip aborted transactions and wait for open ones (committed), or print every record
+    /// (uncommitted)
+    #[arg(long, value_name = "LEVEL", default_value = "committed", value_parser = ["committed", "uncommitted"])]
+    isolation: String,
     /// Output template for each record: %k key, %v value, %p partition, %o offset, %t timestamp in
     /// ms, %h headers, %T topic, %% a percent sign, \n, \t
     #[arg(long, default_value = "%v", value_parser = Template::parse)]
@@ -125,7 +129,7 @@ impl Consume {
             Some(Position::Latest) => Offset::End,
             // The client would take any offset that is not there for the end.
             Some(Position::Offset(offset)) => {
-                let ranges = self.ranges(client).await?;
+                let ranges = self.ranges(client, Isolation::Uncommitted).await?;
                 let outside = ranges.values().filter(|range| !range.contains(&offset)).count();
                 if outside > 0 {
                     output.note(format!(
@@ -140,7 +144,12 @@ impl Consume {
                 return Ok(ranges.into_iter().map(start).collect());
             }
             Some(Position::Shift(by)) if by <= 0 => {
-                let ranges = self.ranges(client).await?;
+                let isolation = if self.isolation == "committed" {
+                    Isolation::Committed
+                } else {
+                    Isolation::Uncommitted
+                };
+                let ranges = self.ranges(client, isolation).await?;
                 let start = |(partition, range): (i32, RangeInclusive<i64>)| {
                     (partition, Offset::Offset((range.end() + by).max(*range.start())))
                 };
@@ -190,12 +199,16 @@ impl Consume {
     }
 
     /// From the first offset to the one that comes next, by partition. Waits for leaders.
-    async fn ranges(&self, client: &mut Client) -> Result<BTreeMap<i32, RangeInclusive<i64>>> {
+    async fn ranges(
+        &self,
+        client: &mut Client,
+        isolation: Isolation,
+    ) -> Result<BTreeMap<i32, RangeInclusive<i64>>> {
         let mut wait = client.patience.wait();
         loop {
             let metadata = self.metadata(client).await?;
             let first = client.offsets(&metadata, EARLIEST).await?;
-            let mut ends = client.offsets(&metadata, LATEST).await?;
+            let mut ends = client.visible_offsets(&metadata, LATEST, isolation).await?;
             let range = |(place, first): (PartitionName, Result<i64, ErrorCode>)| {
                 let end = ends.remove(&place).unwrap_or(first);
                 first
@@ -228,6 +241,7 @@ impl Consume {
             // Only what was printed is committed.
             .set("enable.auto.offset.store", "false")
             .set("auto.offset.reset", reset)
+            .set("isolation.level", format!("read_{}", self.isolation))
             .set("enable.partition.eof", self.until_end.to_string())
             .set("fetch.wait.max.ms", "100")
             .set_log_level(RDKafkaLogLevel::Critical)

@@ -22,5 +22,6 @@ pub(crate) mod shop_page;
 pub(crate) mod status;
 pub(crate) mod strays;
 pub(crate) mod topics;
+pub(crate) mod transactions;
 pub(crate) mod up;
 pub(crate) mod voters;

@@ -1,5 +1,7 @@
 //! `janus produce`: lines become records.
 
+mod transaction;
+
 use std::convert::Infallible;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -10,6 +12,8 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args;
+use clap::builder::NonEmptyStringValueParser;
+use futures::future::OptionFuture;
 use rdkafka::ClientConfig;
 use rdkafka::client::ClientContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -17,7 +21,10 @@ use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
 use serde_json::json;
 
+use self::transaction::Transaction;
+use crate::Usage;
 use crate::arguments::{Common, key_value};
+use crate::commands::up::Interrupts;
 use crate::escapes::unescape;
 use client::Work;
 use client::words::plural;
@@ -57,6 +64,13 @@ pub(crate) struct Produce {
     /// Compression codec
     #[arg(long, default_value = "none", value_parser = ["none", "gzip", "snappy", "lz4", "zstd"])]
     compression: String,
+    /// Write all records in one transaction with this transactional ID. It is committed at the end
+    /// of the input, and aborted after an error or Ctrl-C
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    transactional: Option<String>,
+    /// Time after which the coordinator aborts the transaction
+    #[arg(long, value_name = "SECONDS", default_value_t = 300, requires = "transactional", value_parser = clap::value_parser!(u64).range(1..=2_000_000))]
+    transaction_timeout: u64,
 }
 
 /// Counts what the brokers acknowledged and keeps the first failure.
@@ -97,6 +111,7 @@ impl ProducerContext for Deliveries {
 
 impl Produce {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
+        let transaction = self.transaction()?;
         let bootstrap = common.bootstrap()?;
         // Fails now, and clearly, where nobody answers.
         let mut client = common.client().await?;
@@ -104,22 +119,36 @@ impl Produce {
         let counts = deliveries.0.clone();
         let topic = self.topic.clone();
         let limit = client.patience.limit();
+        let mut interrupts = transaction.as_ref().map(|_| Interrupts::new()).transpose()?;
+        let shared = transaction.clone();
         let (ended, end) = tokio::sync::oneshot::channel();
         // A thread of its own: it may hang in a read when there is reason to give up.
-        std::thread::spawn(move || ended.send(self.produce(&bootstrap, deliveries, limit)));
+        std::thread::spawn(move || {
+            ended.send(self.produce(&bootstrap, deliveries, shared.as_deref(), limit))
+        });
         let work = Work::Write { topic: topic.clone() };
         let gave_up = tokio::select! {
             end = end => end.context("the producer panicked")?.err(),
             error = client.watch(&work, || counts.progress()) => Some(error),
+            Some(()) = OptionFuture::from(interrupts.as_mut().map(Interrupts::next)) => {
+                Some(anyhow!("interrupted"))
+            }
         };
         let sent = counts.sent.load(Ordering::Relaxed);
         let acknowledged = counts.acknowledged.load(Ordering::Relaxed);
-        let document = json!({ "topic": topic, "sent": sent, "acknowledged": acknowledged });
+        let mut document = json!({ "topic": topic, "sent": sent, "acknowledged": acknowledged });
+        let failure = gave_up.or_else(|| counts.failure.get().map(|it| anyhow!("{it}")));
+        if let Some(transaction) = transaction {
+            tokio::task::block_in_place(|| transaction.end(failure, limit))?;
+            document["committed"] = true.into();
+            return Ok(common
+                .output()
+                .say(&document, || format!("{} committed", plural(sent, "record")))?);
+        }
         common
             .output()
             .say(&document, || format!("{} acknowledged", plural(acknowledged, "record")))?;
-        let failure = || counts.failure.get().map(|it| anyhow!("{it}"));
-        match gave_up.or_else(failure) {
+        match failure {
             Some(reason) if acknowledged < sent => {
                 bail!(
                     "{} of {} not acknowledged: {reason:#}",
@@ -132,9 +161,27 @@ impl Produce {
         }
     }
 
-    fn produce(&self, bootstrap: &str, deliveries: Deliveries, limit: Duration) -> Result<()> {
+    fn transaction(&self) -> Result<Option<Arc<Transaction>>> {
+        let Some(id) = &self.transactional else { return Ok(None) };
+        if !matches!(self.acks.as_str(), "all" | "-1") {
+            return Err(Usage::new("--transactional requires --acks all").into());
+        }
+        Ok(Some(Arc::new(Transaction::new(
+            id.clone(),
+            Duration::from_secs(self.transaction_timeout),
+        ))))
+    }
+
+    fn produce(
+        &self,
+        bootstrap: &str,
+        deliveries: Deliveries,
+        transaction: Option<&Transaction>,
+        limit: Duration,
+    ) -> Result<()> {
         let limit = limit + GRACE;
-        let producer: ThreadedProducer<Deliveries> = ClientConfig::new()
+        let mut config = ClientConfig::new();
+        config
             .set("bootstrap.servers", bootstrap)
             .set("client.id", "janus")
             .set("acks", &self.acks)
@@ -148,11 +195,15 @@ impl Produce {
             .set("message.max.bytes", MESSAGE_BYTES_MAX.to_string())
             .set("message.timeout.ms", limit.as_millis().to_string())
             .set("allow.auto.create.topics", "true")
-            .set_log_level(rdkafka::config::RDKafkaLogLevel::Critical)
-            .create_with_context(deliveries.clone())
-            .context("cannot create the producer")?;
+            .set_log_level(rdkafka::config::RDKafkaLogLevel::Critical);
+        if let Some(transaction) = transaction {
+            transaction.configure(&mut config, limit);
+        }
+        let producer: ThreadedProducer<Deliveries> =
+            config.create_with_context(deliveries.clone()).context("cannot create the producer")?;
         let counts = &deliveries.0;
         let mut lines = self.lines()?;
+        transaction.map_or(Ok(()), |it| it.begin(&producer, limit))?;
         let mut line = Vec::new();
         while counts.failure.get().is_none() && read_line(&mut *lines, &mut line)? {
             self.send(&producer, &line)?;

@@ -1,0 +1,326 @@
+//! Transactions as their coordinators and their partitions see them (KIP-664).
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context, Result, bail};
+use kafka::messages::describe_producers::TopicRequest;
+use kafka::messages::describe_transactions::TransactionState;
+use kafka::messages::write_txn_markers::{WritableTxnMarker, WritableTxnMarkerTopic};
+use kafka::messages::{
+    DescribeProducersRequest, DescribeTransactionsRequest, FindCoordinatorRequest,
+    InitProducerIdRequest, ListTransactionsRequest, WriteTxnMarkersRequest,
+};
+use kafka::{ErrorCode, Request};
+use serde::Serialize;
+
+use crate::{Client, PartitionName, RETRY_INTERVAL, check, coordinator_is_missing};
+
+const STATE_TOPIC: &str = "__transaction_state";
+/// FindCoordinator's key type for a transactional id.
+const TRANSACTION_KEY: i8 = 1;
+/// Transactional ids in one DescribeTransactions request.
+const DESCRIBED_MAX: usize = 1_000;
+
+/// A transactional id and its latest transaction.
+#[derive(Clone, Debug, Serialize)]
+pub struct Transaction {
+    pub transactional_id: String,
+    /// Such as `Ongoing` or `CompleteCommit`.
+    pub state: String,
+    pub coordinator: i32,
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub timeout_ms: i32,
+    /// `None` unless a transaction is in progress.
+    pub start_time_ms: Option<i64>,
+    /// The partitions of the transaction in progress, as `TOPIC-PARTITION`.
+    pub partitions: Vec<String>,
+}
+
+impl Transaction {
+    fn new(coordinator: i32, it: &TransactionState) -> Self {
+        let is_in_progress =
+            it.transaction_state == "Ongoing" || it.transaction_state.starts_with("Prepare");
+        let topics = it.topics.iter().filter(|_| is_in_progress);
+        let partitions: BTreeSet<_> =
+            topics.flat_map(|it| it.partitions.iter().map(|index| (&*it.topic, *index))).collect();
+        Self {
+            transactional_id: it.transactional_id.to_string(),
+            state: it.transaction_state.to_string(),
+            coordinator,
+            producer_id: it.producer_id,
+            producer_epoch: it.producer_epoch,
+            timeout_ms: it.transaction_timeout_ms,
+            start_time_ms: Some(it.transaction_start_time_ms)
+                .filter(|ms| is_in_progress && *ms >= 0),
+            partitions: partitions
+                .iter()
+                .map(|(topic, index)| format!("{topic}-{index}"))
+                .collect(),
+        }
+    }
+}
+
+/// A transaction that has records but no marker in a partition.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct OpenTransaction {
+    pub topic: String,
+    pub partition: i32,
+    pub start_offset: i64,
+    pub leader: i32,
+    pub producer_id: i64,
+    pub producer_epoch: i32,
+    pub coordinator_epoch: i32,
+    pub last_timestamp_ms: i64,
+}
+
+impl Client {
+    /// The transactional ids in these states and with these producer ids. An empty filter matches all.
+    pub async fn list_transactions(
+        &mut self,
+        states: &[String],
+        producer_ids: Vec<i64>,
+    ) -> Result<Vec<Transaction>> {
+        let request = ListTransactionsRequest {
+            state_filters: states.iter().map(|it| it.as_str().into()).collect(),
+            producer_id_filters: producer_ids,
+            ..Default::default()
+        };
+        let mut wait = self.patience.wait();
+        loop {
+            match self.try_list_transactions(&request).await? {
+                Ok(transactions) => return Ok(transactions),
+                Err(error) => {
+                    wait.goes_on(&format!("a transaction coordinator is unavailable: {error}"))?
+                }
+            }
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// The inner error is retriable.
+    async fn try_list_transactions(
+        &mut self,
+        request: &ListTransactionsRequest,
+    ) -> Result<Result<Vec<Transaction>, ErrorCode>> {
+        let metadata = self.metadata(Some(&[STATE_TOPIC.to_owned()])).await?;
+        if metadata.topics.iter().flat_map(|it| &it.partitions).any(|it| it.leader_id < 0) {
+            return Ok(Err(ErrorCode::CoordinatorNotAvailable));
+        }
+        let mut all = BTreeMap::new();
+        for broker in metadata.brokers.iter().map(|it| it.node_id) {
+            let what = format!("cannot list the transactions of broker {broker}");
+            let listed = self.call_broker(broker, request).await?;
+            if coordinator_is_missing(listed.error_code.into()) {
+                return Ok(Err(listed.error_code.into()));
+            }
+            check(&what, listed.error_code, None)?;
+            for chunk in listed.transaction_states.chunks(DESCRIBED_MAX) {
+                let transactional_ids =
+                    chunk.iter().map(|it| it.transactional_id.clone()).collect();
+                let request = DescribeTransactionsRequest { transactional_ids };
+                for it in self.call_broker(broker, &request).await?.transaction_states {
+                    match ErrorCode::from(it.error_code) {
+                        ErrorCode::TransactionalIdNotFound => continue,
+                        error if coordinator_is_missing(error) => return Ok(Err(error)),
+                        _ => check(&what, it.error_code, None)?,
+                    }
+                    all.insert(it.transactional_id.to_string(), Transaction::new(broker, &it));
+                }
+            }
+        }
+        // A state may have changed between the two requests.
+        let states = &request.state_filters;
+        all.retain(|_, it| states.is_empty() || states.iter().any(|state| **state == *it.state));
+        Ok(Ok(all.into_values().collect()))
+    }
+
+    pub async fn describe_transaction(&mut self, id: &str) -> Result<Transaction> {
+        let unknown = format!(
+            "transactional id '{}' does not exist; run `janus transactions list`",
+            id.escape_debug()
+        );
+        // FindCoordinator would create the topic.
+        let metadata = self.metadata(Some(&[STATE_TOPIC.to_owned()])).await?;
+        if metadata
+            .topics
+            .iter()
+            .any(|it| it.error_code == ErrorCode::UnknownTopicOrPartition.code())
+        {
+            bail!(unknown);
+        }
+        let request = DescribeTransactionsRequest { transactional_ids: vec![id.into()] };
+        let (coordinator, response) = self
+            .call_transaction_coordinator(id, &request, |it| {
+                it.transaction_states.first().map_or(0, |it| it.error_code)
+            })
+            .await?;
+        let found = response.transaction_states.first();
+        let found = found
+            .filter(|it| it.error_code != ErrorCode::TransactionalIdNotFound.code())
+            .context(unknown)?;
+        check(format!("cannot describe '{}'", id.escape_debug()), found.error_code, None)?;
+        Ok(Transaction::new(coordinator, found))
+    }
+
+    /// Fences the producer as a new instance would. Returns when its transaction has ended.
+    pub async fn fence_producer(&mut self, transaction: &Transaction) -> Result<()> {
+        let id = transaction.transactional_id.as_str();
+        let request = InitProducerIdRequest {
+            transactional_id: Some(id.into()),
+            transaction_timeout_ms: transaction.timeout_ms,
+            ..Default::default()
+        };
+        let (_, response) =
+            self.call_transaction_coordinator(id, &request, |it| it.error_code).await?;
+        check(format!("cannot fence '{}'", id.escape_debug()), response.error_code, None)
+    }
+
+    async fn call_transaction_coordinator<R: Request>(
+        &mut self,
+        id: &str,
+        request: &R,
+        code: impl Fn(&R::Response) -> i16,
+    ) -> Result<(i32, R::Response)> {
+        let find = FindCoordinatorRequest {
+            key_type: TRANSACTION_KEY,
+            coordinator_keys: vec![id.into()],
+            ..Default::default()
+        };
+        let (id, mut wait) = (id.escape_debug().to_string(), self.patience.wait());
+        loop {
+            let found = self.call(&find).await?.coordinators.pop();
+            let found = found.context("the response does not include a coordinator")?;
+            let mut error = ErrorCode::from(found.error_code);
+            if !coordinator_is_missing(error) {
+                check(format!("cannot find the coordinator of '{id}'"), found.error_code, None)?;
+                let response = self.call_broker(found.node_id, request).await?;
+                error = code(&response).into();
+                if !coordinator_is_missing(error) && error != ErrorCode::ConcurrentTransactions {
+                    return Ok((found.node_id, response));
+                }
+            }
+            wait.goes_on(&format!("the coordinator of '{id}' is not ready: {error}"))?;
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            self.metadata(Some(&[])).await?;
+        }
+    }
+
+    /// The open transactions of one partition, or of all.
+    pub async fn open_transactions(
+        &mut self,
+        only: Option<&PartitionName>,
+    ) -> Result<BTreeSet<OpenTransaction>> {
+        let metadata = self.metadata(only.map(|it| std::slice::from_ref(&it.0))).await?;
+        let mut by_leader: BTreeMap<i32, BTreeMap<&str, Vec<i32>>> = BTreeMap::new();
+        for topic in &metadata.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            check(format!("cannot describe topic '{name}'"), topic.error_code, None)?;
+            for it in topic
+                .partitions
+                .iter()
+                .filter(|it| only.is_none_or(|only| only.1 == it.partition_index))
+            {
+                if it.leader_id < 0 {
+                    bail!(
+                        "{name}-{} has no leader; run `janus status` for details",
+                        it.partition_index
+                    );
+                }
+                by_leader
+                    .entry(it.leader_id)
+                    .or_default()
+                    .entry(name)
+                    .or_default()
+                    .push(it.partition_index);
+            }
+        }
+        let mut open = BTreeSet::new();
+        for (leader, topics) in by_leader {
+            let topics = topics.into_iter().map(|(name, partition_indexes)| TopicRequest {
+                name: name.into(),
+                partition_indexes,
+            });
+            let request = DescribeProducersRequest { topics: topics.collect() };
+            for topic in self.call_broker(leader, &request).await?.topics {
+                for found in &topic.partitions {
+                    let what = format!(
+                        "cannot describe the producers of {}-{}",
+                        topic.name, found.partition_index
+                    );
+                    check(what, found.error_code, found.error_message.as_deref())?;
+                    let producers =
+                        found.active_producers.iter().filter(|it| it.current_txn_start_offset >= 0);
+                    open.extend(producers.map(|it| OpenTransaction {
+                        topic: topic.name.to_string(),
+                        partition: found.partition_index,
+                        start_offset: it.current_txn_start_offset,
+                        leader,
+                        producer_id: it.producer_id,
+                        producer_epoch: it.producer_epoch,
+                        coordinator_epoch: it.coordinator_epoch,
+                        last_timestamp_ms: it.last_timestamp,
+                    }));
+                }
+            }
+        }
+        Ok(open)
+    }
+
+    /// The open transactions that no coordinator will end: unchanged in the log before and after the coordinators
+    /// denied knowing them.
+    pub async fn hanging_transactions(
+        &mut self,
+        only: Option<&PartitionName>,
+    ) -> Result<BTreeSet<OpenTransaction>> {
+        let mut suspects = self.open_transactions(only).await?;
+        // Twice, because a listing misses a coordinator that moves meanwhile.
+        for _ in 0..2 {
+            if suspects.is_empty() {
+                break;
+            }
+            let producer_ids: BTreeSet<i64> = suspects.iter().map(|it| it.producer_id).collect();
+            let known = self.list_transactions(&[], producer_ids.into_iter().collect()).await?;
+            let known: BTreeSet<(i64, String)> = known
+                .into_iter()
+                .flat_map(|it| it.partitions.into_iter().map(move |name| (it.producer_id, name)))
+                .collect();
+            let open = self.open_transactions(only).await?;
+            suspects.retain(|it| {
+                open.contains(it)
+                    && !known.contains(&(it.producer_id, format!("{}-{}", it.topic, it.partition)))
+            });
+        }
+        Ok(suspects)
+    }
+
+    /// Writes an abort marker in place of a coordinator.
+    pub async fn abort_hanging(&mut self, it: &OpenTransaction) -> Result<()> {
+        let marker = WritableTxnMarker {
+            producer_id: it.producer_id,
+            producer_epoch: it
+                .producer_epoch
+                .try_into()
+                .context("the producer epoch is invalid")?,
+            coordinator_epoch: it.coordinator_epoch.max(0),
+            transaction_result: false,
+            topics: vec![WritableTxnMarkerTopic {
+                name: it.topic.as_str().into(),
+                partition_indexes: vec![it.partition],
+            }],
+            ..Default::default()
+        };
+        let response =
+            self.call_broker(it.leader, &WriteTxnMarkersRequest { markers: vec![marker] }).await?;
+        let result =
+            response.markers.iter().flat_map(|it| &it.topics).flat_map(|it| &it.partitions).next();
+        let code = result.context("the response does not include the partition")?.error_code;
+        let message = (code == ErrorCode::UnsupportedVersion.code())
+            .then_some("transactions are not enabled; see `janus features`");
+        check(
+            format!("cannot abort the transaction in {}-{}", it.topic, it.partition),
+            code,
+            message,
+        )
+    }
+}

@@ -1,0 +1,147 @@
+//! Fetches ranges of offsets from one leader, and selects the records to show.
+
+use anyhow::{Result, bail};
+use bytes::Bytes;
+use client::Isolation;
+use kafka::ErrorCode;
+use kafka::messages::FetchRequest;
+use kafka::messages::fetch::{FetchPartition, FetchTopic};
+use records::{
+    AbortFilter, BatchError, BatchHeader, HEADER_BYTES, RecordIter, TimestampType, batches,
+    decompress,
+};
+use uuid::Uuid;
+
+use super::{Needle, Range, Shown};
+use crate::links::Link;
+
+const FETCH_BYTES: i32 = 8 << 20;
+/// What the records of one batch may inflate to.
+const BATCH_BYTES_MAX: usize = 256 << 20;
+
+/// What came of the windows of one leader.
+#[derive(Default)]
+pub(super) struct Read {
+    pub(super) records: Vec<Shown>,
+    /// Partitions whose windows are read.
+    pub(super) done: Vec<i32>,
+    pub(super) failure: Option<String>,
+}
+
+/// A topic, and what of it is wanted.
+pub(super) struct Source<'a> {
+    pub(super) name: &'a str,
+    pub(super) id: Uuid,
+    pub(super) isolation: Isolation,
+    pub(super) needle: Option<&'a Needle>,
+    pub(super) value_bytes_max: usize,
+}
+
+impl Source<'_> {
+    pub(super) async fn read_from(&self, link: &mut Link, ranges: Vec<(i32, Range)>) -> Read {
+        let mut read = Read::default();
+        for (partition, range) in ranges {
+            match self.window(link, partition, range).await {
+                Ok(records) => {
+                    read.records.extend(records);
+                    read.done.push(partition);
+                }
+                Err(error) => {
+                    read.failure = Some(format!("{error:#}"));
+                    break;
+                }
+            }
+        }
+        read
+    }
+
+    async fn window(&self, link: &mut Link, partition: i32, range: Range) -> Result<Vec<Shown>> {
+        let mut found = Vec::new();
+        let mut next = range.from;
+        while next < range.to {
+            let wanted = FetchPartition {
+                partition,
+                fetch_offset: next,
+                partition_max_bytes: FETCH_BYTES,
+                ..Default::default()
+            };
+            let topic =
+                FetchTopic { topic: self.name.into(), topic_id: self.id, partitions: vec![wanted] };
+            let request = FetchRequest {
+                max_wait_ms: 500,
+                min_bytes: 1,
+                isolation_level: self.isolation.level(),
+                max_bytes: FETCH_BYTES,
+                topics: vec![topic],
+                ..Default::default()
+            };
+            let response = link.call(&request).await?;
+            let answer = response.responses.into_iter().flat_map(|it| it.partitions).next();
+            let code = answer.as_ref().map_or(response.error_code, |it| it.error_code);
+            let answer = match (ErrorCode::from(code), answer) {
+                (ErrorCode::None, Some(answer)) => answer,
+                // What was there a moment ago was deleted.
+                (ErrorCode::OffsetOutOfRange, Some(answer)) if answer.log_start_offset > next => {
+                    next = answer.log_start_offset;
+                    continue;
+                }
+                (error, _) => bail!("{error}"),
+            };
+            let bytes = answer.records.unwrap_or_default().to_bytes();
+            let aborted = answer.aborted_transactions.iter().flatten();
+            let mut filter = AbortFilter::new(aborted.map(|it| (it.producer_id, it.first_offset)));
+            let before = next;
+            for batch in batches(&bytes) {
+                let (place, header) = match batch {
+                    Ok(batch) => batch,
+                    // A fetch is cut where it is long enough.
+                    Err(BatchError::Incomplete { .. }) => break,
+                    Err(error) => bail!("{error}"),
+                };
+                next = header.next_offset();
+                let batch = bytes.slice(place);
+                if !filter.is_aborted(&header, &batch) {
+                    self.open(partition, range, &header, &batch, &mut found)?;
+                }
+                if next >= range.to {
+                    break;
+                }
+            }
+            if next == before {
+                // The end of the log may be made of nothing but what compaction left.
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    fn open(
+        &self,
+        partition: i32,
+        range: Range,
+        header: &BatchHeader,
+        batch: &Bytes,
+        found: &mut Vec<Shown>,
+    ) -> Result<()> {
+        if header.is_control() || header.records_count == 0 {
+            return Ok(());
+        }
+        if let Some(needle) = self.needle {
+            // Most batches hold nothing of it: their records are not even taken apart.
+            let records = batch.slice(HEADER_BYTES..);
+            let records = decompress(header.codec()?, &records, BATCH_BYTES_MAX)?;
+            if needle.finder.find(&records).is_none() {
+                return Ok(());
+            }
+        }
+        let by_log = header.timestamp_type() == TimestampType::LogAppendTime;
+        for record in RecordIter::new(batch, BATCH_BYTES_MAX)? {
+            let record = record?;
+            let is_wanted = (range.from..range.to).contains(&record.offset);
+            if is_wanted && self.needle.is_none_or(|it| it.is_in(&record)) {
+                found.push(Shown::of(partition, &record, by_log, self.value_bytes_max));
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,83 @@
+//! `janus produce --transactional`: the whole input is one transaction.
+
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use rdkafka::ClientConfig;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::producer::{Producer, ThreadedProducer};
+
+use super::Deliveries;
+
+/// If an abort fails, the coordinator aborts at the transaction's timeout.
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Begun by the thread that reads the input, and ended by another one, because a read may block for ever.
+pub(super) struct Transaction {
+    id: String,
+    timeout: Duration,
+    producer: OnceLock<ThreadedProducer<Deliveries>>,
+}
+
+impl Transaction {
+    pub(super) fn new(id: String, timeout: Duration) -> Self {
+        Self { id, timeout, producer: OnceLock::new() }
+    }
+
+    pub(super) fn configure(&self, config: &mut ClientConfig, limit: Duration) {
+        config
+            .set("transactional.id", &self.id)
+            .set("transaction.timeout.ms", self.timeout.as_millis().to_string())
+            .set("message.timeout.ms", limit.min(self.timeout).as_millis().to_string());
+    }
+
+    pub(super) fn begin(
+        &self,
+        producer: &ThreadedProducer<Deliveries>,
+        limit: Duration,
+    ) -> Result<()> {
+        producer.init_transactions(limit).and_then(|()| producer.begin_transaction()).map_err(
+            |error| {
+                let advice = match error.rdkafka_error_code() {
+                    Some(RDKafkaErrorCode::TransactionalIdAuthorizationFailed) => {
+                        "check the ACLs and `janus features`"
+                    }
+                    Some(RDKafkaErrorCode::InvalidTransactionTimeout) => {
+                        "lower --transaction-timeout"
+                    }
+                    _ => "check `janus status` and transaction.state.log.replication.factor",
+                };
+                anyhow!("cannot begin the transaction: {error}; {advice}")
+            },
+        )?;
+        self.producer.get_or_init(|| producer.clone());
+        Ok(())
+    }
+
+    /// Commits, or aborts if there is a `failure`. Blocks.
+    pub(super) fn end(&self, failure: Option<anyhow::Error>, limit: Duration) -> Result<()> {
+        let Some(producer) = self.producer.get() else { return failure.map_or(Ok(()), Err) };
+        let failure = match failure {
+            Some(failure) => failure,
+            None => match producer.commit_transaction(limit) {
+                Ok(()) => return Ok(()),
+                Err(error) => {
+                    if matches!(&error, KafkaError::Transaction(it) if it.txn_requires_abort()) {
+                        producer.abort_transaction(ABORT_TIMEOUT).ok();
+                    }
+                    // An earlier attempt of the request may have succeeded.
+                    return Err(anyhow!(
+                        "the commit was not confirmed: {error}; run `janus transactions describe {}` \
+                         before you retry",
+                        self.id.escape_debug()
+                    ));
+                }
+            },
+        };
+        Err(failure).context(match producer.abort_transaction(ABORT_TIMEOUT) {
+            Ok(()) => "the transaction was aborted",
+            Err(_) => "the transaction was not committed",
+        })
+    }
+}
