@@ -16,6 +16,7 @@ use crate::control::Membership;
 use crate::groups::Groups;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
+use crate::network::Network;
 use crate::producer_ids::ProducerIds;
 use crate::replica::{Contacts, FetchSessions, Replicas};
 use crate::transactions::Transactions;
@@ -30,7 +31,6 @@ const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 pub struct Options {
     pub id: BrokerId,
     pub cluster_id: Arc<str>,
-    pub inter_broker_listener: String,
     /// Checks that a connection on the inter-broker listener comes from a broker.
     pub guard: Guard,
     /// `connections.max.idle.ms`; below 0, an idle connection is never closed.
@@ -50,17 +50,11 @@ pub struct Options {
 }
 
 impl Options {
-    pub fn new(
-        settings: &Settings,
-        cluster_id: Arc<str>,
-        inter_broker_listener: String,
-        guard: Guard,
-    ) -> Self {
+    pub fn new(settings: &Settings, cluster_id: Arc<str>, guard: Guard) -> Self {
         let idle_ms = u64::try_from(settings.i64("connections.max.idle.ms"));
         Self {
             id: settings.node_id(),
             cluster_id,
-            inter_broker_listener,
             guard,
             connections_max_idle: idle_ms.map_or(NEVER, Duration::from_millis).min(NEVER),
             request_bytes_max: settings.i32("socket.request.max.bytes").max(1) as usize,
@@ -86,6 +80,7 @@ pub struct Broker {
     pub build: Build,
     pub options: Options,
     pub settings: Arc<Settings>,
+    pub network: Network,
     pub membership: Membership,
     pub replicas: Arc<Replicas>,
     pub sessions: FetchSessions,

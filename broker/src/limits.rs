@@ -32,6 +32,12 @@ pub const ROUNDS_PER_TURN: usize = 8;
 /// A larger frame gets a buffer of its own, so that records kept in memory pin nothing else.
 pub const SHARED_FRAME_BYTES: usize = 16 << 10;
 
+/// Connections of one listener that have not authenticated yet.
+pub const PENDING_HANDSHAKES: usize = 1_024;
+
+/// A frame during a login: the largest OAuth token and its headers.
+pub const LOGIN_FRAME_BYTES: usize = 68 << 10;
+
 /// Buffers handed to the kernel in one write.
 pub const WRITE_SLICES: usize = 64;
 

@@ -1,31 +1,36 @@
 //! A connection to another broker's inter-broker listener.
 //!
-//! It first verifies the cluster id and node id of the peer, since a stale name can lead to another
-//! broker. Then follows a SASL exchange of one mechanism, `JANUS`, whose token proves membership
-//! of the cluster and names the broker: only such a connection may fetch as a replica.
+//! After TLS and the listener's SASL login, if any, comes the mechanism `JANUS`, whose token proves membership
+//! of the cluster and names the broker: only such a connection may fetch as a replica. The cluster id and
+//! node id of the peer are verified too, since a stale name can lead to another broker.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use authentication::client::Login;
 use bytes::{Buf, Bytes, BytesMut};
+use grpc::auth::{Credentials, Role};
 use kafka::messages::describe_configs::DescribeConfigsResource;
 use kafka::messages::{
     DescribeClusterRequest, DescribeConfigsRequest, SaslAuthenticateRequest, SaslHandshakeRequest,
 };
 use kafka::{ErrorCode, Request, Str};
 use metadata::{BrokerId, ClusterImage};
+use telemetry::LogLimit;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::blocking;
+use crate::clock::now_ms;
 use crate::control::Images;
 
 /// The mechanism that only brokers use.
 pub const MECHANISM: &str = "JANUS";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
+const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The resource type of a broker in DescribeConfigs.
 const BROKER_RESOURCE: i8 = 4;
@@ -37,10 +42,20 @@ pub struct PeerOptions {
     pub me: BrokerId,
     pub cluster_id: Arc<str>,
     pub inter_broker_listener: String,
-    /// The token of `grpc::auth`, as text.
-    pub token: String,
+    pub security: Arc<PeerSecurity>,
     /// Where to reach brokers instead of where they say (`janus.peer.address.map`).
     pub addresses: BTreeMap<BrokerId, String>,
+}
+
+/// How this broker authenticates to others.
+#[derive(Debug, Default)]
+pub struct PeerSecurity {
+    pub credentials: Credentials,
+    pub tls: Option<tls::Connector>,
+    /// Whether the listener serves no request before a SASL login.
+    pub has_sasl: bool,
+    pub login: Option<Login>,
+    pub log: LogLimit,
 }
 
 /// Why talking to a broker failed: connect again, to whoever leads by then.
@@ -50,6 +65,8 @@ pub enum PeerError {
     NoAddress(BrokerId, String),
     #[error("{0}")]
     Io(#[from] io::Error),
+    #[error("{0}")]
+    Login(#[from] authentication::Error),
     #[error("the request timed out")]
     TimedOut,
     #[error("the request was rejected: {}", .0.name())]
@@ -62,8 +79,17 @@ pub enum PeerError {
     WrongPeer { endpoint: String, found: String },
 }
 
+impl PeerError {
+    fn is_authentication(&self) -> bool {
+        match self {
+            Self::Io(error) => error.kind() == io::ErrorKind::InvalidData,
+            other => matches!(other, Self::Login(_) | Self::Refused(_)),
+        }
+    }
+}
+
 pub struct PeerConnection {
-    stream: TcpStream,
+    stream: tls::Stream,
     received: BytesMut,
     client_id: Str,
     correlation_id: i32,
@@ -79,34 +105,101 @@ impl PeerConnection {
         to: BrokerId,
     ) -> Result<Self, PeerError> {
         let endpoint = endpoint(options, image, to)?;
-        let stream = timeout(CONNECT_TIMEOUT, resolver::connect(&endpoint)).await;
-        let mut connection = Self::over(stream.map_err(|_| PeerError::TimedOut)??, options.me);
-        // Pipelined with the handshake, so the check adds no round trip.
-        connection.request_identity(to).await?;
-        let handshake = SaslHandshakeRequest { mechanism: Str::from_static(MECHANISM) };
-        connection.send(&handshake, 1, CONNECT_TIMEOUT).await?;
-        if let Some(found) = connection.identity_mismatch(&options.cluster_id).await? {
-            resolver::forget(&endpoint);
-            return Err(PeerError::WrongPeer { endpoint, found });
+        let connected = Self::open(options, image, to, &endpoint).await;
+        match &connected {
+            Err(PeerError::WrongPeer { .. }) => resolver::forget(&endpoint),
+            Err(error) if error.is_authentication() => {
+                resolver::forget(&endpoint);
+                options.security.log.warn(format_args!(
+                    "failed authentication with broker {to} at {endpoint}: {error}"
+                ));
+            }
+            _ => {}
         }
-        accepted(connection.receive::<SaslHandshakeRequest>(1).await?.error_code)?;
-        let authenticate =
-            SaslAuthenticateRequest { auth_bytes: Bytes::from(options.token.clone().into_bytes()) };
-        let answer = connection.call(&authenticate, 2).await?;
-        accepted(answer.error_code)?;
-        Ok(connection)
+        connected
     }
 
-    /// Reads the responses to [`Self::request_identity`]. Returns what does not match, if anything.
-    async fn identity_mismatch(&mut self, cluster_id: &str) -> Result<Option<String>, PeerError> {
-        let cluster = self.receive::<DescribeClusterRequest>(0).await?;
-        accepted(cluster.error_code)?;
-        if &*cluster.cluster_id != cluster_id {
-            return Ok(Some(format!(
-                "it belongs to cluster {}",
-                cluster.cluster_id.escape_debug()
-            )));
+    async fn open(
+        options: &PeerOptions,
+        image: &ClusterImage,
+        to: BrokerId,
+        endpoint: &str,
+    ) -> Result<Self, PeerError> {
+        let socket = timeout(CONNECT_TIMEOUT, resolver::connect(endpoint))
+            .await
+            .map_err(|_| PeerError::TimedOut)??;
+        let stream = match &options.security.tls {
+            None => socket.into(),
+            Some(tls) => {
+                let handshake = tls.connect(&advertised(options, image, to)?.host, socket);
+                timeout(TLS_TIMEOUT, handshake).await.map_err(|_| PeerError::TimedOut)??
+            }
+        };
+        let mut connection = Self::over(stream, options.me);
+        if let Some(login) = &options.security.login {
+            connection.log_in(login.clone()).await?;
         }
+        match connection.identify(options, to).await? {
+            Some(found) => Err(PeerError::WrongPeer { endpoint: endpoint.into(), found }),
+            None => Ok(connection),
+        }
+    }
+
+    async fn log_in(&mut self, login: Login) -> Result<(), PeerError> {
+        let mechanism = Str::from_static(login.mechanism().name());
+        let started = blocking::run(move || login.start(now_ms(), tls::http::fetch));
+        let (mut exchange, first) = started.await.map_err(io::Error::other)??;
+        accepted(self.call(&SaslHandshakeRequest { mechanism }, 1).await?.error_code)?;
+        let mut next = Some(first);
+        while let Some(message) = next {
+            let response =
+                self.call(&SaslAuthenticateRequest { auth_bytes: message.into() }, 2).await?;
+            accepted(response.error_code)?;
+            next = exchange.step(&response.auth_bytes)?;
+        }
+        Ok(())
+    }
+
+    /// Proves who this broker is and checks who the peer is, in two round trips. Returns what does not match.
+    async fn identify(
+        &mut self,
+        options: &PeerOptions,
+        expected: BrokerId,
+    ) -> Result<Option<String>, PeerError> {
+        // Where possible, the token is not sent to another cluster. Such a cluster would reject it.
+        let checks_cluster = !options.security.has_sasl || options.security.login.is_some();
+        if checks_cluster {
+            self.send(&DescribeClusterRequest::default(), 0, CONNECT_TIMEOUT).await?;
+        }
+        self.send(
+            &SaslHandshakeRequest { mechanism: Str::from_static(MECHANISM) },
+            1,
+            CONNECT_TIMEOUT,
+        )
+        .await?;
+        if checks_cluster {
+            let cluster = self.receive::<DescribeClusterRequest>(0).await?;
+            accepted(cluster.error_code)?;
+            if *cluster.cluster_id != *options.cluster_id {
+                return Ok(Some(format!(
+                    "it belongs to cluster {}",
+                    cluster.cluster_id.escape_debug()
+                )));
+            }
+        }
+        accepted(self.receive::<SaslHandshakeRequest>(1).await?.error_code)?;
+        let token = options.security.credentials.token_text(Role::Broker, options.me);
+        self.send(&SaslAuthenticateRequest { auth_bytes: token.into() }, 2, CONNECT_TIMEOUT)
+            .await?;
+        // In every release, a broker describes only its own configuration.
+        let resource = DescribeConfigsResource {
+            resource_type: BROKER_RESOURCE,
+            resource_name: Str::from(expected.to_string()),
+            configuration_keys: Some(vec![Str::from_static("node.id")]),
+        };
+        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
+        self.send(&request, 1, CONNECT_TIMEOUT).await?;
+        accepted(self.receive::<SaslAuthenticateRequest>(2).await?.error_code)?;
         let node = self.receive::<DescribeConfigsRequest>(1).await?.results.pop();
         let node = node.ok_or_else(|| PeerError::Garbled("no DescribeConfigs result".into()))?;
         if node.error_code == ErrorCode::InvalidRequest.code() {
@@ -116,19 +209,7 @@ impl PeerConnection {
         accepted(node.error_code).map(|()| None)
     }
 
-    /// Uses requests that every release supports: a broker describes only its own configuration.
-    async fn request_identity(&mut self, expected: BrokerId) -> Result<(), PeerError> {
-        self.send(&DescribeClusterRequest::default(), 0, CONNECT_TIMEOUT).await?;
-        let resource = DescribeConfigsResource {
-            resource_type: BROKER_RESOURCE,
-            resource_name: Str::from(expected.to_string()),
-            configuration_keys: Some(vec![Str::from_static("node.id")]),
-        };
-        let request = DescribeConfigsRequest { resources: vec![resource], ..Default::default() };
-        self.send(&request, 1, CONNECT_TIMEOUT).await
-    }
-
-    fn over(stream: TcpStream, me: BrokerId) -> Self {
+    fn over(stream: tls::Stream, me: BrokerId) -> Self {
         Self {
             stream,
             received: BytesMut::new(),
@@ -168,6 +249,7 @@ impl PeerConnection {
             let written = timeout_at(deadline, self.stream.write_all_buf(&mut chunk)).await;
             written.map_err(|_| PeerError::TimedOut)??;
         }
+        timeout_at(deadline, self.stream.flush()).await.map_err(|_| PeerError::TimedOut)??;
         self.due.push_back((self.correlation_id, deadline));
         Ok(())
     }
@@ -239,11 +321,18 @@ fn endpoint(
     if let Some(mapped) = options.addresses.get(&to) {
         return Ok(mapped.clone());
     }
+    advertised(options, image, to).map(|listener| format!("{}:{}", listener.host, listener.port))
+}
+
+fn advertised<'a>(
+    options: &PeerOptions,
+    image: &'a ClusterImage,
+    to: BrokerId,
+) -> Result<&'a metadata::Listener, PeerError> {
     let name = &options.inter_broker_listener;
     let listeners = image.brokers.get(&to).into_iter().flat_map(|broker| &broker.listeners);
     let listener = listeners.into_iter().find(|it| it.name == *name);
-    let listener = listener.ok_or_else(|| PeerError::NoAddress(to, name.clone()))?;
-    Ok(format!("{}:{}", listener.host, listener.port))
+    listener.ok_or_else(|| PeerError::NoAddress(to, name.clone()))
 }
 
 fn accepted(code: i16) -> Result<(), PeerError> {
@@ -256,7 +345,7 @@ fn accepted(code: i16) -> Result<(), PeerError> {
 #[cfg(test)]
 mod tests {
     use kafka::messages::FetchRequest;
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpStream};
 
     use super::*;
 
@@ -264,7 +353,7 @@ mod tests {
     async fn whatever_else_happens_a_silent_broker_is_given_up() {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
-        let mut connection = PeerConnection::over(stream, 1);
+        let mut connection = PeerConnection::over(stream.into(), 1);
         let patience = Duration::from_millis(100);
         connection.send(&FetchRequest::default(), 17, patience).await.unwrap();
         let answer = loop {

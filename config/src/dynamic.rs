@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    Key, Settings, Update, client_metrics_keys, group_keys, nearest, server_key, topic, topic_key,
-    topic_keys,
+    Key, Settings, Update, client_metrics_keys, group_keys, listener_key, nearest, server_key,
+    topic, topic_key, topic_keys,
 };
 
 /// Whether a topic may have this value.
@@ -52,7 +52,7 @@ pub fn validate_topic_together(
 ///
 /// Keys that nobody knows may have any value, as in Kafka, where they belong to plugins.
 pub fn validate_broker_config(name: &str, value: &str, one_broker: bool) -> Result<(), String> {
-    let Some(key) = server_key(name) else { return Ok(()) };
+    let Some(key) = server_key(name).or_else(|| Some(listener_key(name)?.1)) else { return Ok(()) };
     match key.update {
         Update::ReadOnly => return Err(format!("Cannot update these configs dynamically: {name}")),
         Update::PerBroker if !one_broker => {
@@ -63,7 +63,27 @@ pub fn validate_broker_config(name: &str, value: &str, one_broker: bool) -> Resu
         }
         Update::PerBroker | Update::ClusterWide => {}
     }
+    if key.is_sensitive() {
+        return Err(format!(
+            "Cannot update {name} dynamically, because the metadata does not store passwords; set it in \
+             the broker's configuration file"
+        ));
+    }
+    if name == "max.connections.per.ip.overrides" && parse_connection_overrides(value).is_none() {
+        return Err(format!(
+            "Invalid value {value} for configuration {name}: Expected HOST:COUNT,..."
+        ));
+    }
     key.validate(value)
+}
+
+/// The entries of `max.connections.per.ip.overrides`, or `None` if one is malformed.
+pub fn parse_connection_overrides(value: &str) -> Option<Vec<(&str, usize)>> {
+    let entries = crate::key::elements(value).map(|entry| {
+        let (host, count) = entry.rsplit_once(':')?;
+        Some((host.trim().trim_matches(['[', ']']), count.trim().parse().ok()?))
+    });
+    entries.collect()
 }
 
 /// Whether a group may have this value.

@@ -20,11 +20,13 @@ mod error;
 pub mod initial_users;
 mod key;
 mod keys;
+mod listener_keys;
 mod listeners;
 mod loader;
 pub mod pinned_features;
 pub mod private_file;
 mod properties;
+mod protection;
 mod server;
 mod settings;
 mod suggestion;
@@ -33,8 +35,8 @@ mod topic;
 pub use authorizer::STANDARD_AUTHORIZER;
 pub use describe::Described;
 pub use dynamic::{
-    validate_broker_config, validate_client_metrics_config, validate_group_config,
-    validate_topic_config, validate_topic_configs, validate_topic_together,
+    parse_connection_overrides, validate_broker_config, validate_client_metrics_config,
+    validate_group_config, validate_topic_config, validate_topic_configs, validate_topic_together,
 };
 pub use error::{ConfigError, ConfigErrors, Place};
 pub use key::{
@@ -42,7 +44,8 @@ pub use key::{
     parse_host_port, server_key, server_keys, topic_key, topic_keys,
 };
 pub use keys::SERVER as SERVER_SECTIONS;
-pub use listeners::{Listener, Listeners, SecurityProtocol, host_name};
+pub use listener_keys::listener_key;
+pub use listeners::{Listener, Listeners, METRICS_LISTENER, SecurityProtocol, host_name};
 pub use loader::environment;
 pub use server::{Role, Server};
 pub use settings::{Settings, Source};

@@ -8,6 +8,9 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use crate::key::{elements, parse_host_port};
 use crate::{ConfigError, ConfigErrors, Settings};
 
+/// The name under which `janus.metrics.listener` takes `listener.name.*` keys.
+pub const METRICS_LISTENER: &str = "METRICS";
+
 /// How a listener is protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SecurityProtocol {
@@ -40,6 +43,9 @@ pub struct Listeners {
     pub listeners: Vec<Listener>,
     /// The one of them on which brokers talk to each other; empty for a controller.
     pub inter_broker: String,
+    /// The name and protocol of the listener at which controllers are reached.
+    pub controller: String,
+    pub controller_protocol: SecurityProtocol,
 }
 
 impl Listeners {
@@ -60,7 +66,7 @@ impl Listeners {
             );
         }
         let inter_broker = reader.inter_broker(&listeners);
-        ConfigErrors::or(reader.errors, Self { listeners, inter_broker })
+        reader.finish(listeners, inter_broker, controllers.first().cloned())
     }
 
     /// The one listener of a controller, which `controller.listener.names` names.
@@ -86,7 +92,8 @@ impl Listeners {
                 format!("keep only one of {}", names.join(", ")),
             ),
         }
-        ConfigErrors::or(reader.errors, Self { listeners, inter_broker: String::new() })
+        let controller = listeners.first().map(|it| it.name.clone());
+        reader.finish(listeners, String::new(), controller)
     }
 
     /// The listener called `name`, in any case.
@@ -138,6 +145,14 @@ impl fmt::Display for SecurityProtocol {
 }
 
 impl SecurityProtocol {
+    pub fn has_tls(self) -> bool {
+        matches!(self, Self::Ssl | Self::SaslSsl)
+    }
+
+    pub fn has_sasl(self) -> bool {
+        matches!(self, Self::SaslPlaintext | Self::SaslSsl)
+    }
+
     fn parse(name: &str) -> Option<Self> {
         use SecurityProtocol::{Plaintext, SaslPlaintext, SaslSsl, Ssl};
         let all = [Plaintext, Ssl, SaslPlaintext, SaslSsl];
@@ -173,6 +188,22 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn fail(&mut self, key: &str, reason: impl Into<String>, suggestion: impl Into<String>) {
         self.errors.push(self.settings.error(key, reason, suggestion));
+    }
+
+    fn finish(
+        mut self,
+        listeners: Vec<Listener>,
+        inter_broker: String,
+        controller: Option<String>,
+    ) -> Result<Listeners, ConfigErrors> {
+        let (errors, controller) =
+            (std::mem::take(&mut self.errors), controller.unwrap_or_default());
+        let controller_protocol =
+            self.protocols().remove(&controller).unwrap_or(SecurityProtocol::Plaintext);
+        ConfigErrors::or(
+            errors,
+            Listeners { listeners, inter_broker, controller, controller_protocol },
+        )
     }
 
     fn listeners(&mut self, host_name: &str, controllers: &[String]) -> Vec<Listener> {
@@ -235,13 +266,7 @@ impl Reader<'_> {
     ) -> SecurityProtocol {
         let key = "listener.security.protocol.map";
         match protocols.get(name) {
-            Some(SecurityProtocol::Plaintext) => {}
-            Some(protocol) => {
-                let reason = format!(
-                    "listeners: listener {name} uses {protocol}, which Janus does not support"
-                );
-                self.fail("listeners", reason, "use PLAINTEXT");
-            }
+            Some(protocol) => return *protocol,
             // As in Kafka, while nobody has written a map.
             None if is_controller && !self.settings.is_set(key) => {}
             None => {
@@ -267,7 +292,7 @@ impl Reader<'_> {
             let parsed = SecurityProtocol::parse(protocol);
             if parsed.is_none() {
                 let reason = format!("{key}: unknown security protocol '{protocol}'");
-                self.fail(key, reason, "use PLAINTEXT, the only supported protocol");
+                self.fail(key, reason, "use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
             }
             // What is wrong with a name was said once.
             let protocol = parsed.unwrap_or(SecurityProtocol::Plaintext);
@@ -351,8 +376,17 @@ impl Reader<'_> {
         // listener leaves no choice anyway.
         let named = listeners.iter().find(|it| it.name.eq_ignore_ascii_case(protocol));
         match (named, listeners) {
-            (Some(it), _) => it.name.clone(),
-            (None, [only]) => only.name.clone(),
+            (Some(it), _) | (None, [it]) => {
+                if protocol != "PLAINTEXT" && it.security_protocol.to_string() != protocol {
+                    let key = "security.inter.broker.protocol";
+                    let reason = format!(
+                        "{key} is {protocol}, but listener {} uses {}",
+                        it.name, it.security_protocol
+                    );
+                    self.fail(key, reason, format!("add a listener named {protocol}"));
+                }
+                it.name.clone()
+            }
             (None, _) => {
                 if self.errors.is_empty() {
                     let reason = format!("{key} is not set, and no listener is named {protocol}");
@@ -435,7 +469,7 @@ mod tests {
                 "listener PLAINTEXT cannot advertise the non-routable address 0.0.0.0",
             ),
             ("advertised.listeners=SSL://h:1", "listener SSL is not defined in"),
-            ("listeners=SSL://h:1", "listener SSL uses SSL, which Janus does not support"),
+            ("security.inter.broker.protocol=SSL", "but listener PLAINTEXT uses PLAINTEXT"),
             ("listener.security.protocol.map=A", "'A' is not in the form NAME:PROTOCOL"),
             ("listener.security.protocol.map=A:TLS", "unknown security protocol 'TLS'"),
             ("inter.broker.listener.name=X", "listener X is not defined; choose one of PLAINTEXT"),

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{ConfigError, ConfigErrors, Place};
+use crate::listener_keys::{self, ListenerValue, listener_key};
 use crate::properties;
-use crate::{Key, Settings, Source, Usage, nearest, server_key, server_keys};
+use crate::{Settings, Source, Usage, nearest, server_key, server_keys};
 
 /// Settings on their way to be complete.
 #[derive(Default)]
@@ -15,6 +16,7 @@ pub(crate) struct Loader {
     pub(crate) errors: Vec<ConfigError>,
     /// Keys that somebody wanted to set and whose value is wrong: their defaults say nothing.
     broken: BTreeSet<&'static str>,
+    pub(crate) unknown_listener_keys: Vec<(String, Place)>,
 }
 
 impl Loader {
@@ -49,7 +51,7 @@ impl Loader {
         }
         loader.put_environment(environment);
         for text in overrides {
-            let place = Place::Override(text.clone());
+            let place = Place::Override(without_secret(text));
             match text.split_once('=') {
                 Some((key, value)) => loader.put(key.trim(), value, Source::Override, place),
                 None => loader.fail(place, "missing '='", "use --override key=value"),
@@ -92,11 +94,11 @@ impl Loader {
     /// Variables that stand for a key; all others belong to somebody else. `KAFKA_NODE_ID` is
     /// stronger than `KAFKA_CFG_NODE_ID`.
     fn put_environment(&mut self, environment: impl Iterator<Item = (String, String)>) {
-        let mut found: Vec<(bool, String, &'static Key, String)> = Vec::new();
+        let mut found: Vec<(bool, String, String, String)> = Vec::new();
         for (variable, value) in environment {
             let plain = variable.strip_prefix("KAFKA_").and_then(key_of_variable);
             let prefixed = variable.strip_prefix("KAFKA_CFG_");
-            match (plain.or(prefixed.and_then(key_of_variable)), prefixed) {
+            match (plain.clone().or(prefixed.and_then(key_of_variable)), prefixed) {
                 (Some(key), _) => found.push((plain.is_some(), variable, key, value)),
                 // Nobody else uses this prefix, so a key was meant.
                 (None, Some(rest)) => self.warn_of_variable(&variable, rest),
@@ -105,7 +107,7 @@ impl Loader {
         }
         found.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         for (_, variable, key, value) in found {
-            self.put(key.name, &value, Source::Environment, Place::Environment(variable));
+            self.put(&key, &value, Source::Environment, Place::Environment(variable));
         }
     }
 
@@ -116,9 +118,12 @@ impl Loader {
         self.warn(&Place::Environment(variable.to_owned()), warning);
     }
 
-    fn put(&mut self, name: &str, value: &str, source: Source, place: Place) {
+    pub(crate) fn put(&mut self, name: &str, value: &str, source: Source, place: Place) {
         let value = value.trim();
-        let Some(key) = server_key(name) else { return self.put_unknown(name, place) };
+        let prefixed = listener_key(name);
+        let Some(key) = server_key(name).or(prefixed.map(|(_, key)| key)) else {
+            return self.put_unknown(name, place);
+        };
         if let Err(reason) = key.validate(value) {
             self.broken.insert(key.name);
             return self.fail(place, reason, key.suggestion(value));
@@ -133,8 +138,22 @@ impl Loader {
             Usage::Unused => self.warn(&place, format!("'{name}' has no effect in Janus")),
             Usage::Retired => self.warn(&place, format!("'{name}' has no effect: {}", key.doc)),
         }
-        let before = self.settings.fixed.insert(key.name, (value.to_string(), source));
-        self.settings.places_mut().insert(key.name, place.clone());
+        let before = if let Some((scope, _)) = prefixed {
+            let values = Arc::make_mut(&mut self.settings.listener_values);
+            let before = values.iter().rfind(|it| it.key.name == key.name && it.is_for(scope));
+            let before = before.map(|it| (it.value.clone(), it.source));
+            values.push(ListenerValue {
+                scope: scope.into(),
+                key,
+                value: value.into(),
+                source,
+                place: place.clone(),
+            });
+            before
+        } else {
+            self.settings.places_mut().insert(key.name, place.clone());
+            self.settings.fixed.insert(key.name, (value.to_string(), source))
+        };
         if let (Some((before, Source::File { line })), Source::File { .. }) = (before, source) {
             if before == value {
                 self.warn(&place, format!("duplicate key '{name}'; line {line} has no effect"));
@@ -147,10 +166,16 @@ impl Loader {
     }
 
     fn put_unknown(&mut self, name: &str, place: Place) {
+        if name.starts_with(listener_keys::PREFIX) {
+            self.unknown_listener_keys.push((name.into(), place.clone()));
+        }
         if belongs_to_a_listener_or_plugin(name) {
             return self.warn(&place, format!("'{name}' has no effect in Janus"));
         }
-        let reason = format!("unknown key '{name}'");
+        // A continuation line of inline PEM whose backslash is missing must not be printed.
+        let is_base64 = name.len() >= 20
+            && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"+/".contains(&it));
+        let reason = format!("unknown key '{}'", if is_base64 { "[hidden]" } else { name });
         match nearest(name, server_keys()) {
             Some(near) => {
                 self.broken.insert(near);
@@ -319,8 +344,23 @@ fn read_text(path: &Path, origin: &Arc<str>) -> Result<String, ConfigError> {
     })
 }
 
-fn key_of_variable(rest: &str) -> Option<&'static Key> {
-    server_key(&name_of_variable(rest))
+fn key_of_variable(rest: &str) -> Option<String> {
+    let name = name_of_variable(rest);
+    (server_key(&name).is_some() || name.starts_with(listener_keys::PREFIX)).then_some(name)
+}
+
+/// An override as messages show it. The value is hidden unless the key, or the one that was probably meant,
+/// is known not to be a password.
+fn without_secret(text: &str) -> String {
+    let Some((name, _)) = text.trim_start().split_once(['=', ':', ' ']) else { return text.into() };
+    let key = server_key(name)
+        .or_else(|| Some(listener_key(name)?.1))
+        .or_else(|| server_key(nearest(name, server_keys())?));
+    if key.is_some_and(|key| !key.is_sensitive()) {
+        text.into()
+    } else {
+        format!("{name}=[hidden]")
+    }
 }
 
 /// `LOG_DIRS` is `log.dirs`; `__` stands for `_`, and `___` for `-`.

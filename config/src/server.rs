@@ -28,7 +28,9 @@ impl Server {
         overrides: &[String],
         environment: impl Iterator<Item = (String, String)>,
     ) -> Result<Self, ConfigErrors> {
-        let mut loader = Loader::read(path, overrides, environment)?;
+        let environment: Vec<_> = environment.collect();
+        let mut loader = Loader::read(path, overrides, environment.iter().cloned())?;
+        loader.read_security_variables(&environment);
         loader.check_role(role);
         loader.check_authorizer();
         match role {
@@ -37,6 +39,9 @@ impl Server {
         }
         let listeners = loader.listeners(role);
         loader.check_secret(role, listeners.as_ref());
+        if let Some(listeners) = &listeners {
+            loader.check_listener_keys(listeners);
+        }
         let settings = loader.finish()?;
         let listeners = listeners.expect("what is wrong with them is an error");
         Ok(Self { settings, listeners })

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::key::{elements, parse_bool};
+use crate::listener_keys::{ListenerValue, is_per_listener, listener_key};
 use crate::loader::Loader;
 use crate::{ConfigError, ConfigErrors, Key, Place, Type, Update, server_key, server_keys};
 
@@ -50,6 +51,9 @@ pub struct Settings {
     pub(crate) fixed: BTreeMap<&'static str, (String, Source)>,
     dynamic_default: BTreeMap<&'static str, String>,
     dynamic_broker: BTreeMap<&'static str, String>,
+    /// The keys with a listener prefix. Later ones take precedence.
+    pub(crate) listener_values: Arc<Vec<ListenerValue>>,
+    dynamic_listener_values: Vec<ListenerValue>,
     pub(crate) warnings: Vec<String>,
     /// What the file is called.
     pub(crate) origin: Arc<str>,
@@ -112,11 +116,88 @@ impl Settings {
             });
             known.collect()
         };
+        let layers = [(default, Source::DynamicDefault), (broker, Source::DynamicBroker)];
+        let prefixed = layers.into_iter().flat_map(|(values, source)| {
+            values.iter().filter_map(move |(name, value)| {
+                let (scope, key) = listener_key(name)?;
+                let for_broker = key.update == Update::PerBroker && source == Source::DynamicBroker;
+                let applies = (for_broker || key.update == Update::ClusterWide)
+                    && !key.is_sensitive()
+                    && key.validate(value).is_ok();
+                let place = Place::File(self.origin.clone());
+                applies.then(|| ListenerValue {
+                    scope: scope.into(),
+                    key,
+                    value: value.trim().into(),
+                    source,
+                    place,
+                })
+            })
+        });
         Self {
+            dynamic_listener_values: prefixed.collect(),
             dynamic_default: known(default, &[Update::ClusterWide]),
             dynamic_broker: known(broker, &[Update::ClusterWide, Update::PerBroker]),
             ..self.clone()
         }
+    }
+
+    /// The security keys of a listener, or of one of its SASL mechanisms, without their prefixes.
+    /// Passwords that an earlier version stored in the metadata are ignored.
+    pub fn listener_properties(
+        &self,
+        listener: &str,
+        mechanism: Option<&str>,
+    ) -> BTreeMap<String, String> {
+        let values = server_keys().filter(|key| is_per_listener(key)).filter_map(|key| {
+            let value = match self.listener_value(listener, mechanism, key.name) {
+                Some(own) => own.value.as_str(),
+                None if key.is_sensitive() => &self.fixed.get(key.name)?.0,
+                None => self.string(key.name)?,
+            };
+            Some((key.name.to_owned(), value.to_owned()))
+        });
+        values.collect()
+    }
+
+    /// The value of `listener.name.LISTENER.KEY`.
+    pub fn listener_override(&self, listener: &str, key: &str) -> Option<&str> {
+        self.listener_value(listener, None, key).map(|own| own.value.as_str())
+    }
+
+    /// The full name and the place of one of the [`Settings::listener_properties`].
+    pub fn listener_place(
+        &self,
+        listener: &str,
+        mechanism: Option<&str>,
+        key: &str,
+    ) -> (String, Place) {
+        let own = self.listener_value(listener, mechanism, key);
+        own.map_or_else(|| (key.into(), self.place(key)), |own| (own.name(), own.place.clone()))
+    }
+
+    /// The keys with a listener prefix, by full name. Sensitive values are left out.
+    pub fn listener_overrides(&self) -> BTreeMap<String, (&'static Key, Option<&str>, Source)> {
+        let all = self.listener_values.iter().chain(&self.dynamic_listener_values);
+        all.map(|it| {
+            (it.name(), (it.key, (!it.key.is_sensitive()).then_some(&*it.value), it.source))
+        })
+        .collect()
+    }
+
+    fn listener_value(
+        &self,
+        listener: &str,
+        mechanism: Option<&str>,
+        key: &str,
+    ) -> Option<&ListenerValue> {
+        let find = |scope: &str| {
+            let mut all = self.listener_values.iter().chain(&self.dynamic_listener_values);
+            all.rfind(|it| it.key.name == key && it.is_for(scope))
+        };
+        mechanism
+            .and_then(|mechanism| find(&format!("{listener}.{mechanism}")))
+            .or_else(|| find(listener))
     }
 
     /// The value, if there is one. Sensitive values are not masked.

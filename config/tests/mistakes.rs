@@ -162,8 +162,8 @@ mistakes! {
         => 5 "listener.security.protocol.map: 'PLAINTEXT' is not in the form NAME:PROTOCOL"; "such as"
     "a security protocol that does not exist": Broker 5 "listener.security.protocol.map=PLAINTEXT:TLS"
         => 5 "listener.security.protocol.map: unknown security protocol 'TLS'"; "PLAINTEXT"
-    "a security protocol that Janus does not have": Broker 2 "listeners=SSL://127.0.0.1:1"
-        => 2 "listeners: listener SSL uses SSL, which Janus does not support"; "use PLAINTEXT"
+    "an inter-broker protocol without its listener": Broker 2 "listeners=PLAINTEXT://127.0.0.1:1\nsecurity.inter.broker.protocol=SSL"
+        => 3 "security.inter.broker.protocol is SSL, but listener PLAINTEXT uses PLAINTEXT"; "add a listener named SSL"
     "an address that nobody can reach": Broker 5 "advertised.listeners=PLAINTEXT://0.0.0.0:9092"
         => 5 "advertised.listeners: listener PLAINTEXT cannot advertise the non-routable address 0.0.0.0";
         "an address that clients can reach"

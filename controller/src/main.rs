@@ -18,11 +18,11 @@ use controller_core::driver::{Balance, Options};
 use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
 use controller_core::switch::Coordination;
-use grpc::auth::Secret;
 use janus_controller::{ControllerStores, Failure, positive};
 use metadata::features::{Build, Levels, TABLE};
 use metadata::{Controller, ControllerId, Defaults, Uuid};
 use metadata_raft::Groups;
+use startup::Security;
 use tikv_jemallocator::Jemalloc;
 
 /// See `docs/internals/decisions/007-jemalloc.md`.
@@ -76,7 +76,7 @@ pub(crate) fn main() -> ExitCode {
 async fn run(server: &Server) -> Result<(), Failure> {
     let settings = &server.settings;
     settings.warnings().iter().for_each(|warning| warn!("{warning}"));
-    let secret = read_secret(settings).map_err(Failure::Configuration)?;
+    let security = Security::load(Role::Controller, server).map_err(Failure::configuration)?;
     let listener = server.listeners.listeners.first().expect("a controller has one listener");
     let addresses = settings.peer_addresses();
     let directory = Arc::new(open_directory(settings)?);
@@ -103,13 +103,14 @@ async fn run(server: &Server) -> Result<(), Failure> {
     let mut watched = Vec::new();
     for address in settings.list("janus.metrics.listener") {
         let listener = TcpListener::bind(address).await;
-        watched.push(listener.with_context(|| format!("listen on {address}"))?);
+        let listener = listener.with_context(|| format!("listen on {address}"))?;
+        watched.push(security.metrics_endpoint(listener));
     }
     let stores = Arc::new(ControllerStores {
         settings: settings.clone(),
         directory: directory.clone(),
         me: me.clone(),
-        secret: secret.clone(),
+        security: security.clone(),
         addresses: addresses.clone(),
         groups: Groups::default(),
     });
@@ -117,7 +118,7 @@ async fn run(server: &Server) -> Result<(), Failure> {
     let home = stores.open_store(&hint.home_to_open(), hint.generation).await?;
     let coordination = Coordination::new(me.id, stores, hint, home);
     let endpoint = me.endpoint.clone();
-    let node = node(settings, me, &directory, pinned_features, secret, addresses, watched);
+    let node = node(settings, me, &directory, pinned_features, &security, addresses, watched);
     let mut terminate = signal(SignalKind::terminate()).context("wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("wait for SIGINT")?;
     let stop = async move {
@@ -137,9 +138,9 @@ fn node(
     me: Controller,
     directory: &FormattedDirectory,
     pinned_features: Levels,
-    secret: Option<Secret>,
+    security: &Security,
     addresses: BTreeMap<ControllerId, String>,
-    watched: Vec<TcpListener>,
+    watched: Vec<telemetry::Endpoint>,
 ) -> Node {
     let balance = settings.bool("auto.leader.rebalance.enable").then(|| Balance {
         interval: seconds(settings, "leader.imbalance.check.interval.seconds"),
@@ -165,17 +166,11 @@ fn node(
         options,
         heartbeat_interval: milliseconds(settings, "broker.heartbeat.interval.ms"),
         session_timeout: milliseconds(settings, "broker.session.timeout.ms"),
-        secret,
+        secret: security.secret.clone(),
+        tls: security.controllers.clone(),
         watched,
         checkpoint: Some(CheckpointFile::new(&directory.path)),
     }
-}
-
-fn read_secret(settings: &Settings) -> anyhow::Result<Option<Secret>> {
-    let key = "janus.cluster.secret.file";
-    let path = settings.string(key).filter(|path| !path.is_empty());
-    let wrong = |error| anyhow!("{}: {key}: {error}", settings.place(key));
-    path.map(|path| Secret::read(path.as_ref())).transpose().map_err(wrong)
 }
 
 fn open_directory(settings: &Settings) -> Result<FormattedDirectory, Failure> {

@@ -13,12 +13,12 @@ use config::directory::{self, FormattedDirectory};
 use config::{Settings, parse_host_port};
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::QuorumMember;
-use grpc::auth::Secret;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
     ClusterImage, Controller, ControllerId, Coordination, MetadataStore, Mode, Position, Uuid,
 };
 use metadata_raft::{OpenError, QuorumError, RaftConfig, RaftStore, Voter};
+use startup::Security;
 
 use crate::{Failure, positive};
 
@@ -35,7 +35,7 @@ pub fn configuration(
     settings: &Settings,
     directory: &FormattedDirectory,
     me: &Controller,
-    secret: &Option<Secret>,
+    security: &Security,
     addresses: &BTreeMap<ControllerId, String>,
 ) -> Result<RaftConfig, Failure> {
     let election_timeout_ms = positive(settings, "controller.quorum.election.timeout.ms");
@@ -53,7 +53,8 @@ pub fn configuration(
         snapshot_after_entries: (snapshot_bytes / 2048).max(100),
         generation: FIRST_GENERATION,
         peer_address_map: addresses.clone(),
-        secret: secret.clone(),
+        secret: security.secret.clone(),
+        tls: security.controllers.connector.clone(),
         fast_failover: settings.bool("janus.fence.on.process.death"),
     })
 }

@@ -21,11 +21,11 @@ use config::directory::FormattedDirectory;
 use controller_core::quorum::{Quorum, StoreError};
 use controller_core::switch::Stores;
 use grpc::ZnodeLease;
-use grpc::auth::Secret;
 use metadata::switch::{FIRST_GENERATION, Founder, Hint};
 use metadata::target::Contents;
 use metadata::{ClusterImage, Controller, ControllerId, Store, Uuid};
 use metadata_raft::{Groups, RaftConfig, Voter};
+use startup::Security;
 
 use crate::{Failure, raft, zookeeper};
 
@@ -47,7 +47,7 @@ pub struct ControllerStores {
     pub settings: Settings,
     pub directory: Arc<FormattedDirectory>,
     pub me: Controller,
-    pub secret: Option<Secret>,
+    pub security: Security,
     /// Where to reach controllers instead of where they say.
     pub addresses: BTreeMap<ControllerId, String>,
     pub groups: Groups,
@@ -143,8 +143,8 @@ impl ControllerStores {
         voters: &[Founder],
         generation: u32,
     ) -> Result<RaftConfig, Failure> {
-        let Self { settings, directory, me, secret, addresses, .. } = self;
-        let config = raft::configuration(settings, directory, me, secret, addresses)?;
+        let Self { settings, directory, me, security, addresses, .. } = self;
+        let config = raft::configuration(settings, directory, me, security, addresses)?;
         let voter =
             |it: &Founder| Voter { id: it.id, endpoint: it.endpoint.clone(), directory_id: None };
         Ok(RaftConfig {
@@ -162,7 +162,14 @@ impl ControllerStores {
         generation: u32,
     ) -> metadata_zookeeper::ZooKeeperConfig {
         let Self { settings, directory, me, addresses, .. } = self;
-        let config = zookeeper::configuration(settings, connect, directory, me, addresses);
+        let config = zookeeper::configuration(
+            settings,
+            connect,
+            directory,
+            me,
+            addresses,
+            &self.security.zookeeper,
+        );
         metadata_zookeeper::ZooKeeperConfig { generation, ..config }
     }
 
@@ -294,7 +301,7 @@ impl Stores for ControllerStores {
 
     fn routes(&self) -> Routes {
         let cluster_id = self.directory.cluster_id.to_string();
-        Routes::new(self.groups.service(self.secret.clone(), &cluster_id))
+        Routes::new(self.groups.service(self.security.secret.clone(), &cluster_id))
     }
 
     fn controllers(&self) -> Vec<String> {
@@ -337,7 +344,7 @@ mod tests {
                 directory_id: directory.directory_id,
             },
             directory,
-            secret: None,
+            security: Security::default(),
             addresses: BTreeMap::new(),
             groups: Groups::default(),
         }

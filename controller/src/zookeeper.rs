@@ -51,6 +51,7 @@ pub fn configuration(
     directory: &FormattedDirectory,
     me: &Controller,
     addresses: &BTreeMap<ControllerId, String>,
+    security: &metadata_zookeeper::Security,
 ) -> ZooKeeperConfig {
     ZooKeeperConfig {
         connect: connect.to_owned(),
@@ -68,6 +69,7 @@ pub fn configuration(
         fast_failover: settings.bool("janus.fence.on.process.death"),
         address_map: addresses.clone(),
         server_address_map: settings.zookeeper_addresses(),
+        security: security.clone(),
     }
 }
 

@@ -81,6 +81,7 @@ impl Place {
             generation,
             peer_address_map: BTreeMap::new(),
             secret: None,
+            tls: None,
             fast_failover: true,
         };
         let disk = MemoryDisk::new(|| Duration::ZERO);
@@ -103,6 +104,7 @@ impl Place {
             directory_id: Uuid::nil(),
             ignored_metadata: Vec::new(),
             server_address_map: BTreeMap::new(),
+            security: Default::default(),
         };
         let store = Arc::new(ZooKeeperStore::open(config).await.unwrap());
         let name = Store::ZooKeeper { connect: connect.into() };

@@ -39,10 +39,21 @@ pub trait Observed: Send + Sync + 'static {
     fn measure(&self, page: &mut Page);
 }
 
+type Measure = Arc<dyn Fn(&mut Page) + Send + Sync>;
+
+/// A bound metrics listener.
+pub struct Endpoint {
+    pub listener: TcpListener,
+    pub tls: Option<tls::Acceptor>,
+    /// Writes the metrics that do not depend on the server's role.
+    pub extra_metrics: Measure,
+}
+
 /// Serves until the task is dropped.
-pub async fn serve(listener: TcpListener, observed: Arc<dyn Observed>) {
+pub async fn serve(endpoint: Endpoint, observed: Arc<dyn Observed>) {
+    let Endpoint { listener, tls, extra_metrics } = endpoint;
     let connections = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    let router = router(observed);
+    let router = router(observed, extra_metrics);
     loop {
         let permit = connections.clone().acquire_owned().await.expect("never closed");
         let stream = match listener.accept().await {
@@ -54,13 +65,22 @@ pub async fn serve(listener: TcpListener, observed: Arc<dyn Observed>) {
             }
         };
         let service = TowerToHyperService::new(router.clone());
+        let tls = tls.clone();
         tokio::spawn(async move {
-            let exchange = http1::Builder::new()
-                .keep_alive(false)
-                .half_close(true)
-                .title_case_headers(true)
-                .max_buf_size(REQUEST_BYTES_MAX)
-                .serve_connection(TokioIo::new(stream), service);
+            let exchange = async {
+                let stream = match tls {
+                    Some(tls) => tls.accept(stream).await?,
+                    None => stream.into(),
+                };
+                http1::Builder::new()
+                    .keep_alive(false)
+                    .half_close(true)
+                    .title_case_headers(true)
+                    .max_buf_size(REQUEST_BYTES_MAX)
+                    .serve_connection(TokioIo::new(stream), service)
+                    .await
+                    .map_err(std::io::Error::other)
+            };
             match timeout(EXCHANGE_DEADLINE, exchange).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => tracing::debug!("Metrics request failed: {error}"),
@@ -74,11 +94,12 @@ pub async fn serve(listener: TcpListener, observed: Arc<dyn Observed>) {
 #[derive(Clone)]
 struct Site {
     observed: Arc<dyn Observed>,
+    extra_metrics: Measure,
     /// Held during a scrape, also when its client has disconnected.
     scraping: Arc<Mutex<()>>,
 }
 
-fn router(observed: Arc<dyn Observed>) -> Router {
+fn router(observed: Arc<dyn Observed>, extra_metrics: Measure) -> Router {
     let not_found = "not found; available paths: /metrics, /events, /healthz, /readyz\n";
     Router::new()
         .route("/metrics", get(metrics))
@@ -89,15 +110,16 @@ fn router(observed: Arc<dyn Observed>) -> Router {
         .route("/healthz", get("ok\n"))
         .route("/readyz", get(readiness))
         .fallback((StatusCode::NOT_FOUND, not_found))
-        .with_state(Site { observed, scraping: Arc::default() })
+        .with_state(Site { observed, extra_metrics, scraping: Arc::default() })
 }
 
-async fn metrics(State(Site { observed, scraping }): State<Site>) -> Response {
+async fn metrics(State(Site { observed, extra_metrics, scraping }): State<Site>) -> Response {
     let guard = scraping.lock_owned().await;
     let page = tokio::task::spawn_blocking(move || {
         let _guard = guard;
         let mut page = Page::default();
         observed.measure(&mut page);
+        extra_metrics(&mut page);
         page.finish()
     });
     match page.await {
@@ -146,7 +168,8 @@ mod tests {
     async fn four_pages_and_nothing_else() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let serving = tokio::spawn(serve(listener, Arc::new(Sick)));
+        let endpoint = Endpoint { listener, tls: None, extra_metrics: Arc::new(|_| {}) };
+        let serving = tokio::spawn(serve(endpoint, Arc::new(Sick)));
         let get = async |path: &str| ask(address, &format!("GET {path} HTTP/1.1\r\n\r\n")).await;
         assert!(get("/metrics").await.ends_with(
             "\r\n\r\n# HELP temperature In degrees\n# TYPE temperature gauge\ntemperature 39.5\n"

@@ -15,6 +15,7 @@ mod build;
 pub mod events;
 mod histogram;
 mod http;
+mod log_limit;
 mod logging;
 mod page;
 mod process;
@@ -23,7 +24,8 @@ mod rotation;
 
 pub use build::write_build;
 pub use histogram::{Counter, Durations, Histogram};
-pub use http::{Observed, serve};
+pub use http::{Endpoint, Observed, serve};
+pub use log_limit::LogLimit;
 pub use logging::{LogFormat, Logging, init_logging};
 pub use page::{Family, Kind, Page};
 pub use process::Process;

@@ -9,7 +9,8 @@ use std::process::Command;
 const MAY_USE_ALL: [&str; 3] = ["tests", "simulation", "mutant-servers"];
 
 /// Leaf crates that any other may use.
-const USABLE_BY_ALL: [&str; 4] = ["mutants", "procinfo", "resolver", "security"];
+const USABLE_BY_ALL: [&str; 6] =
+    ["authentication", "mutants", "procinfo", "resolver", "security", "tls"];
 
 /// What each other crate may use of the others.
 ///
@@ -28,10 +29,12 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("config", &[]),
     ("mutants", &[]),
     ("security", &[]),
+    ("authentication", &[]),
+    ("tls", &[]),
     ("disk-faults", &[]),
     ("procinfo", &[]),
     ("telemetry", &[]),
-    ("startup", &["config", "telemetry"]),
+    ("startup", &["config", "grpc", "metadata-zookeeper", "telemetry"]),
     ("metadata", &["config"]),
     ("switch-model", &["metadata"]),
     ("probe", &[]),

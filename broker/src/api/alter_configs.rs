@@ -103,13 +103,20 @@ async fn alter(
         .filter(|it| !once.insert(it.clone()))
         .collect();
     let me = context.broker.options.id;
-    let commands: Vec<Result<AlterConfigs, Refusal>> = changes
+    let mut commands: Vec<Result<AlterConfigs, Refusal>> = changes
         .iter()
         .map(|change| match twice.contains(&(change.kind, change.name.clone())) {
             true => Err(Refusal::invalid_request("Each resource must appear at most once.")),
             false => command(change, how, me).and_then(|it| check_group(context, it)),
         })
         .collect();
+    for command in &mut commands {
+        if let Ok(change) = command
+            && let Err(rejection) = check_network(context, change).await
+        {
+            *command = Err(rejection);
+        }
+    }
     let asked: Vec<Command> =
         commands.iter().flatten().map(|it| Command::AlterConfigs(it.clone())).collect();
     let mut outcomes = forward(context, &asked, TIMEOUT).await.into_iter();
@@ -137,6 +144,16 @@ fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs,
         checked.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
     }
     Ok(command)
+}
+
+/// Only this broker can tell whether it has the ports and files that a change needs.
+async fn check_network(context: &Context, change: &AlterConfigs) -> Result<(), Refusal> {
+    let broker = context.broker.clone();
+    let Some(dynamic) = broker.network.preview(&broker.image(), change) else { return Ok(()) };
+    match crate::blocking::run(move || broker.network.validate(&dynamic)).await {
+        Ok(checked) => checked.map_err(|error| Refusal::invalid_request(error.to_string())),
+        Err(_) => Err(ErrorCode::UnknownServerError.into()),
+    }
 }
 
 /// Only for topics and groups Kafka calls a value that cannot be used an invalid configuration

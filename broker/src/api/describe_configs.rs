@@ -97,7 +97,13 @@ fn describe(
         }
         ConfigResource::Broker(_) => {
             let known = settings.describe_broker().into_iter().map(Entry::from);
-            known.chain(unknown(image, own)).collect()
+            let prefixed = settings.listener_overrides();
+            let unknown =
+                unknown(image, own).into_iter().filter(|it| !prefixed.contains_key(&*it.name));
+            let prefixed = prefixed
+                .iter()
+                .map(|(name, (key, value, source))| explicit(name, key, *value, source.wire_id()));
+            known.chain(prefixed).chain(unknown).collect()
         }
         ConfigResource::BrokerDefault => defaults(own),
         ConfigResource::ClientMetrics(_) => {
@@ -115,18 +121,26 @@ fn describe(
 fn defaults(own: &BTreeMap<String, String>) -> Vec<Entry> {
     let source = Source::DynamicDefault.wire_id();
     let entries = own.iter().map(|(name, value)| {
-        let Some(key) = config::server_key(name) else { return secret(name, source) };
-        let value = Some(value.clone()).filter(|_| !key.is_sensitive());
-        Entry {
-            name: Str::from_static(key.name),
-            key: Some(key),
-            synonyms: vec![(Str::from_static(key.name), value.clone(), source)],
-            value,
-            source,
-            read_only: key.update == Update::ReadOnly,
+        match config::server_key(name).or_else(|| Some(config::listener_key(name)?.1)) {
+            Some(key) => explicit(name, key, Some(value), source),
+            None => secret(name, source),
         }
     });
     entries.collect()
+}
+
+/// A key that is shown only because it is set.
+fn explicit(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> Entry {
+    let (name, value) = (Str::from(name), value.filter(|_| !key.is_sensitive()).map(String::from));
+    let synonyms = vec![(name.clone(), value.clone(), source)];
+    Entry {
+        name,
+        key: Some(key),
+        value,
+        source,
+        read_only: key.update == Update::ReadOnly,
+        synonyms,
+    }
 }
 
 /// Keys of a broker that nobody knows: its own, then those of all brokers.

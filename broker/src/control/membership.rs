@@ -42,11 +42,12 @@ impl Membership {
         options: SessionOptions,
         controllers: Controllers,
         lease_addresses: BTreeMap<String, String>,
+        lease_security: metadata_zookeeper::Security,
         received: Received,
     ) -> (Self, Session, mpsc::Receiver<Update>) {
         let images = Images::default();
         let lease = Arc::new(Lease::default());
-        let znodes = Arc::new(Znodes::new(lease_addresses));
+        let znodes = Arc::new(Znodes::new(lease_addresses, lease_security));
         let (active, active_controller) = watch::channel(None);
         let (broker_epoch, known_epoch) = watch::channel(-1);
         let (intent, wanted_intent) = watch::channel(Intent::StayFenced);

@@ -45,8 +45,13 @@ fn join(named: &TestController) -> Joined {
         },
     };
     let controllers = Controllers::new(vec![named.endpoint.clone()], BTreeMap::new());
-    let (membership, session, updates) =
-        Membership::new(options, controllers, BTreeMap::new(), Received::default());
+    let (membership, session, updates) = Membership::new(
+        options,
+        controllers,
+        BTreeMap::new(),
+        Default::default(),
+        Received::default(),
+    );
     tokio::spawn(session.run());
     Joined { membership, updates: Some(updates) }
 }

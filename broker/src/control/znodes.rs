@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use metadata_zookeeper::{BrokerLease, BrokerLeaseConfig, OpenError as LeaseError};
+use metadata_zookeeper::{BrokerLease, BrokerLeaseConfig, OpenError as LeaseError, Security};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -21,6 +21,7 @@ const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(10);
 pub struct Znodes {
     /// Where to reach servers of an ensemble instead of where its connect string says.
     addresses: BTreeMap<String, String>,
+    security: Security,
     held: Mutex<BTreeMap<String, Held>>,
 }
 
@@ -33,8 +34,8 @@ struct Held {
 
 impl Znodes {
     /// Holds nothing yet.
-    pub fn new(addresses: BTreeMap<String, String>) -> Self {
-        Self { addresses, held: Mutex::default() }
+    pub fn new(addresses: BTreeMap<String, String>, security: Security) -> Self {
+        Self { addresses, security, held: Mutex::default() }
     }
 
     /// Holds what is wanted and lets go of everything else. The controller must have accepted the
@@ -54,7 +55,7 @@ impl Znodes {
             if held.contains_key(&wanted.connect) {
                 continue;
             }
-            match begin(wanted, &self.addresses, registration, lease) {
+            match begin(wanted, self, registration, lease) {
                 Ok(new) => {
                     begun.push(new.lease.renewals());
                     held.insert(wanted.connect.clone(), new);
@@ -89,13 +90,14 @@ impl Znodes {
 
 fn begin(
     wanted: &grpc::ZnodeLease,
-    addresses: &BTreeMap<String, String>,
+    znodes: &Znodes,
     registration: &Registration,
     lease: &Arc<Lease>,
 ) -> Result<Held, LeaseError> {
     let held = BrokerLease::hold(BrokerLeaseConfig {
         connect: wanted.connect.clone(),
-        server_address_map: addresses.clone(),
+        server_address_map: znodes.addresses.clone(),
+        security: znodes.security.clone(),
         session_timeout_ms: wanted.session_timeout_ms,
         broker_id: registration.id,
         listeners: registration.listeners.clone(),

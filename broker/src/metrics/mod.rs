@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use security::AuditLog;
-use telemetry::Counter;
+use telemetry::{Counter, LogLimit};
 
 pub use requests::{Arrival, Requests};
 pub use traffic::{Topics, Traffic};
@@ -31,6 +31,15 @@ pub struct Metrics {
 pub struct Connections {
     pub opened: Counter,
     pub closed: Counter,
+    /// Closed at once because of a limit of their IP address.
+    pub rejected: Counter,
+    pub authenticated: Counter,
+    pub reauthenticated: Counter,
+    pub failed_authentications: Counter,
+    pub failed_reauthentications: Counter,
+    /// Closed because their session had expired.
+    pub expired: Counter,
+    pub log: LogLimit,
 }
 
 impl Metrics {

@@ -1,6 +1,7 @@
 //! Answers scrapes and probes: reads what the broker is made of at this moment, and what `metrics` has
 //! counted.
 
+mod connections;
 mod disks;
 mod partitions;
 mod strays;
@@ -73,7 +74,7 @@ impl Observed for Observer {
         let metrics = &self.broker.metrics;
         metrics.topics.write(page);
         metrics.requests.write(page);
-        self.write_connections(page);
+        connections::write(metrics, page);
         let build = &self.broker.build;
         let supported = metadata::features::TABLE.supported(build.max_level);
         let image = self.broker.image();
@@ -137,25 +138,6 @@ impl Observer {
             Intent::Serve if self.is_active() => BrokerState::Running,
             Intent::Serve => BrokerState::Starting,
         }
-    }
-
-    fn write_connections(&self, page: &mut Page) {
-        let listeners = self.broker.metrics.listeners();
-        let mut family = |name: &str, kind, help, value: fn(u64, u64) -> u64| {
-            let name = format!("kafka_server_socket_server_metrics_{name}");
-            let mut family = page.family(&name, kind, help);
-            for (listener, connections) in &listeners {
-                // In this order: what was closed was opened before.
-                let closed = connections.closed.get();
-                let opened = connections.opened.get();
-                family.sample(&[("listener", listener)], value(opened, closed));
-            }
-        };
-        family("connection_count", Kind::Gauge, "Open connections", |opened, closed| {
-            opened - closed
-        });
-        family("connection_creation_total", Kind::Counter, "Connections accepted", |it, _| it);
-        family("connection_close_total", Kind::Counter, "Connections closed", |_, it| it);
     }
 
     /// The groups that this broker coordinates, and how far they are.

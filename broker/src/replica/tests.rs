@@ -45,7 +45,7 @@ impl Broker {
             me: 1,
             cluster_id: "test".into(),
             inter_broker_listener: String::new(),
-            token: String::new(),
+            security: Arc::default(),
             addresses: Default::default(),
         };
         let fetchers = Fetchers::new(FetcherOptions {

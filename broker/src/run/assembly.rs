@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::{Listeners, Settings};
-use grpc::auth::{Credentials, Guard, Role, Secret};
+use grpc::auth::{Credentials, Guard, Role};
 use metadata::Uuid;
 use metadata::features::Build;
 use partition_log::Shared;
+use startup::Security;
 use tokio::sync::mpsc;
 
 use super::storage::{Storage, stored_metadata};
@@ -20,7 +21,8 @@ use crate::groups::Groups;
 use crate::limits::{Descriptors, ISR_QUEUE, TAIL_CACHE_BYTES};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
-use crate::peer::PeerOptions;
+use crate::network::Network;
+use crate::peer::{PeerOptions, PeerSecurity};
 use crate::producer_ids::ProducerIds;
 use crate::replica::{
     Cleaner, Contacts, Disks, FetchSessions, FetcherOptions, Fetchers, IsrChanges, IsrOptions,
@@ -46,16 +48,28 @@ pub(super) fn assemble(
     settings: Settings,
     build: Build,
     listeners: &Listeners,
+    security: &Security,
     advertised: Vec<metadata::Listener>,
     storage: &mut Storage,
 ) -> Result<Assembly, RunError> {
     let settings = Arc::new(settings);
     let me = settings.node_id();
     let cluster_id: Arc<str> = storage.cluster_id.to_string().into();
-    let secret = secret(&settings)?;
+    let network = Network::new(settings.clone(), listeners.clone(), security.clone())
+        .map_err(configuration)?;
+    let secret = &security.secret;
     let guard = Guard::new(secret.clone(), &cluster_id).only(Role::Broker);
-    let credentials = Credentials::new(secret.as_ref(), &cluster_id, Role::Broker, me);
-    let token = credentials.token_text(Role::Broker, me);
+    let credentials = Credentials::new(secret.as_ref(), &cluster_id, Role::Broker, me)
+        .with_tls(security.controllers.connector.clone());
+    let peer_security = Arc::new(PeerSecurity {
+        credentials: credentials.clone(),
+        tls: security.inter_broker_tls.clone(),
+        has_sasl: listeners
+            .named(&listeners.inter_broker)
+            .is_some_and(|it| it.security_protocol.has_sasl()),
+        login: security.inter_broker_login.clone(),
+        log: Default::default(),
+    });
     let directories = std::mem::take(&mut storage.directories);
     let (checkpoint, received) = stored_metadata(&directories);
     let registration = Registration {
@@ -77,6 +91,7 @@ pub(super) fn assemble(
         },
         Controllers::new(controllers(&settings), settings.peer_addresses()),
         lease_addresses,
+        security.zookeeper.clone(),
         received,
     );
     let metrics = Arc::new(Metrics::default());
@@ -86,7 +101,7 @@ pub(super) fn assemble(
         me,
         cluster_id: cluster_id.clone(),
         inter_broker_listener: listeners.inter_broker.clone(),
-        token,
+        security: peer_security,
         addresses: settings.peer_addresses(),
     };
     let replicas = Arc::new(Replicas::new(
@@ -111,7 +126,8 @@ pub(super) fn assemble(
     let fetch_sessions = settings.i32("max.incremental.fetch.session.cache.slots").max(1) as usize;
     let broker = Arc::new(Broker {
         build,
-        options: Options::new(&settings, cluster_id, listeners.inter_broker.clone(), guard),
+        options: Options::new(&settings, cluster_id, guard),
+        network,
         membership,
         replicas,
         sessions: FetchSessions::new(fetch_sessions, rand::random()),
@@ -218,11 +234,4 @@ fn controllers(settings: &Settings) -> Vec<String> {
     endpoints.sort();
     endpoints.dedup();
     endpoints
-}
-
-fn secret(settings: &Settings) -> Result<Option<Secret>, RunError> {
-    let key = "janus.cluster.secret.file";
-    let path = settings.string(key).filter(|it| !it.is_empty());
-    let wrong = |error| configuration(format!("{}: {key}: {error}", settings.place(key)));
-    path.map(|path| Secret::read(path.as_ref())).transpose().map_err(wrong)
 }

@@ -11,8 +11,9 @@ mod storage;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::Server;
+use config::{Role, Server};
 use metadata::features::Build;
+use startup::Security;
 use tokio::signal::unix::{SignalKind, signal};
 
 use self::applier::Applier;
@@ -23,7 +24,7 @@ use crate::blocking::{self, Unhindered};
 use crate::broker::Broker;
 use crate::control::Intent;
 use crate::observer::Observer;
-use crate::server::{self, Bound, ConnectionQuota};
+use crate::server;
 
 /// How long a stopping broker waits for its leaderships to be moved away.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -48,15 +49,18 @@ fn failed(error: impl std::fmt::Display) -> RunError {
 
 /// Runs until `stop` resolves.
 pub async fn run(
-    Server { settings, listeners }: Server,
+    config: Server,
     build: Build,
     stop: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
-    tracing::info!("starting broker {}, version {build}", settings.node_id());
-    settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    tracing::info!("starting broker {}, version {build}", config.settings.node_id());
+    config.settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
+    let security = Security::load(Role::Broker, &config).map_err(configuration)?;
+    let Server { settings, listeners } = config;
     let mut storage = Storage::open(&settings)?;
     let ports = Ports::bind(&settings, &listeners).await?;
-    let assembly = assemble(settings, build, &listeners, ports.advertised, &mut storage)?;
+    let assembly =
+        assemble(settings, build, &listeners, &security, ports.advertised, &mut storage)?;
     let Assembly { broker, session, updates, leaderships, .. } = assembly;
 
     tokio::spawn(reporter::offer_metadata(
@@ -81,9 +85,9 @@ pub async fn run(
     tokio::spawn(assembly.checkpoint.clone().run(broker.membership.images.clone()));
     let observer = Arc::new(Observer::new(broker.clone()));
     for listener in ports.metrics {
-        tokio::spawn(telemetry::serve(listener, observer.clone()));
+        tokio::spawn(telemetry::serve(security.metrics_endpoint(listener), observer.clone()));
     }
-    serve(ports.listeners, &broker);
+    tokio::spawn(server::serve(ports.listeners, broker.clone()));
 
     tokio::select! {
         () = stop => {}
@@ -106,31 +110,6 @@ pub async fn run(
     drop((membership, storage));
     tracing::info!("stopped");
     Ok(())
-}
-
-/// Serves every listener once the first metadata is there.
-///
-/// Until then clients wait in the kernel's queue, as at Kafka's brokers. An answer without brokers and
-/// topics would be believed: librdkafka forgets all, for good. If the metadata store is rejected, listeners open
-/// without metadata so that `janus status` can report it.
-fn serve(listeners: Vec<Bound>, broker: &Arc<Broker>) {
-    let connections_max = broker.settings.i32("max.connections").max(1) as usize;
-    let (of_clients, of_brokers) = ConnectionQuota::for_clients_and_brokers(connections_max);
-    for listener in listeners {
-        tracing::info!("listening on {} ({})", listener.address, listener.name);
-        let for_brokers = *listener.name == *broker.options.inter_broker_listener;
-        let connections = if for_brokers { &of_brokers } else { &of_clients };
-        let serving = server::serve(listener, broker.clone(), connections.clone());
-        let membership = broker.membership.clone();
-        tokio::spawn(async move {
-            tokio::select! {
-                biased;
-                () = membership.images.first() => {}
-                () = membership.rejection.halted() => {}
-            }
-            serving.await;
-        });
-    }
 }
 
 /// Controlled shutdown: the controller moves leaderships away first, within a bound.

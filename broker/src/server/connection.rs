@@ -4,23 +4,26 @@
 //! replication or for data. All answers that are ready go to the kernel in one vectored write.
 
 use std::collections::VecDeque;
+use std::fmt::Display;
 use std::future::{Future, poll_fn};
-use std::io;
+use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes};
+use tls::{Handshake, Stream};
+use tokio::io::AsyncWrite;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, Sleep};
 
 use super::frames::Frames;
-use super::transport::Transport;
+use super::session::{Action, Session};
 use crate::api::{self, Caller, Reply};
 use crate::broker::Broker;
 use crate::limits::{
-    REQUESTS_PER_CONNECTION, ROUNDS_PER_TURN, SLOW_REQUEST_BYTES, SLOW_REQUEST_TIME,
+    REQUESTS_PER_CONNECTION, ROUNDS_PER_TURN, SLOW_REQUEST_BYTES, SLOW_REQUEST_TIME, WRITE_SLICES,
 };
 use crate::memory::Claim;
 use crate::metrics::Arrival;
@@ -34,7 +37,14 @@ struct Asked {
 }
 
 pub(super) struct Connection {
-    transport: Transport,
+    stream: Stream,
+    session: Session,
+    /// Bounds the connection until its first login has succeeded.
+    handshake: Option<Handshake>,
+    /// The end of a quota's throttle time, as last seen.
+    muted_until: Option<Instant>,
+    /// What TLS has taken from `unsent` and may not have written yet. It still counts as unsent.
+    unflushed_bytes: usize,
     broker: Arc<Broker>,
     caller: Arc<Caller>,
     frames: Frames,
@@ -55,13 +65,23 @@ pub(super) struct Connection {
 }
 
 impl Connection {
-    pub(super) fn new(transport: Transport, broker: Arc<Broker>, caller: Caller) -> Self {
+    pub(super) fn new(
+        stream: Stream,
+        broker: Arc<Broker>,
+        caller: Arc<Caller>,
+        session: Session,
+        handshake: Option<Handshake>,
+    ) -> Self {
         let max_idle = broker.options.connections_max_idle;
         let frame_bytes_max = broker.options.request_bytes_max;
         Self {
-            transport,
+            stream,
+            handshake: handshake.filter(|_| !session.is_open()),
+            session,
+            muted_until: None,
+            unflushed_bytes: 0,
             broker,
-            caller: Arc::new(caller),
+            caller,
             frames: Frames::new(frame_bytes_max),
             claim: Claim::default(),
             watched: None,
@@ -78,24 +98,36 @@ impl Connection {
 
     pub(super) async fn run(mut self) {
         let ended = poll_fn(|context| self.poll(context)).await;
+        self.stream.notify_close();
         if let Some(id) = self.caller.broker() {
             self.broker.membership.images.suspect(id);
         }
         if let Err(error) = ended {
             let kind = error.kind();
             if kind == io::ErrorKind::InvalidData {
-                tracing::warn!("closing connection from {}: {error}", self.caller.address);
+                self.warn(error);
             } else if kind != io::ErrorKind::UnexpectedEof {
                 tracing::debug!("connection from {}: {error}", self.caller.address);
             }
         }
     }
 
+    fn warn(&self, reason: impl Display) {
+        let metrics = self.broker.metrics.listener(&self.caller.listener);
+        metrics.log.warn(format_args!("closing connection from {}: {reason}", self.caller.address));
+    }
+
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if let Some(Poll::Ready(error)) =
+            self.handshake.as_mut().map(|it| Pin::new(it).poll(context))
+        {
+            self.session.report(error);
+            return Poll::Ready(Ok(()));
+        }
         for _ in 0..ROUNDS_PER_TURN {
             let answered = self.poll_deferred(context) | self.poll_answers(context);
             let written = self.poll_write(context)?;
-            if self.closing && self.answering.is_empty() && self.unsent.is_empty() {
+            if self.closing && self.answering.is_empty() && self.unsent_bytes == 0 {
                 return Poll::Ready(Ok(()));
             }
             let dispatched = self.dispatch(context)?;
@@ -125,7 +157,7 @@ impl Connection {
     fn enqueue(&mut self, request: Asked) {
         match &request.reply {
             Reply::Close(reason) => {
-                tracing::warn!("closing connection from {}: {reason}", self.caller.address);
+                self.warn(reason);
                 self.closing = true;
             }
             Reply::Nothing => self.broker.metrics.requests.answered(request.arrival),
@@ -166,21 +198,31 @@ impl Connection {
     fn poll_write(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let mut wrote = false;
         while !self.unsent.is_empty() {
-            match self.transport.poll_write(context, &self.unsent)? {
+            let slices: Vec<_> =
+                self.unsent.iter().take(WRITE_SLICES).map(|it| IoSlice::new(it)).collect();
+            match Pin::new(&mut self.stream).poll_write_vectored(context, &slices)? {
                 Poll::Pending => break,
                 Poll::Ready(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Poll::Ready(bytes) => {
                     wrote = true;
-                    self.sent(bytes);
+                    self.advance(bytes);
                 }
             }
+        }
+        if self.unflushed_bytes > 0 {
+            let is_flushed = Pin::new(&mut self.stream).poll_flush(context)?.is_ready();
+            let buffered =
+                if is_flushed { 0 } else { self.unflushed_bytes.min(Stream::BUFFERED_BYTES_MAX) };
+            let sent = std::mem::replace(&mut self.unflushed_bytes, buffered) - buffered;
+            self.unsent_bytes -= sent;
+            self.broker.memory.sent(sent);
+            wrote |= sent > 0;
         }
         Ok(wrote)
     }
 
-    fn sent(&mut self, mut bytes: usize) {
-        self.unsent_bytes -= bytes;
-        self.broker.memory.sent(bytes);
+    fn advance(&mut self, mut bytes: usize) {
+        self.unflushed_bytes += bytes;
         while bytes > 0 {
             let front = self.unsent.front_mut().expect("no more is sent than was there");
             if front.len() > bytes {
@@ -196,22 +238,35 @@ impl Connection {
         self.unsent_bytes < self.broker.memory.unsent_bytes_max()
     }
 
+    /// A paused connection is not read, and is neither idle nor slow.
+    fn is_paused(&self) -> bool {
+        self.deferred.is_some() || self.muted_until.is_some()
+    }
+
     fn accepts_requests(&self) -> bool {
         !self.closing
-            && self.deferred.is_none()
+            && !self.is_paused()
             && self.answering.len() < REQUESTS_PER_CONNECTION
             && self.may_leave_unread()
     }
 
     fn dispatch(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
-        let mut dispatched = false;
+        let was_muted = self.muted_until.is_some();
+        self.muted_until = self.caller.muted_until();
+        // The end of a throttle time counts as activity.
+        let mut dispatched = was_muted && self.muted_until.is_none();
         // A request that waits for memory is looked at even while none can be accepted: it may have got
         // the memory, and nobody else could have it then.
         while self.accepts_requests() || self.claim.is_waiting() {
             let Some(length) = self.frames.announced().map_err(invalid)? else { break };
-            // Requests of other brokers are free: what clients wait for depends on them.
+            if !self.session.permits_frame(length) {
+                self.session
+                    .report(format_args!("it announced {length} bytes before it had logged in"));
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+            // Clients wait for the requests of other brokers, and logins are bounded separately.
             let memory = &self.broker.memory;
-            let free = self.caller.broker().is_some();
+            let free = self.caller.broker().is_some() || !self.session.is_open();
             if !free && self.claim.poll(memory, length, context).is_pending() {
                 break;
             }
@@ -227,20 +282,43 @@ impl Connection {
             }
             let requests = &self.broker.metrics.requests;
             let arrival = requests.arrived(&frame, self.caller.broker().is_some());
-            let reply = api::dispatch(&self.broker, &self.caller, frame);
+            let reply = match self.session.intercept(&frame) {
+                None => api::dispatch(&self.broker, &self.caller, frame),
+                Some(action) => self.perform(action),
+            };
+            self.muted_until = self.caller.muted_until();
             self.enqueue(Asked { arrival, reply, _memory: memory });
         }
-        if self.watched.is_none() && self.claim.holds() {
+        if self.is_paused() {
+            self.watched = None;
+        } else if self.watched.is_none() && self.claim.holds() {
             self.watched = Some((Instant::now() + SLOW_REQUEST_TIME, self.frames.arrived()));
         }
         Ok(dispatched)
+    }
+
+    fn perform(&mut self, action: Action) -> Reply {
+        self.closing |= !matches!(action, Action::Respond(_));
+        self.handshake.take_if(|_| self.session.is_open());
+        match action {
+            Action::Respond(response) => Reply::Now(response),
+            Action::Close => Reply::Nothing,
+            Action::Reject(response) => {
+                let delay_ms =
+                    self.broker.settings.i64("connection.failed.authentication.delay.ms");
+                Reply::Later(Box::pin(async move {
+                    tokio::time::sleep(Duration::from_millis(delay_ms.unsigned_abs())).await;
+                    response
+                }))
+            }
+        }
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         if !self.accepts_requests() || self.claim.is_waiting() {
             return Ok(false);
         }
-        match self.transport.poll_read(context, || self.frames.space())? {
+        match self.stream.poll_read_into(context, || self.frames.space())? {
             Poll::Pending => Ok(false),
             Poll::Ready(0) => Err(io::ErrorKind::UnexpectedEof.into()),
             Poll::Ready(bytes) => {
@@ -255,18 +333,23 @@ impl Connection {
     /// for the memory that it has.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            if let Some((due, _)) = self.watched.filter(|(due, _)| *due < self.idle.deadline()) {
+            let due = self.muted_until.or(self.watched.map(|(due, _)| due));
+            if let Some(due) = due.filter(|due| *due < self.idle.deadline()) {
                 self.idle.as_mut().reset(due);
             }
             ready!(self.idle.as_mut().poll(context));
             let now = Instant::now();
+            if self.muted_until.is_some_and(|until| until <= now) {
+                context.waker().wake_by_ref();
+                return Poll::Pending;
+            }
             if let Some((_, before)) = self.watched.filter(|(due, _)| *due <= now) {
                 self.check_pace(before)?;
                 self.watched = Some((now + SLOW_REQUEST_TIME, self.frames.arrived()));
             }
             let due = self.last_active + self.max_idle;
-            let is_waiting = !self.answering.is_empty() || self.deferred.is_some();
-            if due <= now && (!is_waiting || !self.unsent.is_empty()) {
+            let is_waiting = !self.answering.is_empty() || self.is_paused();
+            if due <= now && (!is_waiting || self.unsent_bytes > 0) {
                 return Poll::Ready(Ok(()));
             }
             self.idle.as_mut().reset(due.max(now + Duration::from_millis(100)));

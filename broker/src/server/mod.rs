@@ -1,10 +1,15 @@
-//! The Kafka port: accepts connections, cuts frames, keeps answers in the order of their requests.
+//! The Kafka ports: accepts and authenticates connections, cuts frames, and keeps responses in request order.
+//!
+//! ```text
+//!  supervisor --> listener --> quota, TLS handshake --> connection --> session (SASL) --> api
+//! ```
 
 mod connection;
 mod frames;
 mod listener;
 mod quota;
-mod transport;
+mod session;
+mod supervisor;
 
-pub use listener::{Bound, bind, serve};
-pub use quota::ConnectionQuota;
+pub use listener::{Bound, bind};
+pub use supervisor::serve;

@@ -1,54 +1,217 @@
-//! How many connections the listeners accept: `max.connections`, within the open file limit.
+//! Limits on the number and the creation rate of connections.
+//!
+//! As in Kafka, a limit of the broker or a listener delays new connections, and a limit of an IP address
+//! closes them. The inter-broker listener is counted apart, so that clients cannot stop replication.
 
-use std::sync::{Arc, Once};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError};
+use std::time::Duration;
 
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep};
 
-use crate::limits::Descriptors;
+use crate::network::NetworkConfig;
 
-/// The quota of the inter-broker listener, or of all other listeners together.
-#[derive(Clone)]
-pub struct ConnectionQuota {
-    /// `max.connections`.
-    configured: Arc<Semaphore>,
-    /// The descriptors that these listeners may use.
-    share: Arc<Semaphore>,
-    /// The descriptors of all listeners.
-    descriptors: Arc<Semaphore>,
-    warning: Arc<Once>,
+/// A rate permits a burst of this many seconds' worth. It is also the longest delay for an IP address.
+const WINDOW: Duration = Duration::from_secs(1);
+/// Keeps the arithmetic finite for a rate near zero.
+const INTERVAL_SECONDS_MAX: f64 = 3600.0;
+
+/// What connections are counted for.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Subject {
+    Broker,
+    Side { is_inter_broker: bool },
+    Listener(Arc<str>),
+    Ip(IpAddr),
+}
+
+pub(super) struct ConnectionQuota {
+    config: watch::Receiver<Arc<NetworkConfig>>,
+    /// The file descriptors for all listeners.
+    descriptors: usize,
+    state: Mutex<State>,
+    released: Notify,
+    warning: Once,
+}
+
+#[derive(Default)]
+struct State {
+    counts: BTreeMap<Subject, usize>,
+    /// The time at which a subject's connections so far would have been within its rate.
+    schedules: BTreeMap<Subject, Instant>,
+    prune_above: usize,
+}
+
+/// Counts a connection until it is dropped.
+pub(super) struct Permit {
+    quota: Arc<ConnectionQuota>,
+    subjects: [Subject; 4],
+    /// How long the connection must wait because of the rate of its IP address.
+    pub(super) delay: Duration,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Rejection {
+    #[error("its address has reached max.connections.per.ip")]
+    IpCount,
+    #[error("its address exceeds its connection_creation_rate quota")]
+    IpRate,
+    #[error("the listener was removed")]
+    Removed,
 }
 
 impl ConnectionQuota {
-    /// Each quota leaves an eighth of the descriptors to the other, so clients cannot stop replication.
-    pub fn for_clients_and_brokers(max_connections: usize) -> (Self, Self) {
-        let semaphore =
-            |permits: usize| Arc::new(Semaphore::new(permits.min(Semaphore::MAX_PERMITS)));
-        let total = Descriptors::of_process().connections;
-        let descriptors = semaphore(total);
-        let quota = || Self {
-            configured: semaphore(max_connections),
-            share: semaphore(total - total / 8),
-            descriptors: descriptors.clone(),
-            warning: Arc::new(Once::new()),
-        };
-        (quota(), quota())
+    pub(super) fn new(config: watch::Receiver<Arc<NetworkConfig>>, descriptors: usize) -> Self {
+        Self {
+            config,
+            descriptors,
+            state: Mutex::default(),
+            released: Notify::new(),
+            warning: Once::new(),
+        }
     }
 
-    /// Waits until another connection may be accepted. The connection holds the permits.
-    pub(super) async fn acquire(&self) -> [OwnedSemaphorePermit; 3] {
-        let configured = permit(&self.configured).await;
-        if self.share.available_permits().min(self.descriptors.available_permits()) == 0 {
+    /// Waits until the listener may serve another connection.
+    pub(super) async fn acquire(
+        self: &Arc<Self>,
+        listener: &Arc<str>,
+        ip: IpAddr,
+        ip_rate: Option<f64>,
+    ) -> Result<Permit, Rejection> {
+        let mut changes = self.config.clone();
+        loop {
+            let released = self.released.notified();
+            let config = changes.borrow_and_update().clone();
+            if let Some((permit, delay)) = self.try_acquire(&config, listener, ip, ip_rate)? {
+                if !delay.is_zero() {
+                    sleep(delay).await;
+                }
+                return Ok(permit);
+            }
+            tokio::select! {
+                () = released => {}
+                Ok(()) = changes.changed() => {}
+            }
+        }
+    }
+
+    /// Also returns how long the listener must pause.
+    fn try_acquire(
+        self: &Arc<Self>,
+        config: &NetworkConfig,
+        name: &Arc<str>,
+        ip: IpAddr,
+        ip_rate: Option<f64>,
+    ) -> Result<Option<(Permit, Duration)>, Rejection> {
+        let own = config.listeners.get(&**name).ok_or(Rejection::Removed)?;
+        let side = Subject::Side { is_inter_broker: own.is_inter_broker };
+        let subjects = [Subject::Broker, side, Subject::Listener(name.clone()), Subject::Ip(ip)];
+        let [broker, side, listener, address] = &subjects;
+        let (mut state, now) = (self.state(), Instant::now());
+        if state.is_full(address, Some(*config.per_ip_overrides.get(&ip).unwrap_or(&config.per_ip)))
+        {
+            return Err(Rejection::IpCount);
+        }
+        if state.is_full(side, config.limits.connections)
+            || state.is_full(listener, own.limits.connections)
+        {
+            return Ok(None);
+        }
+        // Each side leaves an eighth of the descriptors to the other.
+        if state.is_full(broker, Some(self.descriptors))
+            || state.is_full(side, Some(self.descriptors - self.descriptors / 8))
+        {
             self.warning.call_once(|| {
                 tracing::warn!(
                     "new connections must wait because the open file limit is too low; raise the \
                      hard limit (ulimit -Hn, LimitNOFILE)"
                 );
             });
+            return Ok(None);
         }
-        [configured, permit(&self.share).await, permit(&self.descriptors).await]
+        let is_exempt = own.is_inter_broker && config.listeners.len() > 1;
+        let delay = state
+            .schedule(address, ip_rate.filter(|_| !is_exempt), now, WINDOW)
+            .ok_or(Rejection::IpRate)?;
+        let rates =
+            [(broker, config.limits.rate.filter(|_| !is_exempt)), (listener, own.limits.rate)];
+        let pauses = rates.map(|(subject, rate)| {
+            state.schedule(subject, rate.map(|it| it as f64), now, Duration::MAX)
+        });
+        subjects.iter().for_each(|subject| *state.counts.entry(subject.clone()).or_default() += 1);
+        let pause = pauses.into_iter().flatten().max().unwrap_or_default();
+        Ok(Some((Permit { quota: self.clone(), subjects, delay }, pause)))
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn permit(semaphore: &Arc<Semaphore>) -> OwnedSemaphorePermit {
-    semaphore.clone().acquire_owned().await.expect("the semaphore is never closed")
+impl State {
+    fn is_full(&self, subject: &Subject, limit: Option<usize>) -> bool {
+        limit.is_some_and(|limit| self.counts.get(subject).copied().unwrap_or(0) >= limit)
+    }
+
+    /// Books a connection and returns its delay, unless that would exceed `delay_max`.
+    fn schedule(
+        &mut self,
+        subject: &Subject,
+        rate: Option<f64>,
+        now: Instant,
+        delay_max: Duration,
+    ) -> Option<Duration> {
+        let Some(rate) = rate else { return Some(Duration::ZERO) };
+        if self.schedules.len() > self.prune_above {
+            self.schedules.retain(|_, until| *until > now);
+            self.prune_above = 2 * self.schedules.len() + 64;
+        }
+        let interval = Duration::from_secs_f64(rate.recip().abs().min(INTERVAL_SECONDS_MAX));
+        let until = self.schedules.entry(subject.clone()).or_insert(now);
+        let next = now.max(*until) + interval;
+        let delay =
+            Some(next.saturating_duration_since(now + WINDOW)).filter(|it| *it <= delay_max)?;
+        *until = next;
+        Some(delay)
+    }
+}
+
+impl Drop for Permit {
+    fn drop(&mut self) {
+        let mut state = self.quota.state();
+        for subject in &self.subjects {
+            match state.counts.get_mut(subject) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => drop(state.counts.remove(subject)),
+            }
+        }
+        self.quota.released.notify_waiters();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rate_holds_over_thirty_seconds_and_rejected_attempts_do_not_count() {
+        let (mut state, start) = (State::default(), Instant::now());
+        let attempts = (0..30_000).map(|ms| start + Duration::from_millis(ms));
+        let served = attempts.filter_map(|now| {
+            Some(now + state.schedule(&Subject::Broker, Some(10.0), now, WINDOW)?)
+        });
+        assert_eq!(served.filter(|at| *at <= start + Duration::from_secs(30)).count(), 310);
+    }
+
+    #[test]
+    fn idle_addresses_are_forgotten() {
+        let (mut state, start) = (State::default(), Instant::now());
+        for index in 0..10_000_u32 {
+            let address = Subject::Ip(index.to_be_bytes().into());
+            state.schedule(&address, Some(1.0), start + WINDOW * index, WINDOW);
+        }
+        assert!(state.schedules.len() < 100);
+    }
 }

@@ -67,11 +67,11 @@ table! {
     /// Maximum number of outstanding requests to ZooKeeper.
     "zookeeper.max.in.flight.requests": int = "10", at_least(1), both, unused;
     /// Whether znodes are protected with ACLs.
-    "zookeeper.set.acl": boolean = "false", both, refused;
+    "zookeeper.set.acl": boolean = "false", both;
     /// Socket class that the ZooKeeper Java client uses for TLS.
     "zookeeper.clientCnxnSocket": string, both, unused;
     /// Enables TLS for ZooKeeper connections.
-    "zookeeper.ssl.client.enable": boolean = "false", both, refused;
+    "zookeeper.ssl.client.enable": boolean = "false", both;
     /// TLS cipher suites enabled for ZooKeeper connections.
     "zookeeper.ssl.cipher.suites": list, both, unused;
     /// Enables certificate revocation list checks for ZooKeeper connections.
@@ -81,19 +81,19 @@ table! {
     /// Hostname verification algorithm for ZooKeeper connections.
     "zookeeper.ssl.endpoint.identification.algorithm": string = "HTTPS", both, unused;
     /// Path to the keystore for ZooKeeper connections.
-    "zookeeper.ssl.keystore.location": string, both, unused;
+    "zookeeper.ssl.keystore.location": string, both;
     /// Keystore password for ZooKeeper connections.
-    "zookeeper.ssl.keystore.password": password, both, unused;
+    "zookeeper.ssl.keystore.password": password, both;
     /// Keystore format for ZooKeeper connections.
-    "zookeeper.ssl.keystore.type": string, both, unused;
+    "zookeeper.ssl.keystore.type": string, both;
     /// Enables OCSP certificate checks for ZooKeeper connections.
     "zookeeper.ssl.ocsp.enable": boolean = "false", both, unused;
     /// Preferred TLS version for ZooKeeper connections.
     "zookeeper.ssl.protocol": string = "TLSv1.2", both, unused;
     /// Path to the truststore for ZooKeeper connections.
-    "zookeeper.ssl.truststore.location": string, both, unused;
+    "zookeeper.ssl.truststore.location": string, both;
     /// Truststore password for ZooKeeper connections.
-    "zookeeper.ssl.truststore.password": password, both, unused;
+    "zookeeper.ssl.truststore.password": password, both;
     /// Truststore format for ZooKeeper connections.
-    "zookeeper.ssl.truststore.type": string, both, unused;
+    "zookeeper.ssl.truststore.type": string, both;
 }

@@ -38,18 +38,18 @@ table! {
     /// Time after which the broker closes an idle connection.
     "connections.max.idle.ms": long = "600000", broker;
     /// Maximum lifetime of an authenticated session before the client must reauthenticate.
-    "connections.max.reauth.ms": long = "0", broker, unused;
+    "connections.max.reauth.ms": long = "0", broker;
     /// Delay before closing a connection after authentication fails.
-    "connection.failed.authentication.delay.ms": int = "100", at_least(0), broker, unused;
+    "connection.failed.authentication.delay.ms": int = "100", at_least(0), broker;
     /// Maximum number of connections to the broker. The limit applies separately to the
     /// inter-broker listener and to all other listeners combined.
-    "max.connections": int = "2147483647", at_least(0), broker;
+    "max.connections": int = "2147483647", at_least(0), broker, cluster_wide;
     /// Maximum number of connections per IP address.
-    "max.connections.per.ip": int = "2147483647", at_least(0), broker, cluster_wide, unused;
+    "max.connections.per.ip": int = "2147483647", at_least(0), broker, cluster_wide;
     /// Per-host overrides of max.connections.per.ip, as comma-separated host:count entries.
-    "max.connections.per.ip.overrides": string = "", broker, cluster_wide, unused;
+    "max.connections.per.ip.overrides": string = "", broker, cluster_wide;
     /// Maximum number of new connections per second.
-    "max.connection.creation.rate": int = "2147483647", at_least(0), broker, cluster_wide, unused;
+    "max.connection.creation.rate": int = "2147483647", at_least(0), broker, cluster_wide;
     /// Maximum number of queued requests before the broker stops reading from sockets.
     "queued.max.requests": int = "500", at_least(1), broker, unused;
     /// Maximum total size of in-flight client requests before the broker stops reading from

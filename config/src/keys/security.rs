@@ -3,10 +3,32 @@
 use crate::key::table;
 
 table! {
-    /// Class that builds the principal for a connection.
+    /// Whether servers without the cluster secret are still admitted. Only for adding a secret to a
+    /// running cluster.
+    "janus.cluster.secret.optional": boolean = "false", both;
+    /// Whether the controller listener accepts both TLS and plaintext. Only for moving a running cluster
+    /// to TLS.
+    "janus.controller.ssl.optional": boolean = "false", controller;
+    /// Time within which a new connection must complete its TLS handshake and SASL login.
+    "janus.handshake.timeout.ms": int = "10000", at_least(1), broker;
+    /// Path to a JAAS file. Defaults to -Djava.security.auth.login.config in KAFKA_OPTS.
+    "janus.jaas.file": string, both;
+    /// Whether janus.metrics.listener uses HTTPS, with the ssl keys of a listener named METRICS.
+    "janus.metrics.ssl.enable": boolean = "false", both;
+    /// Whether OAUTHBEARER accepts unsigned tokens if no JWKS is configured. Only for tests: any client
+    /// can then choose its principal.
+    "janus.sasl.oauthbearer.allow.unsigned": boolean = "false", broker;
+    /// Interval between checks for changed keystores, truststores and cluster secrets. Set to 0 to
+    /// disable reloading.
+    "janus.security.reload.interval.ms": long = "5000", at_least(0), both;
+    /// JAAS login configuration for ZooKeeper. Takes precedence over the JAAS file.
+    "janus.zookeeper.sasl.jaas.config": password, both;
+    /// Section of the JAAS file that has the ZooKeeper login. If empty, none is used.
+    "janus.zookeeper.sasl.jaas.section": string = "Client", both;
+    /// Class that builds the principal for a connection. Only Kafka's built-in classes are accepted.
     "principal.builder.class": class =
         "org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder",
-        both, per_broker, unused;
+        both, per_broker;
     /// Classes that supply Java security providers.
     "security.providers": string, both, unused;
     /// Interval between checks for expired delegation tokens.
@@ -20,9 +42,9 @@ table! {
     /// Class that handles SASL client callbacks.
     "sasl.client.callback.handler.class": class, both, unused;
     /// SASL mechanisms enabled on the server.
-    "sasl.enabled.mechanisms": list = "GSSAPI", both, per_broker, unused;
+    "sasl.enabled.mechanisms": list = "GSSAPI", both, per_broker;
     /// JAAS login configuration for a listener and SASL mechanism.
-    "sasl.jaas.config": password, both, per_broker, unused;
+    "sasl.jaas.config": password, both, per_broker;
     /// Path to the Kerberos kinit command.
     "sasl.kerberos.kinit.cmd": string = "/usr/bin/kinit", both, per_broker, unused;
     /// Minimum time between Kerberos login attempts.
@@ -35,8 +57,8 @@ table! {
     "sasl.kerberos.ticket.renew.jitter": double = "0.05", both, per_broker, unused;
     /// Fraction of a Kerberos ticket's lifetime after which it is renewed.
     "sasl.kerberos.ticket.renew.window.factor": double = "0.8", both, per_broker, unused;
-    /// Class that handles SASL login callbacks.
-    "sasl.login.callback.handler.class": class, both, unused;
+    /// Class that handles SASL login callbacks. Only Kafka's built-in classes are accepted.
+    "sasl.login.callback.handler.class": class, both;
     /// Class that implements SASL login.
     "sasl.login.class": class, both, unused;
     /// Timeout for connecting to the authentication provider.
@@ -57,8 +79,8 @@ table! {
     "sasl.login.retry.backoff.ms": long = "100", both, unused;
     /// SASL mechanism for connections to controllers.
     "sasl.mechanism.controller.protocol": string = "GSSAPI", both, unused;
-    /// SASL mechanism for inter-broker connections.
-    "sasl.mechanism.inter.broker.protocol": string = "GSSAPI", both, per_broker, unused;
+    /// SASL mechanism for inter-broker connections. If not set, brokers log in with the cluster secret.
+    "sasl.mechanism.inter.broker.protocol": string = "GSSAPI", both;
     /// Algorithm used to sign OAuth assertions.
     "sasl.oauthbearer.assertion.algorithm": string = "RS256",
         one_of_ignoring_case(&["ES256", "RS256"]), both, unused;
@@ -83,23 +105,23 @@ table! {
     /// Path to the template for OAuth assertions.
     "sasl.oauthbearer.assertion.template.file": string, both, unused;
     /// Client ID used to authenticate to the OAuth provider.
-    "sasl.oauthbearer.client.credentials.client.id": string, both, unused;
+    "sasl.oauthbearer.client.credentials.client.id": string, both;
     /// Client secret used to authenticate to the OAuth provider.
-    "sasl.oauthbearer.client.credentials.client.secret": password, both, unused;
+    "sasl.oauthbearer.client.credentials.client.secret": password, both;
     /// Maximum clock skew allowed between the broker and the OAuth provider.
-    "sasl.oauthbearer.clock.skew.seconds": int = "30", both, unused;
+    "sasl.oauthbearer.clock.skew.seconds": int = "30", both;
     /// Audiences accepted in OAuth tokens.
-    "sasl.oauthbearer.expected.audience": list = "", both, unused;
+    "sasl.oauthbearer.expected.audience": list = "", both;
     /// Issuer required in OAuth tokens.
-    "sasl.oauthbearer.expected.issuer": string, both, unused;
+    "sasl.oauthbearer.expected.issuer": string, both;
     /// Interval at which the OAuth provider's JSON Web Key Set (JWKS) is refreshed.
-    "sasl.oauthbearer.jwks.endpoint.refresh.ms": long = "3600000", both, unused;
+    "sasl.oauthbearer.jwks.endpoint.refresh.ms": long = "3600000", both;
     /// Maximum backoff between attempts to retrieve the JWKS.
-    "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms": long = "10000", both, unused;
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms": long = "10000", both;
     /// Initial backoff between attempts to retrieve the JWKS.
-    "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms": long = "100", both, unused;
+    "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms": long = "100", both;
     /// URL of the OAuth provider's JWKS endpoint.
-    "sasl.oauthbearer.jwks.endpoint.url": string, both, unused;
+    "sasl.oauthbearer.jwks.endpoint.url": string, both;
     /// Class that retrieves OAuth tokens.
     "sasl.oauthbearer.jwt.retriever.class": class =
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever",
@@ -109,48 +131,48 @@ table! {
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
         both, unused;
     /// Scope requested from the OAuth provider.
-    "sasl.oauthbearer.scope": string, both, unused;
+    "sasl.oauthbearer.scope": string, both;
     /// Name of the scope claim.
     "sasl.oauthbearer.scope.claim.name": string = "scope", both, unused;
     /// Name of the subject claim.
-    "sasl.oauthbearer.sub.claim.name": string = "sub", both, unused;
+    "sasl.oauthbearer.sub.claim.name": string = "sub", both;
     /// URL of the OAuth provider's token endpoint.
-    "sasl.oauthbearer.token.endpoint.url": string, both, unused;
-    /// Class that handles SASL server callbacks.
-    "sasl.server.callback.handler.class": class, both, unused;
+    "sasl.oauthbearer.token.endpoint.url": string, both;
+    /// Class that handles SASL server callbacks. Only Kafka's built-in classes are accepted.
+    "sasl.server.callback.handler.class": class, both;
     /// Maximum size of a request during SASL authentication.
-    "sasl.server.max.receive.size": int = "524288", both, unused;
+    "sasl.server.max.receive.size": int = "524288", both;
     /// Whether a certificate update can change the distinguished name.
     "ssl.allow.dn.changes": boolean = "false", both, unused;
     /// Whether a certificate update can change the subject alternative names.
     "ssl.allow.san.changes": boolean = "false", both, unused;
     /// Cipher suites enabled for TLS connections.
-    "ssl.cipher.suites": list = "", both, per_broker, unused;
+    "ssl.cipher.suites": list = "", both, per_broker;
     /// Whether clients must present a certificate.
     "ssl.client.auth": string = "none",
-        one_of(&["required", "requested", "none"]), both, per_broker, unused;
+        one_of(&["required", "requested", "none"]), both, per_broker;
     /// TLS versions enabled on the server.
-    "ssl.enabled.protocols": list = "TLSv1.2,TLSv1.3", both, per_broker, unused;
+    "ssl.enabled.protocols": list = "TLSv1.2,TLSv1.3", both, per_broker;
     /// Algorithm used to verify the server's hostname.
-    "ssl.endpoint.identification.algorithm": string = "https", both, per_broker, unused;
+    "ssl.endpoint.identification.algorithm": string = "https", both, per_broker;
     /// Class that creates TLS engines.
     "ssl.engine.factory.class": class, both, per_broker, unused;
     /// Password for the private key.
-    "ssl.key.password": password, both, per_broker, unused;
+    "ssl.key.password": password, both, per_broker;
     /// Key manager algorithm for TLS connections.
     "ssl.keymanager.algorithm": string = "SunX509", both, per_broker, unused;
     /// Certificate chain in PEM format.
-    "ssl.keystore.certificate.chain": password, both, per_broker, unused;
+    "ssl.keystore.certificate.chain": password, both, per_broker;
     /// Private key in PEM format.
-    "ssl.keystore.key": password, both, per_broker, unused;
+    "ssl.keystore.key": password, both, per_broker;
     /// Path to the keystore.
-    "ssl.keystore.location": string, both, per_broker, unused;
+    "ssl.keystore.location": string, both, per_broker;
     /// Password for the keystore.
-    "ssl.keystore.password": password, both, per_broker, unused;
-    /// File format of the keystore.
-    "ssl.keystore.type": string = "JKS", both, per_broker, unused;
+    "ssl.keystore.password": password, both, per_broker;
+    /// File format of the keystore: PEM, PKCS12 or JKS. Janus detects it from the content.
+    "ssl.keystore.type": string = "JKS", both, per_broker;
     /// Rules that map distinguished names to principals.
-    "ssl.principal.mapping.rules": string = "DEFAULT", both, unused;
+    "ssl.principal.mapping.rules": string = "DEFAULT", both;
     /// Preferred TLS version.
     "ssl.protocol": string = "TLSv1.3", both, per_broker, unused;
     /// Java security provider for TLS connections.
@@ -160,11 +182,11 @@ table! {
     /// Trust manager algorithm for TLS connections.
     "ssl.trustmanager.algorithm": string = "PKIX", both, per_broker, unused;
     /// Trusted certificates in PEM format.
-    "ssl.truststore.certificates": password, both, per_broker, unused;
+    "ssl.truststore.certificates": password, both, per_broker;
     /// Path to the truststore.
-    "ssl.truststore.location": string, both, per_broker, unused;
+    "ssl.truststore.location": string, both, per_broker;
     /// Password for the truststore.
-    "ssl.truststore.password": password, both, per_broker, unused;
-    /// File format of the truststore.
-    "ssl.truststore.type": string = "JKS", both, per_broker, unused;
+    "ssl.truststore.password": password, both, per_broker;
+    /// File format of the truststore: PEM, PKCS12 or JKS. Janus detects it from the content.
+    "ssl.truststore.type": string = "JKS", both, per_broker;
 }

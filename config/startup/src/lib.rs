@@ -1,5 +1,12 @@
-//! What both servers do first: parse the command line, load the configuration, start logging and
-//! raise the open file limit.
+//! What both servers do first: parse the command line, load the configuration, start logging, raise
+//! the open file limit, and load their credentials (`security`).
+
+mod jwks;
+mod listener;
+mod reload;
+mod scope;
+mod security;
+mod zookeeper;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -7,6 +14,11 @@ use std::process::ExitCode;
 use config::{Role, Server, Settings};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use telemetry::{LogFormat, Logging};
+
+pub use self::jwks::KeyRefresh;
+pub use self::listener::{EnabledMechanism, ListenerSecurity};
+pub use self::reload::Reloader;
+pub use self::security::Security;
 
 /// The arguments that both servers take.
 #[derive(clap::Args, Debug)]

@@ -42,8 +42,9 @@ pub struct Node {
     /// `broker.session.timeout.ms`
     pub session_timeout: Duration,
     pub secret: Option<Secret>,
+    pub tls: grpc::Tls,
     /// Where it is watched (`janus.metrics.listener`).
-    pub watched: Vec<TcpListener>,
+    pub watched: Vec<telemetry::Endpoint>,
     /// `None`: the identity of the store is kept in memory only.
     pub checkpoint: Option<CheckpointFile>,
 }
@@ -90,7 +91,7 @@ impl Node {
         stop: BoxFuture<'static, ()>,
     ) -> anyhow::Result<()> {
         let quorum: Arc<dyn Quorum> = Arc::new(coordination.clone());
-        let Node { options, heartbeat_interval, session_timeout, secret, watched, checkpoint } =
+        let Node { options, heartbeat_interval, session_timeout, secret, tls, watched, checkpoint } =
             self;
         let me = options.me.clone();
         let cluster_id: Arc<str> = options.cluster_id.as_str().into();
@@ -109,7 +110,8 @@ impl Node {
         let milliseconds = |duration: Duration| duration.as_millis().try_into().unwrap_or(u32::MAX);
         let leadership = quorum.store().leadership();
 
-        let credentials = Credentials::new(secret.as_ref(), &cluster_id, Role::Controller, me.id);
+        let credentials = Credentials::new(secret.as_ref(), &cluster_id, Role::Controller, me.id)
+            .with_tls(tls.connector.clone());
         let peers = Peers {
             me: me.id,
             cluster_id: cluster_id.clone(),
@@ -193,7 +195,7 @@ impl Node {
                 Ok(()) => Err(anyhow!("the metadata store has stopped")),
                 Err(foreign) => Err(foreign.into()),
             },
-            served = server::serve(listener, routes, stopping) => served.context("serve gRPC"),
+            served = server::serve(listener, tls, routes, stopping) => served.context("serve gRPC"),
             () = coordination.show() => Err(anyhow!("the metadata store has stopped")),
             never = coordination.show_prepared() => never,
             never = coordination.follow(&peers, &publication) => never,

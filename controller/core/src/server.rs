@@ -1,13 +1,13 @@
 //! The controller's listener: a bounded number of connections, and dead peers are noticed.
 
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::Stream;
-use futures::stream;
+use futures::{Stream, StreamExt, stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -18,13 +18,16 @@ use tonic::transport::Server;
 use tonic::transport::server::Connected;
 use tracing::warn;
 
-use grpc::MESSAGE_BYTES_MAX;
 use grpc::auth::{Admission, Guard};
 use grpc::controller_server::ControllerServer;
+use grpc::{MESSAGE_BYTES_MAX, Tls};
+use telemetry::LogLimit;
+use tls::{Acceptor, Handshake, Handshakes};
 
 use crate::service::ControllerService;
 
 const CONNECTIONS_MAX: usize = 1000;
+const HANDSHAKES_MAX: usize = 256;
 /// A connection is closed if no member of the cluster has called on it by then: connections that say nothing
 /// must not take the places of others.
 const FIRST_CALL_DEADLINE: Duration = Duration::from_secs(10);
@@ -48,6 +51,7 @@ pub fn routes(others: Routes, service: ControllerService, guard: Guard) -> Route
 /// Serves until `stop` resolves, then a moment longer for what is under way.
 pub async fn serve(
     listener: TcpListener,
+    tls: Tls,
     routes: Routes,
     stop: impl Future<Output = ()>,
 ) -> Result<(), tonic::transport::Error> {
@@ -62,7 +66,7 @@ pub async fn serve(
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .add_routes(routes)
-        .serve_with_incoming_shutdown(incoming(listener), async {
+        .serve_with_incoming_shutdown(incoming(listener, tls), async {
             stopped.await.ok();
         });
     tokio::select! {
@@ -71,9 +75,60 @@ pub async fn serve(
     }
 }
 
-/// Accepted connections. While the limit is reached nothing is accepted: clients wait in the
-/// kernel's backlog, and time out there. A failed `accept` must not end the server.
-fn incoming(listener: TcpListener) -> impl Stream<Item = io::Result<Limited>> {
+type Accepted = (TcpStream, SocketAddr, OwnedSemaphorePermit);
+
+/// Connections that are ready for HTTP/2. TLS handshakes run concurrently.
+fn incoming(listener: TcpListener, tls: Tls) -> impl Stream<Item = io::Result<Limited>> {
+    let accepted = accept(listener).boxed();
+    let Some(acceptor) = tls.acceptor else {
+        return accepted.map(|(socket, _, permit)| Ok(Limited::new(socket.into(), permit))).boxed();
+    };
+    let encryption =
+        Arc::new(Encryption { acceptor, is_optional: tls.is_optional, log: LogLimit::default() });
+    let state = (accepted, Handshakes::new(HANDSHAKES_MAX, FIRST_CALL_DEADLINE));
+    stream::unfold(state, |(mut accepted, mut slots)| async move {
+        Some(((accepted.next().await?, slots.begin().await), (accepted, slots)))
+    })
+    .map(move |(accepted, slot)| encryption.clone().handshake(accepted, slot))
+    .buffer_unordered(CONNECTIONS_MAX)
+    .filter_map(|connection| std::future::ready(connection.map(Ok)))
+    .boxed()
+}
+
+struct Encryption {
+    acceptor: Acceptor,
+    is_optional: bool,
+    log: LogLimit,
+}
+
+impl Encryption {
+    async fn handshake(
+        self: Arc<Self>,
+        (socket, address, permit): Accepted,
+        slot: Handshake,
+    ) -> Option<Limited> {
+        let handshake = async {
+            if self.is_optional && !Acceptor::is_requested(&socket).await? {
+                return Ok(socket.into());
+            }
+            self.acceptor.accept(socket).await
+        };
+        let result = tokio::select! {
+            result = handshake => result,
+            error = slot => Err(error),
+        };
+        // Port probes close the connection or stay silent.
+        if let Some(error) =
+            result.as_ref().err().filter(|it| it.kind() == io::ErrorKind::InvalidData)
+        {
+            self.log.warn(format_args!("TLS handshake with {address} failed: {error}"));
+        }
+        Some(Limited::new(result.ok()?, permit))
+    }
+}
+
+/// At the connection limit, clients wait in the kernel's backlog. A failed `accept` must not end the server.
+fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
     // The other half of the descriptors is for the metadata store and outgoing connections.
     let share = procinfo::open_file_limit().map_or(usize::MAX, |limit| limit / 2);
     let state = (listener, Arc::new(Semaphore::new(CONNECTIONS_MAX.min(share))));
@@ -81,16 +136,10 @@ fn incoming(listener: TcpListener) -> impl Stream<Item = io::Result<Limited>> {
         let permit = permits.clone().acquire_owned().await.ok()?;
         loop {
             match listener.accept().await {
-                Ok((socket, _)) => {
+                Ok((socket, address)) => {
                     // Fails where the peer has gone already, as reading will tell.
                     socket.set_nodelay(true).ok();
-                    let accepted = Limited {
-                        socket,
-                        admission: Admission::default(),
-                        first_call: Box::pin(sleep(FIRST_CALL_DEADLINE)),
-                        _permit: permit,
-                    };
-                    return Some((Ok(accepted), (listener, permits)));
+                    return Some(((socket, address, permit), (listener, permits)));
                 }
                 Err(error) => {
                     warn!("Cannot accept a connection: {error}");
@@ -103,11 +152,22 @@ fn incoming(listener: TcpListener) -> impl Stream<Item = io::Result<Limited>> {
 
 /// A connection that counts until it is dropped.
 struct Limited {
-    socket: TcpStream,
+    socket: tls::Stream,
     admission: Admission,
     /// Its end, unless somebody is admitted before.
     first_call: Pin<Box<Sleep>>,
     _permit: OwnedSemaphorePermit,
+}
+
+impl Limited {
+    fn new(socket: tls::Stream, permit: OwnedSemaphorePermit) -> Self {
+        Self {
+            socket,
+            admission: Admission::default(),
+            first_call: Box::pin(sleep(FIRST_CALL_DEADLINE)),
+            _permit: permit,
+        }
+    }
 }
 
 impl Connected for Limited {

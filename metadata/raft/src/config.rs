@@ -51,6 +51,8 @@ pub struct RaftConfig {
     pub peer_address_map: BTreeMap<ControllerId, String>,
     /// Proof of membership that peers demand from each other.
     pub secret: Option<Secret>,
+    /// For connections to other controllers.
+    pub tls: Option<tls::Connector>,
     /// Elect as soon as the leader's process is seen to be dead (its stream broke and its port
     /// refuses), instead of waiting for the election timeout.
     pub fast_failover: bool,
@@ -202,6 +204,7 @@ mod tests {
             generation: 1,
             peer_address_map: BTreeMap::new(),
             secret: None,
+            tls: None,
             fast_failover: true,
         }
     }

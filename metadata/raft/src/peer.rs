@@ -146,7 +146,7 @@ impl Links {
             .http2_keep_alive_interval(timeout)
             .keep_alive_timeout(timeout)
             .keep_alive_while_idle(true)
-            .connect_with_connector_lazy(grpc::client::Connector))
+            .connect_with_connector_lazy(grpc::client::Connector::new(&self.sender.credentials)))
     }
 }
 

@@ -11,7 +11,7 @@ pub(crate) const HEADER: &str = "janus-raft-group";
 
 #[derive(Clone)]
 pub(crate) struct Sender {
-    credentials: Credentials,
+    pub(crate) credentials: Credentials,
     group: Option<AsciiMetadataValue>,
 }
 

@@ -111,7 +111,8 @@ impl RaftStore {
         let state = machine.state();
         let role = Role::Controller;
         let credentials =
-            Credentials::new(config.secret.as_ref(), &config.cluster_id, role, config.node_id);
+            Credentials::new(config.secret.as_ref(), &config.cluster_id, role, config.node_id)
+                .with_tls(config.tls.clone());
         let links = Arc::new(Links::new(
             Identity { cluster_id: config.cluster_id.as_str().into(), key },
             timing,
@@ -369,6 +370,7 @@ mod tests {
             generation: 1,
             peer_address_map: Default::default(),
             secret: None,
+            tls: None,
             fast_failover: true,
         };
         let log: Arc<dyn Storage> =

@@ -76,6 +76,16 @@ fn partitions_of<'a>(
     }
 }
 
+impl AlterConfigs {
+    /// The values that the resource would have after this change.
+    pub fn preview(
+        &self,
+        before: &BTreeMap<String, String>,
+    ) -> Result<BTreeMap<String, String>, ControlError> {
+        apply(before, self)
+    }
+}
+
 fn apply(
     before: &BTreeMap<String, String>,
     request: &AlterConfigs,
@@ -129,7 +139,9 @@ fn split(value: &str) -> impl Iterator<Item = &str> {
 fn list(resource: &ConfigResource, key: &str) -> (Option<Type>, &'static str) {
     let found = match resource {
         ConfigResource::Topic(_) => config::topic_key(key),
-        ConfigResource::Broker(_) | ConfigResource::BrokerDefault => config::server_key(key),
+        ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
+            config::server_key(key).or_else(|| Some(config::listener_key(key)?.1))
+        }
         ConfigResource::Group(_) => config::group_keys().find(|it| it.name == key),
         ConfigResource::ClientMetrics(_) => config::client_metrics_keys().find(|it| it.name == key),
     };

@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use zookeeper_client::{Client, Error};
 
+use crate::access::Security;
 use crate::config::{Ensemble, OpenError};
 use crate::lease::{self, Renewal};
 use crate::session::{self, retried};
@@ -29,6 +30,7 @@ pub struct BrokerLeaseConfig {
     pub connect: String,
     /// Where to reach servers of the ensemble instead of where `connect` says, for a proxy between.
     pub server_address_map: BTreeMap<String, String>,
+    pub security: Security,
     /// As asked for. The ensemble may grant another one.
     pub session_timeout_ms: u32,
     pub broker_id: BrokerId,
@@ -101,7 +103,7 @@ enum Stop {
 impl Holder {
     async fn run(mut self) {
         loop {
-            let root = session::connect(&self.ensemble).await;
+            let root = session::connect(&self.ensemble, &self.config.security).await;
             let ended = match root.map(|root| session::chrooted(root, &self.ensemble)) {
                 Ok(Ok(client)) => match self.hold(&client).await {
                     Ok(Stop::Replaced) => self.wait_for_its_end(&client).await,
@@ -128,7 +130,8 @@ impl Holder {
 
     async fn hold(&mut self, client: &Client) -> Result<Stop, Error> {
         let path = format!("{BROKER_IDS}/{}", self.config.broker_id);
-        let since = session::claim(client, &path, &self.value()).await?;
+        let since =
+            session::claim(client, self.config.security.access(), &path, &self.value()).await?;
         let renewed = self.renewed.clone();
         let leased = lease::keep(client, |renewal| {
             renewed.send_replace(renewal);
@@ -144,7 +147,8 @@ impl Holder {
                 Some(stat) if stat.czxid > since => return Ok(Stop::Replaced),
                 _ => {
                     tracing::warn!("{path} was deleted by another client; recreating it");
-                    session::claim(client, &path, &self.value()).await?;
+                    session::claim(client, self.config.security.access(), &path, &self.value())
+                        .await?;
                     continue;
                 }
             }

@@ -4,8 +4,9 @@ use futures::future::join_all;
 use metadata::Uuid;
 use zookeeper_client::{Client, Error, MultiWriteError};
 
+use crate::access::Access;
 use crate::config::{Ensemble, ZooKeeperConfig};
-use crate::session::{PERSISTENT, SessionError, is_lost, retried};
+use crate::session::{SessionError, is_lost, retried};
 use crate::znodes::plan::CHANGES_BYTES_MAX;
 use crate::znodes::{BASE, JANUS};
 
@@ -25,7 +26,7 @@ pub(crate) async fn check_operations(
     })
     .await?;
     let parents = retried(|| existing_parents(root, ensemble)).await?;
-    let denial = retried(|| dry_run(root, &parents, &[])).await?;
+    let denial = retried(|| dry_run(root, config.security.access(), &parents, &[])).await?;
     denial.map_or(Ok(()), |reason| Err(config.unsupported(reason).into()))
 }
 
@@ -39,7 +40,7 @@ pub(crate) async fn check_transaction_size(
     for _ in 0..SIZE_ATTEMPTS {
         // This also shows that small requests get through.
         let parents = retried(|| existing_parents(root, ensemble)).await?;
-        match dry_run(root, &parents[..1], &data).await {
+        match dry_run(root, config.security.access(), &parents[..1], &data).await {
             Ok(None) => return Ok(()),
             Ok(Some(reason)) => return Err(config.unsupported(reason).into()),
             Err(error) if is_lost(&error) => {}
@@ -68,12 +69,17 @@ async fn existing_parents(root: &Client, ensemble: &Ensemble) -> Result<Vec<Stri
 
 /// Creates and deletes a child of each parent, then fails the transaction on purpose. Returns why the
 /// ensemble rejected an earlier operation, if it did.
-async fn dry_run(root: &Client, parents: &[String], data: &[u8]) -> Result<Option<String>, Error> {
+async fn dry_run(
+    root: &Client,
+    access: Access,
+    parents: &[String],
+    data: &[u8],
+) -> Result<Option<String>, Error> {
     let name = format!("/janus-probe-{}", Uuid::new_v4());
     let mut writer = root.new_multi_writer();
     for parent in parents {
         let path = format!("{parent}{name}");
-        writer.add_create(&path, data, &PERSISTENT)?;
+        writer.add_create(&path, data, &access.persistent(&path))?;
         writer.add_delete(&path, None)?;
     }
     writer.add_check_version(&name, 0)?;
@@ -84,8 +90,8 @@ async fn dry_run(root: &Client, parents: &[String], data: &[u8]) -> Result<Optio
             match (parents.get(index / 2), source) {
                 (None, _) => Ok(None),
                 (Some(parent), Error::NoAuth) => Ok(Some(format!(
-                    "its ZooKeeper ACLs deny writes under {parent}/, and Janus does not authenticate \
-                 to ZooKeeper; grant world:anyone:cdrwa there, or use another chroot"
+                    "its ZooKeeper ACLs deny writes under {parent}/; configure the login or \
+                     certificate that owns it, or use another chroot"
                 ))),
                 (Some(parent), Error::QuotaExceeded) => Ok(Some(format!(
                     "a write under {parent}/ exceeds its ZooKeeper quota; raise the quota"

@@ -14,7 +14,7 @@ use mutants::Mutant;
 use zookeeper_client::{CheckWriteError, Client, Error, MultiReadResult, MultiWriteResult};
 
 use crate::leadership::Term;
-use crate::session::{PERSISTENT, is_lost, retried};
+use crate::session::{is_lost, retried};
 use crate::znodes::json::ReadError;
 use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, format_after, missing_parents};
 use crate::znodes::signs::{self, OffsetJson};
@@ -140,7 +140,7 @@ async fn write_at(
             Try::Uncounted if repairs < REPAIRS_MAX && lost == 0 => {
                 tracing::warn!("{OFFSET} was deleted by another client; recreating it");
                 repairs += 1;
-                create_offset(&term.client, cursor).await?;
+                create_offset(term, cursor).await?;
                 cursor.version = 0;
             }
             Try::Uncounted => {
@@ -175,7 +175,9 @@ async fn try_write(
     )?;
     for change in changes {
         match change {
-            Change::Create { path, data } => writer.add_create(path, data, &PERSISTENT)?,
+            Change::Create { path, data } => {
+                writer.add_create(path, data, &term.access.persistent(path))?
+            }
             Change::Set { path, data } => writer.add_set_data(path, data, None)?,
             Change::Delete { path } => writer.add_delete(path, None)?,
         }
@@ -211,14 +213,12 @@ async fn try_write(
 }
 
 /// Creates `/janus/offset` again with the offset that it had: brokers take no metadata with a lower one than they know.
-async fn create_offset(
-    client: &Client,
-    Cursor { offset, format, .. }: Cursor,
-) -> Result<(), Error> {
+async fn create_offset(term: &Term, Cursor { offset, format, .. }: Cursor) -> Result<(), Error> {
     for (path, data) in
         [(JANUS, signs::format(format)), (OFFSET, signs::offset(format, offset, Uuid::nil(), None))]
     {
-        match retried(|| client.create(path, &data, &PERSISTENT)).await {
+        let options = term.access.persistent(path);
+        match retried(|| term.client.create(path, &data, &options)).await {
             Ok(_) | Err(Error::NodeExists) => {}
             Err(error) => return Err(error),
         }

@@ -6,6 +6,8 @@ use std::time::Duration;
 use metadata::identity::{Conflict, ConflictKind};
 use metadata::{ControllerId, Uuid};
 
+use crate::access::Security;
+
 /// Everything that [`crate::ZooKeeperStore::open`] needs to know.
 #[derive(Clone, Debug)]
 pub struct ZooKeeperConfig {
@@ -31,6 +33,7 @@ pub struct ZooKeeperConfig {
     pub address_map: BTreeMap<ControllerId, String>,
     /// Where to reach servers of the ensemble instead of where `connect` says, likewise.
     pub server_address_map: BTreeMap<String, String>,
+    pub security: Security,
 }
 
 impl ZooKeeperConfig {

@@ -38,7 +38,7 @@ use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::leadership::{Standing, Term};
 use crate::lease;
 use crate::registration::{self, Session};
-use crate::session::{self, EPHEMERAL, PERSISTENT, SessionError, is_lost, retried};
+use crate::session::{self, SessionError, is_lost, retried};
 use crate::znodes::signs::{self, Lock};
 use crate::znodes::{
     BROKER_IDS, CANDIDATES, CONTROLLER, CONTROLLER_EPOCH, MODE, candidate_path, json,
@@ -235,7 +235,12 @@ impl Election {
         let live = self.read_live(&session.client).await?;
         self.resigned_until = None;
         let epoch = self.epoch(view.term);
-        let term = Term { epoch, epoch_version: view.term_version, client: session.bulk.clone() };
+        let term = Term {
+            epoch,
+            epoch_version: view.term_version,
+            client: session.bulk.clone(),
+            access: self.config.security.access(),
+        };
         self.standing.lead(self.config.controller_id, term);
         Ok(live)
     }
@@ -336,8 +341,13 @@ impl Election {
         if view.lock.is_some() {
             writer.add_delete(CONTROLLER, None)?;
         }
-        let kind = if left.is_some() { &PERSISTENT } else { &EPHEMERAL };
-        writer.add_create(CONTROLLER, &lock, kind)?;
+        let access = self.config.security.access();
+        let kind = if left.is_some() {
+            access.persistent(CONTROLLER)
+        } else {
+            access.ephemeral(CONTROLLER)
+        };
+        writer.add_create(CONTROLLER, &lock, &kind)?;
         match writer.commit().await.map_err(Error::from) {
             Ok(results) => {
                 let raised = matches!(results.first(), Some(MultiWriteResult::SetData { .. }));

@@ -53,7 +53,7 @@ async fn connect(config: &ZooKeeperConfig) -> Result<(Client, Ensemble), Session
     let ensemble =
         Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
     let connector = Client::connector().with_session_timeout(ensemble.session_timeout);
-    let root = connector.connect(&ensemble.servers).await?;
+    let root = config.security.connect(connector, &ensemble.servers).await?;
     retried(|| root.sync("/")).await?;
     check_tree(&chrooted(root.clone(), &ensemble)?, config).await?;
     Ok((root, ensemble))
@@ -93,9 +93,16 @@ pub(crate) async fn check_usable(
 /// Turns the error codes that no retry can fix into a rejection with advice.
 pub(crate) fn explain(error: SessionError, config: &ZooKeeperConfig) -> SessionError {
     let reason = match error {
-        SessionError::Lost(Error::NoAuth | Error::AuthFailed) => {
-            "its ZooKeeper ACLs deny access, and Janus does not authenticate to ZooKeeper; \
-             grant world:anyone:cdrwa on the chroot and all znodes below it"
+        SessionError::Lost(Error::NoAuth) => {
+            "its ZooKeeper ACLs deny access; configure the login or certificate that owns the znodes \
+             (docs/security/zookeeper.md)"
+        }
+        SessionError::Lost(Error::AuthFailed) => {
+            "it rejected the login; check janus.zookeeper.sasl.jaas.config or the JAAS file"
+        }
+        SessionError::Lost(Error::InvalidAcl) => {
+            "it has not authenticated this server, which zookeeper.set.acl requires; enable its SASL or \
+             X.509 authentication provider"
         }
         SessionError::Lost(Error::Unimplemented) => {
             "it does not support multi-read requests; upgrade to ZooKeeper 3.6 or later"

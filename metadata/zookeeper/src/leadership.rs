@@ -20,6 +20,7 @@ pub(crate) struct Term {
     pub(crate) epoch_version: i32,
     /// For the tree.
     pub(crate) client: Client,
+    pub(crate) access: crate::access::Access,
 }
 
 pub(crate) struct Standing {

@@ -17,6 +17,7 @@
 //! What this does not do: decide anything, and tell brokers by znode what has changed. Brokers learn
 //! everything from the active controller's stream, so no notification znodes are written.
 
+mod access;
 mod broker_lease;
 mod capabilities;
 mod commit;
@@ -26,12 +27,14 @@ mod inspection;
 mod leadership;
 mod lease;
 mod load;
+mod protection;
 mod registration;
 mod session;
 mod store;
 mod unsupported;
 mod znodes;
 
+pub use access::Security;
 pub use broker_lease::{BrokerLease, BrokerLeaseConfig};
 pub use config::{OpenError, ZooKeeperConfig};
 pub use inspection::{check, contents};

@@ -5,9 +5,11 @@ use futures::future::join_all;
 use metadata::{ClusterImage, Uuid};
 use zookeeper_client::{Client, Error};
 
+use crate::access::Access;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::inspection::{check_tree, check_usable, explain};
-use crate::session::{PERSISTENT, SessionError, children, chrooted, claim, connect, read, retried};
+use crate::protection::protect_tree;
+use crate::session::{SessionError, children, chrooted, claim, connect, read, retried};
 use crate::znodes::{
     BASE, CONTROLLER_EPOCH, CONTROLLERS, FEATURE, JANUS, OFFSET, Znode, candidate_path, json, signs,
 };
@@ -51,7 +53,8 @@ async fn register(
     term: u64,
     known: &mut Option<TreeId>,
 ) -> Result<Session, SessionError> {
-    let root = connect(ensemble).await?;
+    let access = config.security.access();
+    let root = connect(ensemble, &config.security).await?;
     let client = chrooted(root.clone(), ensemble)?;
     check_tree(&client, config).await?;
     let found = tree_id(&client).await?;
@@ -65,13 +68,17 @@ async fn register(
         check_usable(&root, ensemble, config).await?;
     }
     if !ensemble.chroot.is_empty() && read(&root, &ensemble.chroot).await?.is_none() {
-        retried(|| root.mkdir(&ensemble.chroot, &PERSISTENT)).await?;
+        let options = access.persistent("/");
+        retried(|| root.mkdir(&ensemble.chroot, &options)).await?;
     }
-    retried(|| create_missing(&client, term)).await?;
+    retried(|| create_missing(&client, access, term)).await?;
+    if access == Access::Protected && (known.is_none() || replaced) {
+        protect_tree(&client, ensemble).await?;
+    }
     *known = tree_id(&client).await?;
     let path = candidate_path(config.controller_id);
-    let registered = claim(&client, &path, &signs::candidate(&config.endpoint)).await?;
-    let bulk = chrooted(connect(ensemble).await?, ensemble)?;
+    let registered = claim(&client, access, &path, &signs::candidate(&config.endpoint)).await?;
+    let bulk = chrooted(connect(ensemble, &config.security).await?, ensemble)?;
     if tree_id(&bulk).await? != *known {
         return Err(SessionError::WrongEnsemble(
             "two connections reached different ensembles".into(),
@@ -117,7 +124,7 @@ async fn check_membership(
 }
 
 /// Looks first: a refused creation would be a transaction too.
-async fn create_missing(client: &Client, term: u64) -> Result<(), Error> {
+async fn create_missing(client: &Client, access: Access, term: u64) -> Result<(), Error> {
     let base = BASE.into_iter().map(|path| match path {
         JANUS => (path, signs::format(json::FORMAT_VERSION)),
         OFFSET => (path, signs::offset(json::FORMAT_VERSION, 0, Uuid::nil(), None)),
@@ -129,7 +136,7 @@ async fn create_missing(client: &Client, term: u64) -> Result<(), Error> {
     let mut missing = Vec::new();
     for (found, (path, data)) in join_all(looks).await.into_iter().zip(&base) {
         if found?.is_none() {
-            missing.push(client.create(path, data, &PERSISTENT));
+            missing.push(client.create(path, data, &access.persistent(path)));
         }
     }
     for created in join_all(missing).await {

@@ -1,13 +1,9 @@
 //! Sessions with the ensemble, and requests that survive a lost connection.
 
-use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error};
+use zookeeper_client::{Client, Error};
 
+use crate::access::{Access, Security};
 use crate::config::{Ensemble, OpenError};
-
-pub(crate) const PERSISTENT: CreateOptions<'static> =
-    CreateMode::Persistent.with_acls(Acls::anyone_all());
-pub(crate) const EPHEMERAL: CreateOptions<'static> =
-    CreateMode::Ephemeral.with_acls(Acls::anyone_all());
 
 /// Why a session cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -34,10 +30,10 @@ pub(crate) async fn ended(client: &Client) -> Error {
 }
 
 /// A session that outlives its client, at the root of the ensemble.
-pub(crate) async fn connect(ensemble: &Ensemble) -> Result<Client, Error> {
+pub(crate) async fn connect(ensemble: &Ensemble, security: &Security) -> Result<Client, Error> {
     let Ensemble { servers, session_timeout, .. } = ensemble;
     let connector = Client::connector().with_session_timeout(*session_timeout);
-    let client = connector.with_detached().connect(servers).await?;
+    let client = security.connect(connector.with_detached(), servers).await?;
     tracing::info!(
         "Established session {} with ZooKeeper {servers}: negotiated timeout {} ms, requested {} ms",
         client.session_id(),
@@ -59,11 +55,16 @@ pub(crate) fn chrooted(root: Client, ensemble: &Ensemble) -> Result<Client, Open
 
 /// Creates an ephemeral znode of this session, instead of what an earlier one left, and says by
 /// which transaction.
-pub(crate) async fn claim(client: &Client, path: &str, data: &[u8]) -> Result<i64, Error> {
-    retried(|| try_claim(client, path, data)).await
+pub(crate) async fn claim(
+    client: &Client,
+    access: Access,
+    path: &str,
+    data: &[u8],
+) -> Result<i64, Error> {
+    retried(|| try_claim(client, access, path, data)).await
 }
 
-async fn try_claim(client: &Client, path: &str, data: &[u8]) -> Result<i64, Error> {
+async fn try_claim(client: &Client, access: Access, path: &str, data: &[u8]) -> Result<i64, Error> {
     loop {
         let found = client.check_stat(path).await?;
         let mut writer = client.new_multi_writer();
@@ -73,7 +74,7 @@ async fn try_claim(client: &Client, path: &str, data: &[u8]) -> Result<i64, Erro
             }
             writer.add_delete(path, Some(stat.version))?;
         }
-        writer.add_create(path, data, &EPHEMERAL)?;
+        writer.add_create(path, data, &access.ephemeral(path))?;
         match writer.commit().await.map_err(Error::from) {
             // It has just come, or gone: look again.
             Ok(_) | Err(Error::NodeExists | Error::BadVersion) => {}

@@ -167,6 +167,8 @@ impl ZooKeeperStore {
         };
         let mut tasks = JoinSet::new();
         tasks.spawn(election.run(tell));
+        // Leaves room for ACLs, which ZooKeeper expands to every identity of the session.
+        let transaction_bytes_max = CHANGES_BYTES_MAX / if config.security.set_acl { 4 } else { 1 };
         let store = Self {
             config,
             ensemble,
@@ -174,7 +176,7 @@ impl ZooKeeperStore {
             requests,
             known: Mutex::default(),
             committed: AtomicU64::new(0),
-            transaction_bytes_max: AtomicUsize::new(CHANGES_BYTES_MAX),
+            transaction_bytes_max: AtomicUsize::new(transaction_bytes_max),
             tasks: SyncMutex::new(tasks),
         };
         opened.await.unwrap_or(Ok(())).map(|()| store)
@@ -356,9 +358,12 @@ impl ZooKeeperStore {
         switch::check(tree.image.mode.as_deref(), term.epoch, records)?;
         let mut cursor = tree.cursor;
         // A reduced limit is a guess, so it never causes a record to be rejected.
-        let full = Limits { bytes_max: CHANGES_BYTES_MAX, ..self.limits() };
-        let steps = plan::plan(&tree.image, records, term.epoch.term, self.limits())
-            .or_else(|_| plan::plan(&tree.image, records, term.epoch.term, full))
+        let within = |bytes_max| {
+            plan::plan(&tree.image, records, term.epoch.term, Limits { bytes_max, ..self.limits() })
+        };
+        let steps = within(self.limits().bytes_max)
+            .or_else(|_| within(CHANGES_BYTES_MAX / 4 * 3))
+            .or_else(|_| within(CHANGES_BYTES_MAX))
             .map_err(|error| CommitError::Refused(error.to_string()))?;
         let count = steps.len();
         tracing::debug!("{} records take {count} transactions", records.len());

@@ -2,79 +2,20 @@
 //!
 //! A client sends `janus-token: role:node_id:mac` with every call, where `mac` is
 //! HMAC-SHA256(secret, cluster id, role, node id) in hexadecimal. The token proves that its bearer
-//! knew the secret and names who it speaks for; it does not hide the traffic, and it can be replayed
-//! by whoever reads the wire.
+//! knew the secret and names who it speaks for; without TLS, anyone who can read the traffic
+//! can replay it until the secret is rotated.
 
-use std::fmt;
-use std::path::Path;
-use std::str::FromStr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
-use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
 
+pub use crate::secret::{Proof, Secret, SecretError};
+
 /// The metadata key that carries the token.
 pub const TOKEN_HEADER: &str = "janus-token";
-
-/// Shorter secrets can be guessed.
-const SECRET_BYTES_MIN: usize = 16;
-const SECRET_BYTES_MAX: u64 = 4096;
-
-/// The shared secret of a cluster (`janus.cluster.secret.file`).
-#[derive(Clone)]
-pub struct Secret(Arc<[u8]>);
-
-/// Why a secret cannot be used.
-#[derive(Debug, thiserror::Error)]
-pub enum SecretError {
-    #[error("cannot read the cluster secret {path}: {source}")]
-    Read { path: String, source: std::io::Error },
-    #[error(
-        "the cluster secret {0} must contain between 16 and 4096 bytes; generate one with \
-         'head -c 32 /dev/urandom | base64 > FILE' and copy it to every server"
-    )]
-    Length(String),
-}
-
-impl Secret {
-    /// Reads the secret from a file. White space around it does not count.
-    pub fn read(path: &Path) -> Result<Self, SecretError> {
-        let name = path.display().to_string();
-        let read = |source| SecretError::Read { path: name.clone(), source };
-        if std::fs::metadata(path).map_err(read)?.len() > SECRET_BYTES_MAX {
-            return Err(SecretError::Length(name));
-        }
-        let bytes = std::fs::read(path).map_err(read)?;
-        Self::new(&bytes).ok_or(SecretError::Length(name))
-    }
-
-    /// `None` when it is too short.
-    pub fn new(bytes: &[u8]) -> Option<Self> {
-        let trimmed = bytes.trim_ascii();
-        (trimmed.len() >= SECRET_BYTES_MIN).then(|| Self(trimmed.into()))
-    }
-
-    fn mac(&self, cluster_id: &str, peer: Peer) -> Hmac<Sha256> {
-        let mut mac =
-            <Hmac<Sha256> as Mac>::new_from_slice(&self.0).expect("HMAC takes keys of any length");
-        // The parts are of variable length: a separator that none of them holds keeps them apart.
-        for part in ["janus", cluster_id, peer.role.as_str(), &peer.node_id.to_string()] {
-            mac.update(part.as_bytes());
-            mac.update(&[0]);
-        }
-        mac
-    }
-}
-
-impl fmt::Debug for Secret {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Secret(hidden)")
-    }
-}
 
 /// What a process is to the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,18 +48,32 @@ pub struct Peer {
 /// Whether a member of the cluster has called over a connection. A server keeps one for each and puts it
 /// into the extensions of its requests, where a [`Guard`] finds it.
 #[derive(Clone, Debug, Default)]
-pub struct Admission(Arc<AtomicBool>);
+pub struct Admission(Arc<Mutex<Admitted>>);
+
+#[derive(Debug, Default)]
+enum Admitted {
+    #[default]
+    No,
+    WithoutSecret,
+    With(Proof),
+}
 
 impl Admission {
+    /// False again once the secret of the last call is retired.
     pub fn is_given(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        match &*self.0.lock().unwrap_or_else(PoisonError::into_inner) {
+            Admitted::No => false,
+            Admitted::WithoutSecret => true,
+            Admitted::With(proof) => !proof.is_retired(),
+        }
     }
 }
 
 /// The client half: puts the token on every request.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials {
-    token: Option<MetadataValue<Ascii>>,
+    signer: Option<(Secret, Arc<str>, Peer)>,
+    pub(crate) tls: Option<tls::Connector>,
 }
 
 impl Credentials {
@@ -129,26 +84,35 @@ impl Credentials {
 
     /// `None` as secret makes [`Credentials::none`].
     pub fn new(secret: Option<&Secret>, cluster_id: &str, role: Role, node_id: i32) -> Self {
-        let token = secret.map(|secret| {
-            let mac = secret.mac(cluster_id, Peer { role, node_id }).finalize().into_bytes();
-            let token = format!("{}:{node_id}:{}", role.as_str(), hex(&mac));
-            MetadataValue::from_str(&token).expect("letters, digits and colons are ASCII")
-        });
-        Self { token }
+        Self {
+            signer: secret
+                .map(|secret| (secret.clone(), cluster_id.into(), Peer { role, node_id })),
+            tls: None,
+        }
     }
 
-    /// The token as text, for the listener on which brokers speak Kafka's protocol to each other.
-    /// Without a secret it only names the bearer.
+    /// Connects to controllers with TLS, if there is a connector.
+    pub fn with_tls(self, tls: Option<tls::Connector>) -> Self {
+        Self { tls, ..self }
+    }
+
+    /// The token for the inter-broker listener. Without a secret it only names the bearer.
     pub fn token_text(&self, role: Role, node_id: i32) -> String {
-        let token = self.token.as_ref().and_then(|token| token.to_str().ok());
-        token.map_or_else(|| format!("{}:{node_id}:", role.as_str()), str::to_owned)
+        self.token().unwrap_or_else(|| format!("{}:{node_id}:", role.as_str()))
+    }
+
+    fn token(&self) -> Option<String> {
+        let (secret, cluster_id, peer) = self.signer.as_ref()?;
+        let mac = mac(&secret.primary(), cluster_id, *peer).finalize().into_bytes();
+        Some(format!("{}:{}:{mac:x}", peer.role.as_str(), peer.node_id))
     }
 }
 
 impl Interceptor for Credentials {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = &self.token {
-            request.metadata_mut().insert(TOKEN_HEADER, token.clone());
+        if let Some(token) = self.token() {
+            let token = token.parse().expect("letters, digits and colons are ASCII");
+            request.metadata_mut().insert(TOKEN_HEADER, token);
         }
         Ok(request)
     }
@@ -173,49 +137,55 @@ impl Guard {
         self
     }
 
-    /// The id of the broker whose token this is; `None` if it is not proven. Without a secret every
-    /// claim is believed.
-    pub fn verify_broker(&self, token: &str) -> Option<i32> {
-        let Some(secret) = &self.secret else {
-            return token.strip_prefix("broker:")?.strip_suffix(':')?.parse().ok();
-        };
-        let peer = self.check(secret, token)?;
-        (peer.role == Role::Broker).then_some(peer.node_id)
+    /// The id of the broker whose token this is. Unless a secret is required, a claim without proof is
+    /// returned too.
+    pub fn verify_broker(&self, token: &str) -> Option<(i32, Option<Proof>)> {
+        if let Some((peer, proof)) =
+            self.secret.as_ref().and_then(|secret| self.check(secret, token))
+        {
+            return (peer.role == Role::Broker).then_some((peer.node_id, Some(proof)));
+        }
+        let id = token.strip_prefix("broker:")?.split_once(':')?.0.parse().ok()?;
+        self.secret.as_ref().is_none_or(|secret| !secret.is_required).then_some((id, None))
     }
 
-    fn check(&self, secret: &Secret, token: &str) -> Option<Peer> {
+    fn check(&self, secret: &Secret, token: &str) -> Option<(Peer, Proof)> {
         let mut parts = token.split(':');
-        let (role, node_id, mac) = (parts.next()?, parts.next()?, parts.next()?);
+        let (role, node_id, sent) = (parts.next()?, parts.next()?, unhex(parts.next()?)?);
         let role = [Role::Broker, Role::Controller, Role::Tool]
             .into_iter()
             .find(|known| known.as_str() == role)?;
         let peer = Peer { role, node_id: node_id.parse().ok()? };
-        secret.mac(&self.cluster_id, peer).verify_slice(&unhex(mac)?).ok()?;
-        parts.next().is_none().then_some(peer)
+        let proof =
+            secret.find(|key| mac(key, &self.cluster_id, peer).verify_slice(&sent).is_ok())?;
+        parts.next().is_none().then_some((peer, proof))
     }
 }
 
 impl Interceptor for Guard {
-    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        let request = self.admit(request)?;
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        let admitted = self.admit(&mut request)?;
         if let Some(Admission(given)) = request.extensions().get() {
-            given.store(true, Ordering::Relaxed);
+            *given.lock().unwrap_or_else(PoisonError::into_inner) = admitted;
         }
         Ok(request)
     }
 }
 
 impl Guard {
-    /// Refuses strangers, and notes who the others are.
-    fn admit(&self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let Some(secret) = &self.secret else { return Ok(request) };
+    /// Rejects a request without a valid token, and records the [`Peer`] of any other.
+    fn admit(&self, request: &mut Request<()>) -> Result<Admitted, Status> {
+        let has_token = request.metadata().contains_key(TOKEN_HEADER);
+        let Some(secret) = self.secret.as_ref().filter(|it| it.is_required || has_token) else {
+            return Ok(Admitted::WithoutSecret);
+        };
         let token = request.metadata().get(TOKEN_HEADER).ok_or_else(|| {
             Status::unauthenticated(
                 "this cluster has a secret and the request carries no token; \
                  set janus.cluster.secret.file",
             )
         })?;
-        let peer =
+        let (peer, proof) =
             token.to_str().ok().and_then(|token| self.check(secret, token)).ok_or_else(|| {
                 Status::unauthenticated(format!(
                     "the token is not valid for cluster {}: it was made with a different secret or for a different \
@@ -230,12 +200,19 @@ impl Guard {
             )));
         }
         request.extensions_mut().insert(peer);
-        Ok(request)
+        Ok(Admitted::With(proof))
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+fn mac(key: &[u8], cluster_id: &str, peer: Peer) -> Hmac<Sha256> {
+    let mut mac =
+        <Hmac<Sha256> as Mac>::new_from_slice(key).expect("HMAC takes keys of any length");
+    // The parts have variable lengths, so they need a separator that none of them contains.
+    for part in ["janus", cluster_id, peer.role.as_str(), &peer.node_id.to_string()] {
+        mac.update(part.as_bytes());
+        mac.update(&[0]);
+    }
+    mac
 }
 
 fn unhex(text: &str) -> Option<Vec<u8>> {
@@ -281,14 +258,50 @@ mod tests {
     fn a_token_cannot_be_altered() {
         let ours = secret("0123456789abcdef");
         let guard = Guard::new(Some(ours.clone()), "cluster");
-        let token = Credentials::new(Some(&ours), "cluster", Role::Broker, 7).token.unwrap();
-        let token = token.to_str().unwrap();
+        let token = Credentials::new(Some(&ours), "cluster", Role::Broker, 7).token().unwrap();
+        let token = token.as_str();
         assert!(guard.check(&ours, token).is_some());
         assert!(guard.check(&ours, &token.replace(":7:", ":8:")).is_none());
         assert!(guard.check(&ours, &token.replace("broker", "controller")).is_none());
         assert!(guard.check(&ours, &format!("{token}:")).is_none());
         assert!(guard.check(&ours, &token[..token.len() - 1]).is_none());
         assert!(guard.check(&ours, "").is_none());
+    }
+
+    #[test]
+    fn both_secrets_are_accepted_during_a_rotation_and_the_old_one_is_then_retired() {
+        let directory = tempfile::tempdir().unwrap();
+        let [path, secondary] = ["secret", "secret.next"].map(|it| directory.path().join(it));
+        let (old, new) = ("the old cluster secret", "the new cluster secret");
+        std::fs::write(&path, old).unwrap();
+        let rotating = Secret::read(&path).unwrap();
+        let guard = Guard::new(Some(rotating.clone()), "c");
+        let token =
+            |secret: &Secret| Credentials::new(Some(secret), "c", Role::Broker, 7).token().unwrap();
+        let proof = |text| guard.verify_broker(&token(&secret(text))).and_then(|(_, proof)| proof);
+        let connection = proof(old).unwrap();
+        assert!(proof(new).is_none());
+        std::fs::write(&path, "short").unwrap();
+        assert!(rotating.reload(&path).is_err() && proof(old).is_some());
+        for (first, second) in [(old, new), (new, old)] {
+            std::fs::write(&path, first).unwrap();
+            std::fs::write(&secondary, second).unwrap();
+            assert!(rotating.reload(&path).unwrap());
+            assert_eq!(token(&rotating), token(&secret(first)));
+            assert!(proof(old).is_some() && proof(new).is_some() && !connection.is_retired());
+        }
+        std::fs::remove_file(secondary).unwrap();
+        assert!(rotating.reload(&path).unwrap());
+        assert!(proof(old).is_none() && connection.is_retired());
+    }
+
+    #[test]
+    fn only_an_optional_secret_admits_peers_without_a_token() {
+        let ours = secret("0123456789abcdef");
+        assert!(Guard::new(Some(ours.clone()), "c").verify_broker("broker:7:").is_none());
+        let guard = Guard::new(Some(ours.optional()), "c");
+        assert!(matches!(guard.verify_broker("broker:7:"), Some((7, None))));
+        assert_eq!(pass(Credentials::none(), guard), Ok(None));
     }
 
     #[test]

@@ -5,7 +5,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
-use tokio::net::TcpStream;
 use tonic::codegen::{BoxFuture, Service};
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -41,14 +40,17 @@ pub async fn connect(
     deadline: Duration,
     credentials: Credentials,
 ) -> Result<ControllerClient, ConnectError> {
-    let channel = connect_channel(endpoint, deadline).await?;
+    let channel = connect_channel(endpoint, deadline, Connector::new(&credentials)).await?;
     Ok(Generated::with_interceptor(channel, credentials)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX))
 }
 
-/// The bare connection, for the other services of a controller.
-pub async fn connect_channel(endpoint: &str, deadline: Duration) -> Result<Channel, ConnectError> {
+async fn connect_channel(
+    endpoint: &str,
+    deadline: Duration,
+    connector: Connector,
+) -> Result<Channel, ConnectError> {
     let name = || endpoint.to_owned();
     Endpoint::from_shared(format!("http://{endpoint}"))
         .map_err(|source| ConnectError::Address { endpoint: name(), source })?
@@ -56,17 +58,23 @@ pub async fn connect_channel(endpoint: &str, deadline: Duration) -> Result<Chann
         .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
         .keep_alive_timeout(KEEPALIVE_TIMEOUT)
         .keep_alive_while_idle(true)
-        .connect_with_connector(Connector)
+        .connect_with_connector(connector)
         .await
         .map_err(|source| ConnectError::Unreachable { endpoint: name(), source })
 }
 
 /// Opens the sockets of a channel through [`resolver`], so that slow DNS does not block it.
-#[derive(Clone, Copy, Debug)]
-pub struct Connector;
+#[derive(Clone, Debug)]
+pub struct Connector(Option<tls::Connector>);
+
+impl Connector {
+    pub fn new(credentials: &Credentials) -> Self {
+        Self(credentials.tls.clone())
+    }
+}
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<TcpStream>;
+    type Response = TokioIo<tls::Stream>;
     type Error = io::Error;
     type Future = BoxFuture<Self::Response, io::Error>;
 
@@ -75,9 +83,14 @@ impl Service<Uri> for Connector {
     }
 
     fn call(&mut self, uri: Uri) -> Self::Future {
+        let tls = self.0.clone();
         Box::pin(async move {
             let endpoint = uri.authority().map_or("", |authority| authority.as_str());
-            resolver::connect(endpoint).await.map(TokioIo::new)
+            let socket = resolver::connect(endpoint).await?;
+            let Some(tls) = tls else { return Ok(TokioIo::new(socket.into())) };
+            let stream = tls.connect(uri.host().unwrap_or_default(), socket).await;
+            // A stale address may lead to a host with another certificate.
+            stream.map(TokioIo::new).inspect_err(|_| resolver::forget(endpoint))
         })
     }
 }

@@ -6,6 +6,7 @@
 
 pub mod auth;
 pub mod client;
+mod secret;
 
 mod generated {
     #![allow(unreachable_pub, unused_qualifications, clippy::all)]
@@ -17,6 +18,15 @@ pub use generated::*;
 
 /// Largest message that either side receives. A batch is cut at 1 MiB, so nothing comes near it.
 pub const MESSAGE_BYTES_MAX: usize = 4 << 20;
+
+/// TLS on the controller listener. The default is plaintext.
+#[derive(Clone, Debug, Default)]
+pub struct Tls {
+    pub connector: Option<tls::Connector>,
+    pub acceptor: Option<tls::Acceptor>,
+    /// Whether plaintext is accepted although there is an acceptor.
+    pub is_optional: bool,
+}
 
 impl DescribeQuorumReply {
     /// Describes a conflict between the metadata store and any server, with the remedy.

@@ -2,7 +2,7 @@
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
 
 use bytes::BytesMut;
 use tokio::io::{AsyncBufRead, AsyncRead, AsyncWrite, ReadBuf};
@@ -13,8 +13,6 @@ use crate::Certificate;
 
 const READ_AHEAD_BYTES_MIN: usize = 4 << 10;
 const READ_AHEAD_BYTES_MAX: usize = 128 << 10;
-/// Ciphertext that is written with one system call. It is small enough to stay in the CPU's cache.
-const WRITE_BYTES_MAX: usize = 256 << 10;
 
 /// A connection. With TLS, written bytes may stay in a buffer until it is flushed.
 #[derive(Debug)]
@@ -33,10 +31,17 @@ impl From<TcpStream> for Stream {
 }
 
 impl Stream {
+    /// The most ciphertext that waits for a flush. It takes one system call, and fits in the CPU's cache.
+    pub const BUFFERED_BYTES_MAX: usize = 256 << 10;
+
     pub(crate) fn encrypted(mut stream: TlsStream<ReadAhead>) -> Self {
         match &mut stream {
-            TlsStream::Client(client) => client.get_mut().1.set_buffer_limit(Some(WRITE_BYTES_MAX)),
-            TlsStream::Server(server) => server.get_mut().1.set_buffer_limit(Some(WRITE_BYTES_MAX)),
+            TlsStream::Client(client) => {
+                client.get_mut().1.set_buffer_limit(Some(Self::BUFFERED_BYTES_MAX))
+            }
+            TlsStream::Server(server) => {
+                server.get_mut().1.set_buffer_limit(Some(Self::BUFFERED_BYTES_MAX))
+            }
         }
         Self(Inner::Encrypted(Box::new(stream)))
     }
@@ -45,6 +50,13 @@ impl Stream {
     pub fn peer_certificate(&self) -> Option<Certificate> {
         let Inner::Encrypted(stream) = &self.0 else { return None };
         Certificate::parse(stream.get_ref().1.peer_certificates()?.first()?)
+    }
+
+    /// Sends TLS's `close_notify` if that is possible without waiting.
+    pub fn notify_close(&mut self) {
+        if let Inner::Encrypted(stream) = &mut self.0 {
+            let _ = Pin::new(stream).poll_shutdown(&mut Context::from_waker(Waker::noop()));
+        }
     }
 
     /// Reads into the spare capacity of a buffer, which must have some; 0 is the end of the stream. The

@@ -92,6 +92,7 @@ impl World {
             heartbeat_interval: session_timeout / 4,
             session_timeout,
             secret: None,
+            tls: Default::default(),
             watched: Vec::new(),
             checkpoint: None,
         };

@@ -29,6 +29,7 @@ pub(crate) fn config(directory: &Path) -> RaftConfig {
         generation: 1,
         peer_address_map: Default::default(),
         secret: None,
+        tls: None,
         fast_failover: true,
     }
 }

@@ -20,6 +20,7 @@ fn lease(connect: &str, broker_id: BrokerId) -> BrokerLeaseConfig {
     BrokerLeaseConfig {
         connect: connect.into(),
         server_address_map: BTreeMap::new(),
+        security: Default::default(),
         session_timeout_ms: 10_000,
         broker_id,
         listeners: vec![listener],

@@ -50,6 +50,7 @@ pub(crate) fn config(connect: &str, id: i32) -> ZooKeeperConfig {
         fast_failover: true,
         address_map: BTreeMap::new(),
         server_address_map: BTreeMap::new(),
+        security: Default::default(),
     }
 }
 

@@ -55,6 +55,7 @@ impl ControllerProcess {
             heartbeat_interval: time("broker.heartbeat.interval.ms"),
             session_timeout: time("broker.session.timeout.ms"),
             secret: None,
+            tls: Default::default(),
             watched: Vec::new(),
             checkpoint: Some(CheckpointFile::inline(&site.folder)),
         };

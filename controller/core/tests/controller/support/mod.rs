@@ -139,6 +139,7 @@ impl Ensemble {
             heartbeat_interval: self.session_timeout / 4,
             session_timeout: self.session_timeout,
             secret: self.secret.clone(),
+            tls: Default::default(),
             watched: Vec::new(),
             checkpoint: None,
         };

@@ -134,6 +134,7 @@ impl Cluster {
             generation: 1,
             peer_address_map: BTreeMap::new(),
             secret: None,
+            tls: None,
             fast_failover: true,
         };
         change(&mut config);

@@ -1,0 +1,238 @@
+//! The listeners, their security and the connection limits, under the dynamic configuration.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, TcpListener, ToSocketAddrs};
+use std::sync::Arc;
+
+use config::{ConfigErrors, Listener, Listeners, Settings};
+use metadata::control::AlterConfigs;
+use metadata::{ClusterImage, ConfigResource};
+use startup::{ListenerSecurity, Security};
+use tokio::sync::watch;
+
+/// The dynamic keys that affect the network.
+const KEY_PREFIXES: [&str; 5] = ["listener", "max.connection", "principal.", "sasl.", "ssl."];
+
+/// Their values: the cluster default, and this broker's own.
+pub type Dynamic = [BTreeMap<String, String>; 2];
+
+pub struct Network {
+    settings: Arc<Settings>,
+    /// The listeners that are registered with the controller.
+    registered: Listeners,
+    security: Security,
+    current: watch::Sender<Arc<NetworkConfig>>,
+}
+
+/// One immutable version of the configuration.
+#[derive(Default)]
+pub struct NetworkConfig {
+    pub listeners: BTreeMap<String, Arc<ListenerConfig>>,
+    pub limits: Limits,
+    pub per_ip: usize,
+    pub per_ip_overrides: BTreeMap<IpAddr, usize>,
+}
+
+pub struct ListenerConfig {
+    pub listener: Listener,
+    pub is_inter_broker: bool,
+    pub security: ListenerSecurity,
+    pub limits: Limits,
+}
+
+/// `None` is no limit.
+#[derive(Clone, Copy, Default)]
+pub struct Limits {
+    /// `max.connections`
+    pub connections: Option<usize>,
+    /// `max.connection.creation.rate`
+    pub rate: Option<usize>,
+}
+
+/// A dynamic configuration that this broker cannot apply.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct InvalidConfig(String);
+
+impl From<ConfigErrors> for InvalidConfig {
+    fn from(all: ConfigErrors) -> Self {
+        let lines: Vec<_> =
+            all.errors.iter().map(|it| format!("{}; {}", it.reason, it.suggestion)).collect();
+        Self(lines.join(". "))
+    }
+}
+
+impl Network {
+    pub fn new(
+        settings: Arc<Settings>,
+        registered: Listeners,
+        security: Security,
+    ) -> Result<Self, ConfigErrors> {
+        let network = Self { settings, registered, security, current: watch::Sender::default() };
+        network.publish(network.load(&network.settings, &network.registered.listeners)?);
+        Ok(network)
+    }
+
+    pub fn subscribe(&self) -> watch::Receiver<Arc<NetworkConfig>> {
+        self.current.subscribe()
+    }
+
+    pub fn config(&self) -> Arc<NetworkConfig> {
+        self.current.borrow().clone()
+    }
+
+    pub fn dynamic(&self, image: &ClusterImage) -> Dynamic {
+        [ConfigResource::BrokerDefault, ConfigResource::Broker(self.settings.node_id())].map(
+            |resource| {
+                image.configs.get(&resource).map(|values| relevant(values)).unwrap_or_default()
+            },
+        )
+    }
+
+    /// The dynamic values after a change, if it affects the network. The controller rejects a malformed one.
+    pub fn preview(&self, image: &ClusterImage, change: &AlterConfigs) -> Option<Dynamic> {
+        let index = match change.resource {
+            ConfigResource::BrokerDefault => 0,
+            ConfigResource::Broker(_) => 1,
+            _ => return None,
+        };
+        let mut dynamic = self.dynamic(image);
+        let after = relevant(&change.preview(&dynamic[index]).ok()?);
+        let before = std::mem::replace(&mut dynamic[index], after);
+        (before != dynamic[index]).then_some(dynamic)
+    }
+
+    /// Checks that these values could be applied, and that new ports are free. Blocks.
+    pub fn validate(&self, dynamic: &Dynamic) -> Result<(), InvalidConfig> {
+        let (current, (_, next)) = (self.config(), self.prepare(dynamic)?);
+        for listener in next.listeners.values().map(|it| &it.listener) {
+            if current.listeners.values().all(|it| it.listener.port != listener.port) {
+                let bound =
+                    listener.bind_addresses().and_then(|addresses| TcpListener::bind(&*addresses));
+                bound.map_err(|error| {
+                    InvalidConfig(format!(
+                        "listeners: cannot bind {}: {error}",
+                        listener.bind_address()
+                    ))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Applies these values to new connections. Blocks.
+    pub fn apply(&self, dynamic: &Dynamic) -> Result<(), InvalidConfig> {
+        let (settings, next) = self.prepare(dynamic)?;
+        if let Some(connector) = &self.security.inter_broker_tls {
+            let properties = settings.listener_properties(&self.registered.inter_broker, None);
+            connector
+                .stores()
+                .reconfigure(&properties)
+                .map_err(|error| InvalidConfig(error.to_string()))?;
+        }
+        self.publish(next);
+        Ok(())
+    }
+
+    fn prepare(&self, [default, own]: &Dynamic) -> Result<(Settings, NetworkConfig), ConfigErrors> {
+        let settings = self.settings.with_dynamic(default, own);
+        let wanted = Listeners::of_broker(&settings, &config::host_name())?;
+        // Controllers take a closed port for a dead broker, and clients are still sent there.
+        let changed = self
+            .registered
+            .listeners
+            .iter()
+            .find(|it| wanted.named(&it.name) != Some(it))
+            .map(|it| &it.name);
+        let controller = (wanted.controller_protocol != self.registered.controller_protocol)
+            .then_some(&wanted.controller);
+        if let Some(name) = changed.or(controller) {
+            let reason = format!("listeners: {name} cannot be changed or removed dynamically");
+            return Err(settings
+                .error("listeners", reason, "edit the configuration file and restart the broker")
+                .into());
+        }
+        let next = self.load(&settings, &wanted.listeners)?;
+        Ok((settings, next))
+    }
+
+    fn load(
+        &self,
+        settings: &Settings,
+        wanted: &[Listener],
+    ) -> Result<NetworkConfig, ConfigErrors> {
+        let (current, mut listeners) = (self.config(), BTreeMap::new());
+        for listener in wanted {
+            let previous = current.listeners.get(&listener.name).map(|it| &it.security);
+            let config = ListenerConfig {
+                listener: listener.clone(),
+                is_inter_broker: listener.name == self.registered.inter_broker,
+                security: self.security.listener(settings, listener, previous)?,
+                limits: Limits::new(|key| settings.listener_override(&listener.name, key)),
+            };
+            listeners.insert(listener.name.clone(), Arc::new(config));
+        }
+        let (key, per_ip_overrides) = ("max.connections.per.ip", per_ip_overrides(settings)?);
+        if settings.i32(key) == 0 && per_ip_overrides.is_empty() {
+            return Err(settings
+                .error(
+                    key,
+                    format!("{key}=0 would reject every connection"),
+                    format!("also set {key}.overrides"),
+                )
+                .into());
+        }
+        let limits = Limits::new(|key| settings.string(key));
+        Ok(NetworkConfig {
+            listeners,
+            limits,
+            per_ip: settings.i32(key) as usize,
+            per_ip_overrides,
+        })
+    }
+
+    fn publish(&self, next: NetworkConfig) {
+        let reloader = &self.security.reloader;
+        for name in self.config().listeners.keys() {
+            if next.listeners.get(name).is_none_or(|it| it.security.tls.is_none()) {
+                reloader.forget(name);
+            }
+        }
+        for (name, config) in &next.listeners {
+            if let Some(acceptor) = &config.security.tls {
+                reloader.watch(name, acceptor.stores());
+            }
+        }
+        self.current.send_replace(Arc::new(next));
+    }
+}
+
+impl Limits {
+    fn new<'a>(value: impl Fn(&str) -> Option<&'a str>) -> Self {
+        let limit = |key| {
+            Some(value(key)?.parse::<i32>().ok().filter(|it| *it < i32::MAX)?.max(1) as usize)
+        };
+        Self { connections: limit("max.connections"), rate: limit("max.connection.creation.rate") }
+    }
+}
+
+fn relevant(values: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+    let values =
+        values.iter().filter(|(key, _)| KEY_PREFIXES.iter().any(|prefix| key.starts_with(prefix)));
+    values.map(|(key, value)| (key.clone(), value.clone())).collect()
+}
+
+fn per_ip_overrides(settings: &Settings) -> Result<BTreeMap<IpAddr, usize>, ConfigErrors> {
+    let key = "max.connections.per.ip.overrides";
+    let entries = config::parse_connection_overrides(settings.str(key)).ok_or_else(|| {
+        settings.error(key, format!("{key} is malformed"), "write HOST:COUNT,...")
+    })?;
+    let mut overrides = BTreeMap::new();
+    for (host, count) in entries {
+        match (host, 0).to_socket_addrs() {
+            Ok(addresses) => overrides.extend(addresses.map(|it| (it.ip().to_canonical(), count))),
+            Err(error) => tracing::warn!("{key}: ignoring {}: {error}", host.escape_debug()),
+        }
+    }
+    Ok(overrides)
+}

@@ -1,0 +1,53 @@
+//! Metrics of connections and authentication, by listener.
+
+use telemetry::{Kind, Page};
+
+use crate::metrics::{Connections, Metrics};
+
+pub(super) fn write(metrics: &Metrics, page: &mut Page) {
+    let listeners = metrics.listeners();
+    let mut family = |name: &str, kind, help, value: fn(&Connections) -> u64| {
+        let name = format!("kafka_server_socket_server_metrics_{name}");
+        let mut family = page.family(&name, kind, help);
+        for (listener, connections) in &listeners {
+            family.sample(&[("listener", listener)], value(connections));
+        }
+    };
+    family("connection_count", Kind::Gauge, "Open connections", |it| {
+        it.opened.get().saturating_sub(it.closed.get())
+    });
+    family("connection_creation_total", Kind::Counter, "Connections accepted", |it| {
+        it.opened.get()
+    });
+    family("connection_close_total", Kind::Counter, "Connections closed", |it| it.closed.get());
+    family(
+        "connection_rejected_total",
+        Kind::Counter,
+        "Connections closed by a limit of their IP address",
+        |it| it.rejected.get(),
+    );
+    family("successful_authentication_total", Kind::Counter, "Successful authentications", |it| {
+        it.authenticated.get()
+    });
+    family(
+        "failed_authentication_total",
+        Kind::Counter,
+        "Failed TLS handshakes and SASL logins",
+        |it| it.failed_authentications.get(),
+    );
+    family(
+        "successful_reauthentication_total",
+        Kind::Counter,
+        "Successful re-authentications",
+        |it| it.reauthenticated.get(),
+    );
+    family("failed_reauthentication_total", Kind::Counter, "Failed re-authentications", |it| {
+        it.failed_reauthentications.get()
+    });
+    family(
+        "expired_connections_killed_count",
+        Kind::Counter,
+        "Connections closed because their session expired",
+        |it| it.expired.get(),
+    );
+}

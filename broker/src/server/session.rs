@@ -1,0 +1,360 @@
+//! The SASL state of one connection. It sees every frame before the request handlers do.
+//!
+//! ```text
+//!  Anonymous --SaslHandshake--> Exchange --SaslAuthenticate...--> Open
+//!                                  ^------SaslHandshake (KIP-368)---+
+//! ```
+//!
+//! A listener without SASL starts in `Open`. Every step is synchronous, so a request that is pipelined behind
+//! a login sees its result. Brokers use one more mechanism, `JANUS`, which is never advertised.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use authentication::server::{Exchange, INVALID_TOKEN, Step};
+use authentication::{Error, Mechanism};
+use bytes::Bytes;
+use grpc::auth::Proof;
+use kafka::messages::{
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+};
+use kafka::{ApiKey, Chunks, Decoder, ErrorCode, Message, RequestHeader, Str};
+use security::Principal;
+use startup::EnabledMechanism;
+
+use crate::api::Caller;
+use crate::broker::Broker;
+use crate::clock::{monotonic_ms, now_ms};
+use crate::limits::LOGIN_FRAME_BYTES;
+use crate::metrics::Connections;
+use crate::network::ListenerConfig;
+use crate::peer::MECHANISM;
+
+/// Clients repeat ApiVersions with lower versions. Without a bound, unread responses would pile up.
+const API_VERSIONS_MAX: u8 = 8;
+
+pub(super) struct Session {
+    broker: Arc<Broker>,
+    caller: Arc<Caller>,
+    config: Arc<ListenerConfig>,
+    metrics: Arc<Connections>,
+    state: State,
+    /// The mechanism of the last successful login.
+    mechanism: Option<Mechanism>,
+    /// On the monotonic clock.
+    expires_ms: Option<i64>,
+    proof: Option<Proof>,
+}
+
+enum State {
+    Anonymous {
+        api_versions: u8,
+    },
+    /// After version 0 of the handshake, tokens are `raw`: they have no Kafka headers.
+    Exchange {
+        login: Login,
+        raw: bool,
+    },
+    Open,
+    Closed,
+}
+
+enum Login {
+    Client(Arc<EnabledMechanism>, Exchange),
+    Broker,
+    /// The next message gets this error.
+    Failed(Failure),
+}
+
+struct Failure {
+    /// For the client.
+    message: String,
+    /// For the log. `None` if it was logged already.
+    reason: Option<String>,
+}
+
+/// What to do with a frame that is not for the request handlers.
+pub(super) enum Action {
+    Respond(Chunks),
+    /// Close the connection after `connection.failed.authentication.delay.ms` and this response.
+    Reject(Option<Chunks>),
+    Close,
+}
+
+impl Session {
+    pub(super) fn new(
+        broker: Arc<Broker>,
+        caller: Arc<Caller>,
+        config: Arc<ListenerConfig>,
+        metrics: Arc<Connections>,
+    ) -> Self {
+        let has_sasl = config.listener.security_protocol.has_sasl();
+        let state = if has_sasl { State::Anonymous { api_versions: 0 } } else { State::Open };
+        Self {
+            broker,
+            caller,
+            config,
+            metrics,
+            state,
+            mechanism: None,
+            expires_ms: None,
+            proof: None,
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        matches!(self.state, State::Open)
+    }
+
+    pub(super) fn permits_frame(&self, length: usize) -> bool {
+        let has_sasl = || self.config.listener.security_protocol.has_sasl();
+        self.is_open()
+            || (length <= LOGIN_FRAME_BYTES
+                && (!has_sasl() || length <= self.config.security.login_bytes_max))
+    }
+
+    /// `None`: the frame goes to the request handlers.
+    pub(super) fn intercept(&mut self, frame: &Bytes) -> Option<Action> {
+        let is = |key: ApiKey| frame.starts_with(&(key as i16).to_be_bytes());
+        match &mut self.state {
+            State::Open | State::Anonymous { .. } if is(ApiKey::SaslHandshake) => {
+                self.handshake(frame)
+            }
+            State::Open => self.has_expired().then(|| {
+                self.metrics.expired.increment();
+                Action::Close
+            }),
+            State::Anonymous { api_versions }
+                if is(ApiKey::ApiVersions) && *api_versions < API_VERSIONS_MAX =>
+            {
+                *api_versions += 1;
+                None
+            }
+            _ => Some(match std::mem::replace(&mut self.state, State::Closed) {
+                State::Exchange { login, raw: true } => self.raw_token(login, frame),
+                State::Exchange { login, .. } if is(ApiKey::SaslAuthenticate) => {
+                    self.authenticate(login, frame)
+                }
+                _ => self.reject("it sent a request before it had logged in with SASL", None),
+            }),
+        }
+    }
+
+    fn has_expired(&self) -> bool {
+        self.expires_ms.is_some_and(|at| at <= monotonic_ms())
+            || self.proof.as_ref().is_some_and(Proof::is_retired)
+    }
+
+    fn handshake(&mut self, frame: &Bytes) -> Option<Action> {
+        let Some((header, request)) = decode::<SaslHandshakeRequest>(frame) else {
+            return Some(self.reject("malformed SaslHandshake request", None));
+        };
+        let is_broker = &*request.mechanism == MECHANISM;
+        if self.caller.broker().is_some()
+            || !(is_broker || self.config.listener.security_protocol.has_sasl())
+        {
+            return None;
+        }
+        // A mechanism that was disabled dynamically must not renew a session.
+        let current = self.broker.network.config();
+        let enabled = current
+            .listeners
+            .get(&*self.caller.listener)
+            .map_or(&[][..], |it| &it.security.mechanisms);
+        let respond = |error: ErrorCode| {
+            let mechanisms =
+                enabled.iter().map(|it| Str::from_static(it.mechanism.name())).collect();
+            encode(&header, &SaslHandshakeResponse { error_code: error.code(), mechanisms })
+        };
+        let login = match enabled.iter().find(|it| it.mechanism.name() == &*request.mechanism) {
+            None if is_broker => Login::Broker,
+            None => {
+                let name: String = request.mechanism.escape_debug().take(32).collect();
+                let response = respond(ErrorCode::UnsupportedSaslMechanism);
+                return Some(
+                    self.reject(format!("SASL mechanism {name} is not enabled"), response),
+                );
+            }
+            Some(chosen) if self.mechanism.is_some_and(|first| first != chosen.mechanism) => {
+                Login::Failed(Failure::new(
+                    "the SASL mechanism cannot change during re-authentication",
+                ))
+            }
+            // Without metadata there are no SCRAM users, and clients do not retry a rejected login.
+            Some(it)
+                if it.mechanism.name().starts_with("SCRAM")
+                    && self.broker.membership.images.is_empty() =>
+            {
+                return Some(Action::Close);
+            }
+            Some(chosen) => Login::Client(chosen.clone(), chosen.verifier.start()),
+        };
+        self.state = State::Exchange { login, raw: header.api_version == 0 };
+        Some(respond(ErrorCode::None).map_or(Action::Close, Action::Respond))
+    }
+
+    fn raw_token(&mut self, login: Login, token: &[u8]) -> Action {
+        match self.step(login, token, true) {
+            Ok(token) => {
+                let frame = [&(token.len() as u32).to_be_bytes()[..], &token].concat();
+                Action::Respond(Chunks([Bytes::from(frame)].into_iter().collect()))
+            }
+            Err(failure) => self.fail(failure.reason, None),
+        }
+    }
+
+    fn authenticate(&mut self, login: Login, frame: &Bytes) -> Action {
+        let Some((header, request)) = decode::<SaslAuthenticateRequest>(frame) else {
+            return self.reject("malformed SaslAuthenticate request", None);
+        };
+        match self.step(login, &request.auth_bytes, false) {
+            Ok(token) => {
+                let lifetime = self
+                    .expires_ms
+                    .filter(|_| self.is_open())
+                    .map(|at| (at - monotonic_ms()).max(1));
+                let response = SaslAuthenticateResponse {
+                    auth_bytes: token.into(),
+                    session_lifetime_ms: lifetime.unwrap_or(0),
+                    ..Default::default()
+                };
+                encode(&header, &response).map_or(Action::Close, Action::Respond)
+            }
+            Err(Failure { message, reason }) => {
+                let error_code = ErrorCode::SaslAuthenticationFailed.code();
+                let response = SaslAuthenticateResponse {
+                    error_code,
+                    error_message: Some(message.into()),
+                    ..Default::default()
+                };
+                self.fail(reason, encode(&header, &response))
+            }
+        }
+    }
+
+    /// Returns the server's token. The state stays `Closed` unless this succeeds.
+    fn step(&mut self, login: Login, token: &[u8], raw: bool) -> Result<Vec<u8>, Failure> {
+        let (enabled, mut exchange) = match login {
+            Login::Client(enabled, exchange) => (enabled, exchange),
+            Login::Broker => return self.open_for_broker(token).map(|()| Vec::new()),
+            Login::Failed(failure) => return Err(failure),
+        };
+        let lookup =
+            |user: &str, mechanism| self.broker.image().scram_credential(user, mechanism).cloned();
+        let (login, challenge) = match exchange.step(token, now_ms(), lookup) {
+            Ok(Step::Authenticated { user, response, expires_ms }) => {
+                return self.open(&enabled, &user, expires_ms).map(|()| response);
+            }
+            Ok(Step::Challenge(challenge)) => (Login::Client(enabled, exchange), challenge),
+            // RFC 7628: the error is a challenge, which the client acknowledges.
+            Err(error @ (Error::InvalidToken(_) | Error::UnknownKey)) => {
+                if let (Error::UnknownKey, Some(refresh)) = (&error, &enabled.key_refresh) {
+                    refresh.request();
+                }
+                self.report(error);
+                (
+                    Login::Failed(Failure { message: INVALID_TOKEN.into(), reason: None }),
+                    INVALID_TOKEN.into(),
+                )
+            }
+            Err(error) => return Err(Failure::of(enabled.mechanism, &error)),
+        };
+        self.state = State::Exchange { login, raw };
+        Ok(challenge)
+    }
+
+    fn open(
+        &mut self,
+        enabled: &EnabledMechanism,
+        user: &str,
+        credential_expires_ms: Option<i64>,
+    ) -> Result<(), Failure> {
+        if !self.caller.authenticate(Principal::user(user)) {
+            return Err(Failure::new("the principal cannot change during re-authentication"));
+        }
+        match self.mechanism.replace(enabled.mechanism) {
+            None => self.metrics.authenticated.increment(),
+            Some(_) => self.metrics.reauthenticated.increment(),
+        }
+        let remaining_ms = credential_expires_ms.map(|at| at.saturating_sub(now_ms()).max(0));
+        let lifetime_ms =
+            remaining_ms.into_iter().chain(enabled.session_ms_max.map(u64::cast_signed)).min();
+        self.expires_ms = lifetime_ms.map(|ms| monotonic_ms().saturating_add(ms));
+        self.state = State::Open;
+        Ok(())
+    }
+
+    /// The cluster secret is valid on every listener, so that the inter-broker listener can change in a rolling
+    /// restart. A cluster without one believes the claim on that listener only, after its own authentication.
+    fn open_for_broker(&mut self, token: &[u8]) -> Result<(), Failure> {
+        let has_logged_in = self.mechanism.is_some() && !self.has_expired();
+        let is_trusted = self.config.is_inter_broker
+            && (has_logged_in || !self.config.listener.security_protocol.has_sasl());
+        let claim =
+            self.broker.options.guard.verify_broker(str::from_utf8(token).unwrap_or_default());
+        let (id, proof) = claim
+            .filter(|(id, proof)| {
+                (proof.is_some() || is_trusted) && self.caller.authenticate_broker(*id)
+            })
+            .ok_or_else(|| Failure::new("not a broker of this cluster"))?;
+        self.broker.membership.images.connected(id);
+        (self.state, self.expires_ms, self.proof) = (State::Open, None, proof);
+        Ok(())
+    }
+
+    fn reject(&mut self, reason: impl Into<String>, response: Option<Chunks>) -> Action {
+        self.fail(Some(reason.into()), response)
+    }
+
+    fn fail(&mut self, reason: Option<String>, response: Option<Chunks>) -> Action {
+        self.state = State::Closed;
+        if let Some(reason) = reason {
+            self.report(reason);
+        }
+        Action::Reject(response)
+    }
+
+    /// Counts and logs a failed authentication.
+    pub(super) fn report(&self, reason: impl Display) {
+        match self.mechanism {
+            None => self.metrics.failed_authentications.increment(),
+            Some(_) => self.metrics.failed_reauthentications.increment(),
+        }
+        let Caller { address, listener, .. } = &*self.caller;
+        self.metrics.log.warn(format_args!(
+            "failed authentication with {address} on listener {listener}: {reason}"
+        ));
+    }
+}
+
+impl Failure {
+    fn new(reason: &str) -> Self {
+        Self { message: format!("Authentication failed: {reason}"), reason: Some(reason.into()) }
+    }
+
+    /// Applications match on Kafka's messages for wrong credentials.
+    fn of(mechanism: Mechanism, error: &Error) -> Self {
+        let message = match (mechanism, error) {
+            (Mechanism::Plain, Error::InvalidCredentials) => {
+                "Authentication failed: Invalid username or password".into()
+            }
+            (_, Error::InvalidCredentials) => format!(
+                "Authentication failed during authentication due to invalid credentials with SASL mechanism {mechanism}"
+            ),
+            _ => format!("Authentication failed: {error}"),
+        };
+        Self { message, reason: Some(format!("{mechanism}: {error}")) }
+    }
+}
+
+fn decode<M: Message>(frame: &Bytes) -> Option<(RequestHeader, M)> {
+    let mut body = Decoder::new(frame.clone());
+    let header = RequestHeader::decode(&mut body).ok()?;
+    kafka::find_served(header.api_key).filter(|served| served.has(header.api_version))?;
+    let request = M::decode(&mut body, header.api_version).ok()?;
+    Some((header, request))
+}
+
+fn encode(header: &RequestHeader, response: &impl Message) -> Option<Chunks> {
+    kafka::encode_response(header.correlation_id, response, header.api_version).ok()
+}

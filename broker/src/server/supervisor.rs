@@ -1,0 +1,116 @@
+//! Runs one task per listener, and applies changes of the dynamic configuration.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use config::Listener;
+use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep_until};
+
+use super::listener::{self, Bound};
+use super::quota::ConnectionQuota;
+use crate::blocking;
+use crate::broker::Broker;
+use crate::limits::Descriptors;
+use crate::network::Dynamic;
+
+const RETRY_BACKOFF: Duration = Duration::from_secs(30);
+
+struct Supervisor {
+    broker: Arc<Broker>,
+    quota: Arc<ConnectionQuota>,
+    /// The ports that were bound at startup and are not served yet.
+    bound: Vec<Bound>,
+    running: BTreeMap<String, (Listener, JoinHandle<()>)>,
+}
+
+/// Serves every listener once the first metadata has arrived.
+///
+/// Until then clients wait in the kernel's queue, because librdkafka would believe a response without brokers
+/// and topics. If the metadata store is rejected, listeners open anyway so that `janus status` can report it.
+pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
+    bound.iter().for_each(|it| tracing::info!("listening on {} ({})", it.address, it.name));
+    tokio::select! {
+        biased;
+        () = broker.membership.images.first() => {}
+        () = broker.membership.rejection.halted() => {}
+    }
+    let quota = Arc::new(ConnectionQuota::new(
+        broker.network.subscribe(),
+        Descriptors::of_process().connections,
+    ));
+    let mut supervisor =
+        Supervisor { broker: broker.clone(), quota, bound, running: BTreeMap::new() };
+    let mut images = broker.membership.images.changes();
+    let mut applied = Dynamic::default();
+    loop {
+        let wanted = broker.network.dynamic(&broker.image());
+        let configured =
+            if wanted == applied { Ok(()) } else { apply(broker.clone(), wanted.clone()).await };
+        if configured.is_ok() {
+            applied = wanted.clone();
+        }
+        let result = configured.and(supervisor.reconcile().await.map_err(Into::into));
+        if let Err(error) = &result {
+            tracing::error!("cannot apply the dynamic configuration of this broker: {error}");
+        }
+        let retry_at = Instant::now() + RETRY_BACKOFF;
+        while broker.network.dynamic(&broker.image()) == wanted {
+            tokio::select! {
+                biased;
+                _ = images.changed() => {}
+                () = sleep_until(retry_at), if result.is_err() => break,
+            }
+        }
+    }
+}
+
+async fn apply(broker: Arc<Broker>, dynamic: Dynamic) -> Result<(), Box<dyn Error + Send + Sync>> {
+    blocking::run(move || broker.network.apply(&dynamic)).await??;
+    tracing::info!("applied the dynamic configuration of listeners and connection limits");
+    Ok(())
+}
+
+impl Supervisor {
+    async fn reconcile(&mut self) -> io::Result<()> {
+        let config = self.broker.network.config();
+        for (name, (listener, task)) in std::mem::take(&mut self.running) {
+            if config.listeners.get(&name).is_some_and(|it| it.listener == listener) {
+                self.running.insert(name, (listener, task));
+            } else {
+                task.abort();
+                task.await.ok();
+                tracing::info!("closed listener {name} and its connections");
+            }
+        }
+        let mut result = Ok(());
+        for wanted in config.listeners.values() {
+            if !self.running.contains_key(&wanted.listener.name) {
+                result = result.and(self.start(&wanted.listener).await);
+            }
+        }
+        result
+    }
+
+    async fn start(&mut self, wanted: &Listener) -> io::Result<()> {
+        let bound = match self.bound.iter().position(|it| *it.name == wanted.name) {
+            Some(index) => self.bound.remove(index),
+            None => {
+                let bound =
+                    listener::bind(&wanted.name, &blocking::in_place(|| wanted.bind_addresses())?)
+                        .await;
+                let bound = bound.map_err(|error| {
+                    io::Error::other(format!("cannot bind {}: {error}", wanted.bind_address()))
+                })?;
+                tracing::info!("listening on {} ({})", bound.address, bound.name);
+                bound
+            }
+        };
+        let task = tokio::spawn(listener::serve(bound, self.broker.clone(), self.quota.clone()));
+        self.running.insert(wanted.name.clone(), (wanted.clone(), task));
+        Ok(())
+    }
+}

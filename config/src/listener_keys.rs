@@ -1,0 +1,53 @@
+//! Keys that apply to one listener: `listener.name.NAME.[MECHANISM.]KEY`.
+
+use crate::{Key, Place, Source, server_key};
+
+pub(crate) const PREFIX: &str = "listener.name.";
+
+/// The value of a prefixed key.
+#[derive(Clone)]
+pub(crate) struct ListenerValue {
+    /// `NAME` or `NAME.MECHANISM`.
+    pub(crate) scope: String,
+    pub(crate) key: &'static Key,
+    pub(crate) value: String,
+    pub(crate) source: Source,
+    pub(crate) place: Place,
+}
+
+impl ListenerValue {
+    pub(crate) fn name(&self) -> String {
+        format!("{PREFIX}{}.{}", self.scope, self.key.name)
+    }
+
+    /// Variables often have a single underscore for any separator, as in `SASL_SSL_SCRAM_SHA_256`.
+    pub(crate) fn is_for(&self, scope: &str) -> bool {
+        let dotted = |text: &str| text.replace(['_', '-'], ".");
+        match self.source {
+            Source::Environment => dotted(&self.scope).eq_ignore_ascii_case(&dotted(scope)),
+            _ => self.scope.eq_ignore_ascii_case(scope),
+        }
+    }
+}
+
+/// Whether a listener can have its own value of the key.
+pub(crate) fn is_per_listener(key: &Key) -> bool {
+    let others = [
+        "connections.max.reauth.ms",
+        "max.connection.creation.rate",
+        "max.connections",
+        "principal.builder.class",
+    ];
+    ["ssl.", "sasl.", "janus.sasl."].iter().any(|prefix| key.name.starts_with(prefix))
+        || others.contains(&key.name)
+}
+
+/// Splits a prefixed name into `NAME` or `NAME.MECHANISM`, and the key.
+pub fn listener_key(name: &str) -> Option<(&str, &'static Key)> {
+    const NAME_BYTES_MAX: usize = 512;
+    let rest = name.strip_prefix(PREFIX).filter(|_| name.len() <= NAME_BYTES_MAX)?;
+    rest.match_indices('.').find_map(|(dot, _)| {
+        let key = server_key(&rest[dot + 1..]).filter(|key| is_per_listener(key))?;
+        Some((&rest[..dot], key))
+    })
+}

@@ -1,0 +1,115 @@
+//! How one listener of a broker encrypts and authenticates.
+
+use std::sync::Arc;
+
+use authentication::server::Verifier;
+use authentication::{MappingRules, Mechanism, Properties, jaas, oauth};
+use config::{ConfigError, Listener, SecurityProtocol, Settings};
+use tls::Acceptor;
+
+use crate::jwks::KeyRefresh;
+use crate::scope::Scope;
+
+#[derive(Clone, Default)]
+pub struct ListenerSecurity {
+    pub tls: Option<Acceptor>,
+    /// Set if the principal comes from the client's certificate.
+    pub mapping_rules: Option<MappingRules>,
+    pub mechanisms: Vec<Arc<EnabledMechanism>>,
+    /// `sasl.server.max.receive.size`
+    pub login_bytes_max: usize,
+    ssl_properties: Properties,
+}
+
+pub struct EnabledMechanism {
+    pub mechanism: Mechanism,
+    pub verifier: Verifier,
+    /// `connections.max.reauth.ms`
+    pub session_ms_max: Option<u64>,
+    pub key_refresh: Option<KeyRefresh>,
+}
+
+impl ListenerSecurity {
+    pub(crate) fn load(
+        settings: &Settings,
+        listener: &Listener,
+        section: &[jaas::Entry],
+        previous: Option<&Self>,
+    ) -> Result<Self, ConfigError> {
+        let (protocol, mut loaded) = (listener.security_protocol, Self::default());
+        let mut scope = Scope::new(settings, &listener.name, None);
+        if protocol != SecurityProtocol::Plaintext || settings.authorizer().is_some() {
+            scope.check_classes("principal.")?;
+        }
+        if protocol == SecurityProtocol::Ssl {
+            let rules = MappingRules::parse(&scope.properties["ssl.principal.mapping.rules"]);
+            loaded.mapping_rules = Some(rules.map_err(|error| scope.sasl_error(error))?);
+        }
+        if protocol.has_sasl() {
+            let key = "delegation.token.secret.key";
+            if settings.string(key).is_some_and(|it| !it.is_empty()) {
+                return Err(scope.error(
+                    key,
+                    "delegation tokens are not supported",
+                    "remove the setting",
+                ));
+            }
+            scope = scope.own_client_auth();
+            loaded.login_bytes_max = scope.number("sasl.server.max.receive.size") as usize;
+            let known = previous.map_or(&[][..], |it| &it.mechanisms);
+            for mechanism in scope.mechanisms()? {
+                let scope = Scope::new(settings, &listener.name, Some(mechanism));
+                loaded.mechanisms.push(EnabledMechanism::load(&scope, mechanism, section, known)?);
+            }
+        }
+        if protocol.has_tls() {
+            loaded.ssl_properties = scope.properties.clone();
+            loaded.ssl_properties.retain(|key, _| key.starts_with("ssl."));
+            loaded.tls = match previous {
+                Some(previous) if previous.ssl_properties == loaded.ssl_properties => {
+                    previous.tls.clone()
+                }
+                _ => Some(replacement(&scope, previous.and_then(|it| it.tls.as_ref()))?),
+            };
+        }
+        Ok(loaded)
+    }
+}
+
+/// A working certificate is not replaced with one that peers would reject.
+fn replacement(scope: &Scope<'_>, previous: Option<&Acceptor>) -> Result<Acceptor, ConfigError> {
+    let acceptor = scope.acceptor()?;
+    match acceptor.stores().warning() {
+        Some(error) if previous.is_some_and(|it| it.stores().warning().is_none()) => {
+            Err(scope.tls_error(error))
+        }
+        _ => Ok(acceptor),
+    }
+}
+
+impl EnabledMechanism {
+    fn load(
+        scope: &Scope<'_>,
+        mechanism: Mechanism,
+        section: &[jaas::Entry],
+        known: &[Arc<Self>],
+    ) -> Result<Arc<Self>, ConfigError> {
+        // No setting of a mechanism is dynamic.
+        if let Some(same) = known.iter().find(|it| it.mechanism == mechanism) {
+            return Ok(same.clone());
+        }
+        scope.check_classes("sasl.")?;
+        let options = jaas::options(mechanism, &scope.properties, section)
+            .map_err(|it| scope.sasl_error(it))?;
+        let verifier = Verifier::new(mechanism, &scope.properties, &options)
+            .map_err(|it| scope.sasl_error(it))?;
+        let key_refresh = match &verifier {
+            Verifier::OAuthBearer(validator) => {
+                KeyRefresh::start(scope, validator.clone(), oauth::provider_ssl(&options))?
+            }
+            _ => None,
+        };
+        let session_ms_max = Some(scope.number("connections.max.reauth.ms")).filter(|ms| *ms > 0);
+        Ok(Arc::new(Self { mechanism, verifier, session_ms_max, key_refresh }))
+    }
+}

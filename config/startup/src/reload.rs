@@ -1,0 +1,166 @@
+//! Reloads key stores, trust stores and the cluster secret when their files change, and reports on them.
+//!
+//! The files are polled and compared by content, which also works for swapped symbolic links and network
+//! file systems.
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, Once, PoisonError, Weak};
+use std::thread;
+use std::time::Duration;
+
+use grpc::auth::Secret;
+use telemetry::{Kind, Page};
+use tls::Stores;
+
+/// The credentials in use, by name. A thread polls them from the first one until this is dropped.
+#[derive(Clone)]
+pub struct Reloader(Arc<Shared>);
+
+struct Shared {
+    interval: Duration,
+    thread: Once,
+    entries: Mutex<BTreeMap<String, Entry>>,
+}
+
+struct Entry {
+    credential: Credential,
+    reloads: u64,
+    /// Why the files on disk are not in use.
+    problem: Option<String>,
+}
+
+#[derive(Clone)]
+enum Credential {
+    Stores(Stores),
+    Secret(Secret, PathBuf),
+}
+
+impl Default for Reloader {
+    fn default() -> Self {
+        Self::new(Duration::ZERO)
+    }
+}
+
+impl Reloader {
+    /// An interval of zero disables reloading.
+    pub(crate) fn new(interval: Duration) -> Self {
+        Self(Arc::new(Shared { interval, thread: Once::new(), entries: Mutex::default() }))
+    }
+
+    /// Replaces any earlier stores of this name.
+    pub fn watch(&self, name: &str, stores: &Stores) {
+        if let Some(warning) = stores.warning() {
+            tracing::warn!("{name}: {warning}");
+        }
+        self.insert(name, Credential::Stores(stores.clone()));
+    }
+
+    pub fn forget(&self, name: &str) {
+        self.0.entries().remove(name);
+    }
+
+    pub(crate) fn watch_secret(&self, secret: &Secret, path: PathBuf) {
+        self.insert("cluster-secret", Credential::Secret(secret.clone(), path));
+    }
+
+    fn insert(&self, name: &str, credential: Credential) {
+        let mut entries = self.0.entries();
+        let reloads = entries.get(name).map_or(0, |entry| entry.reloads);
+        entries.insert(name.into(), Entry { credential, reloads, problem: None });
+        let (shared, interval) = (Arc::downgrade(&self.0), self.0.interval);
+        if !interval.is_zero() {
+            self.0.thread.call_once(|| {
+                if let Err(error) = thread::Builder::new()
+                    .name("credentials".into())
+                    .spawn(move || poll(&shared, interval))
+                {
+                    tracing::error!("cannot start the thread that reloads credentials: {error}");
+                }
+            });
+        }
+    }
+
+    pub(crate) fn measure(&self, page: &mut Page) {
+        let entries = self.0.entries();
+        let help = "Unix time at which the first certificate of a store expires";
+        let mut expiry =
+            page.family("janus_certificate_expiry_timestamp_seconds", Kind::Gauge, help);
+        for (name, entry) in entries.iter() {
+            let Credential::Stores(stores) = &entry.credential else { continue };
+            for (store, certificates) in
+                [("keystore", stores.chain()), ("truststore", stores.trusted())]
+            {
+                if let Some(first) = certificates.iter().map(|it| it.not_after).min() {
+                    expiry.sample(&[("name", name), ("store", store)], first);
+                }
+            }
+        }
+        let mut reloads = page.family(
+            "janus_credential_reloads_total",
+            Kind::Counter,
+            "Changes of credential files that took effect",
+        );
+        entries.iter().for_each(|(name, entry)| reloads.sample(&[("name", name)], entry.reloads));
+        let mut failed = page.family(
+            "janus_credential_reload_failed",
+            Kind::Gauge,
+            "1 while the files are unusable and their previous content stays in use",
+        );
+        entries.iter().for_each(|(name, entry)| {
+            failed.sample(&[("name", name)], u8::from(entry.problem.is_some()))
+        });
+    }
+}
+
+fn poll(shared: &Weak<Shared>, interval: Duration) {
+    loop {
+        thread::sleep(interval);
+        let Some(shared) = shared.upgrade() else { return };
+        // A slow disk must not block the lock's other users.
+        let credentials: Vec<_> = shared
+            .entries()
+            .iter()
+            .map(|(name, it)| (name.clone(), it.credential.clone()))
+            .collect();
+        for (name, credential) in credentials {
+            let result = credential.reload();
+            if let Some(entry) = shared.entries().get_mut(&name) {
+                entry.record(&name, result);
+            }
+        }
+    }
+}
+
+impl Shared {
+    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Credential {
+    fn reload(&self) -> Result<bool, Box<dyn Error>> {
+        Ok(match self {
+            Self::Stores(stores) => stores.reload()?,
+            Self::Secret(secret, path) => secret.reload(path)?,
+        })
+    }
+}
+
+impl Entry {
+    fn record(&mut self, name: &str, result: Result<bool, Box<dyn Error>>) {
+        let problem = result.as_ref().err().map(ToString::to_string);
+        match result {
+            Ok(true) => {
+                self.reloads += 1;
+                tracing::info!("reloaded the credentials of {name}");
+            }
+            Err(error) if problem != self.problem => {
+                tracing::warn!("keeping the previous credentials of {name}: {error}")
+            }
+            _ => {}
+        }
+        self.problem = problem;
+    }
+}

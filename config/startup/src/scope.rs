@@ -1,0 +1,123 @@
+//! The settings as one listener or mechanism sees them, with errors that point to where they were set.
+
+use std::fmt::Display;
+
+use authentication::{Mechanism, UnsupportedMechanism};
+use config::{ConfigError, Settings};
+use tls::{Acceptor, Connector, Properties};
+
+/// The classes in `org.apache.kafka.common.security` whose behavior Janus implements.
+const BUILT_IN_CLASSES: [&str; 15] = [
+    "BrokerJwtValidator",
+    "ClientCredentialsJwtRetriever",
+    "DefaultJwtRetriever",
+    "DefaultJwtValidator",
+    "DefaultKafkaPrincipalBuilder",
+    "DefaultLogin",
+    "DefaultSslEngineFactory",
+    "FileJwtRetriever",
+    "OAuthBearerLoginCallbackHandler",
+    "OAuthBearerUnsecuredLoginCallbackHandler",
+    "OAuthBearerUnsecuredValidatorCallbackHandler",
+    "OAuthBearerValidatorCallbackHandler",
+    "PlainServerCallbackHandler",
+    "SaslClientCallbackHandler",
+    "ScramServerCallbackHandler",
+];
+
+pub(crate) struct Scope<'a> {
+    settings: &'a Settings,
+    listener: &'a str,
+    mechanism: Option<&'static str>,
+    pub(crate) properties: Properties,
+}
+
+impl<'a> Scope<'a> {
+    pub(crate) fn new(
+        settings: &'a Settings,
+        listener: &'a str,
+        mechanism: Option<Mechanism>,
+    ) -> Self {
+        let mechanism = mechanism.map(Mechanism::name);
+        Self {
+            settings,
+            listener,
+            mechanism,
+            properties: settings.listener_properties(listener, mechanism),
+        }
+    }
+
+    /// Ignores an unprefixed `ssl.client.auth`, which is only for SSL listeners (KIP-684).
+    pub(crate) fn own_client_auth(mut self) -> Self {
+        if self.settings.listener_override(self.listener, "ssl.client.auth").is_none() {
+            self.properties.remove("ssl.client.auth");
+        }
+        self
+    }
+
+    pub(crate) fn acceptor(&self) -> Result<Acceptor, ConfigError> {
+        self.check_classes("ssl.")?;
+        Acceptor::new(&self.properties).map_err(|error| self.tls_error(error))
+    }
+
+    pub(crate) fn connector(&self) -> Result<Connector, ConfigError> {
+        self.check_classes("ssl.")?;
+        Connector::new(&self.properties).map_err(|error| self.tls_error(error))
+    }
+
+    pub(crate) fn mechanisms(&self) -> Result<Vec<Mechanism>, ConfigError> {
+        let key = "sasl.enabled.mechanisms";
+        let parsed: Result<_, _> =
+            self.properties[key].split_terminator(',').map(str::parse::<Mechanism>).collect();
+        parsed.map_err(|error| self.error(key, error, UnsupportedMechanism::SUGGESTION))
+    }
+
+    /// The value of a numeric key that has a default; 0 if it is negative.
+    pub(crate) fn number(&self, key: &str) -> u64 {
+        self.properties[key].parse().unwrap_or(0)
+    }
+
+    /// Rejects custom Java classes in the keys with this prefix. Ignoring one would skip its checks.
+    pub(crate) fn check_classes(&self, prefix: &str) -> Result<(), ConfigError> {
+        let is_built_in = |class: &str| {
+            let name = class
+                .strip_prefix("org.apache.kafka.common.security.")
+                .and_then(|it| it.rsplit('.').next());
+            class.is_empty() || name.is_some_and(|name| BUILT_IN_CLASSES.contains(&name))
+        };
+        let mut classes = self
+            .properties
+            .iter()
+            .filter(|(key, _)| key.starts_with(prefix) && key.ends_with(".class"));
+        match classes.find(|(_, class)| !is_built_in(class)) {
+            Some((key, class)) => Err(self.error(
+                key,
+                format!("Janus cannot load the Java class {class}"),
+                "remove the setting to use the built-in behavior",
+            )),
+            None => Ok(()),
+        }
+    }
+
+    pub(crate) fn tls_error(&self, error: tls::Error) -> ConfigError {
+        self.error(error.key, error.reason, error.suggestion)
+    }
+
+    pub(crate) fn sasl_error(&self, error: authentication::ConfigError) -> ConfigError {
+        self.error(error.key, error.reason, error.suggestion)
+    }
+
+    pub(crate) fn error(
+        &self,
+        key: &str,
+        reason: impl Display,
+        suggestion: impl Into<String>,
+    ) -> ConfigError {
+        let (name, place) = self.settings.listener_place(self.listener, self.mechanism, key);
+        ConfigError {
+            place,
+            reason: format!("{name}: {reason} (listener {})", self.listener),
+            suggestion: suggestion.into(),
+        }
+    }
+}

@@ -1,0 +1,221 @@
+//! Loads a server's credentials: the cluster secret, key stores and JAAS configuration.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use authentication::client::Login;
+use authentication::{Mechanism, UnsupportedMechanism, jaas};
+use config::{ConfigError, ConfigErrors, Listener, METRICS_LISTENER, Role, Server, Settings};
+use grpc::auth::Secret;
+use tls::{Acceptor, Connector};
+use tokio::net::TcpListener;
+
+use crate::listener::ListenerSecurity;
+use crate::reload::Reloader;
+use crate::scope::Scope;
+use crate::zookeeper;
+
+const SECRET_FILE: &str = "janus.cluster.secret.file";
+const JAAS_FILE: &str = "janus.jaas.file";
+const JAAS_FILE_BYTES_MAX: u64 = 16 << 20;
+const INTER_BROKER_MECHANISM: &str = "sasl.mechanism.inter.broker.protocol";
+
+/// The credentials of one server. The default has none.
+#[derive(Clone, Default)]
+pub struct Security {
+    pub secret: Option<Secret>,
+    /// For the controller listener.
+    pub controllers: grpc::Tls,
+    pub zookeeper: metadata_zookeeper::Security,
+    /// For connections to other brokers.
+    pub inter_broker_tls: Option<Connector>,
+    /// `None`: the cluster secret is the only login.
+    pub inter_broker_login: Option<Login>,
+    pub reloader: Reloader,
+    metrics: Option<Acceptor>,
+    jaas: Arc<jaas::File>,
+}
+
+impl Security {
+    /// Reads every file but those of a broker's listeners, for which there is [`Security::listener`].
+    pub fn load(role: Role, server: &Server) -> Result<Self, ConfigErrors> {
+        let Server { settings, listeners } = server;
+        let interval = settings.i64("janus.security.reload.interval.ms").unsigned_abs();
+        let reloader = Reloader::new(Duration::from_millis(interval));
+        let jaas = read_jaas_file(settings)?;
+        let mut security = Self {
+            secret: read_secret(settings, &reloader)?,
+            zookeeper: zookeeper::load(settings, &jaas, &reloader)?,
+            jaas: Arc::new(jaas),
+            reloader,
+            ..Self::default()
+        };
+        security.load_controllers(role, server)?;
+        if settings.bool("janus.metrics.ssl.enable") {
+            let acceptor =
+                Scope::new(settings, METRICS_LISTENER, None).own_client_auth().acceptor()?;
+            security.reloader.watch(METRICS_LISTENER, acceptor.stores());
+            security.metrics = Some(acceptor);
+        }
+        if let Some(listener) = listeners.named(&listeners.inter_broker) {
+            security.load_inter_broker(settings, listener)?;
+            let has_sasl = listeners.listeners.iter().any(|it| it.security_protocol.has_sasl());
+            if !has_sasl && security.jaas.contains_key("KafkaServer") {
+                tracing::warn!(
+                    "{JAAS_FILE}: the KafkaServer section has no effect, because no listener uses SASL"
+                );
+            }
+        }
+        Ok(security)
+    }
+
+    /// Loads one listener of a broker, and keeps what has not changed since `previous`. May block on the network.
+    pub fn listener(
+        &self,
+        settings: &Settings,
+        listener: &Listener,
+        previous: Option<&ListenerSecurity>,
+    ) -> Result<ListenerSecurity, ConfigError> {
+        ListenerSecurity::load(settings, listener, self.jaas_section(listener), previous)
+    }
+
+    /// Adds TLS and the security metrics to a bound `janus.metrics.listener`.
+    pub fn metrics_endpoint(&self, listener: TcpListener) -> telemetry::Endpoint {
+        let reloader = self.reloader.clone();
+        telemetry::Endpoint {
+            listener,
+            tls: self.metrics.clone(),
+            extra_metrics: Arc::new(move |page| reloader.measure(page)),
+        }
+    }
+
+    fn load_controllers(
+        &mut self,
+        role: Role,
+        Server { settings, listeners }: &Server,
+    ) -> Result<(), ConfigError> {
+        let (name, protocol) = (&listeners.controller, listeners.controller_protocol);
+        let mut scope = Scope::new(settings, name, None);
+        if protocol.has_sasl() {
+            let key = "listener.security.protocol.map";
+            let reason = format!(
+                "{key}: {name} uses {protocol}, but controllers authenticate with the cluster secret"
+            );
+            if self.secret.is_none() {
+                return Err(settings.error(
+                    key,
+                    reason,
+                    format!("set {SECRET_FILE} on every server"),
+                ));
+            }
+            tracing::info!("{reason}");
+            scope = scope.own_client_auth();
+        }
+        if protocol.has_tls() {
+            let connector = scope.connector()?;
+            self.reloader.watch("controller-client", connector.stores());
+            self.controllers.connector = Some(connector);
+        }
+        let is_optional = settings.bool("janus.controller.ssl.optional");
+        if role == Role::Controller && (protocol.has_tls() || is_optional) {
+            let acceptor = scope.acceptor()?;
+            self.reloader.watch(name, acceptor.stores());
+            self.controllers.acceptor = Some(acceptor);
+            self.controllers.is_optional = is_optional;
+            if is_optional {
+                tracing::warn!(
+                    "janus.controller.ssl.optional is set, so listener {name} also accepts plaintext"
+                );
+            }
+        }
+        Ok(())
+    }
+
+    fn load_inter_broker(
+        &mut self,
+        settings: &Settings,
+        listener: &Listener,
+    ) -> Result<(), ConfigError> {
+        let scope = Scope::new(settings, &listener.name, None);
+        if listener.security_protocol.has_tls() {
+            let connector = scope.connector()?;
+            self.reloader.watch("broker-client", connector.stores());
+            self.inter_broker_tls = Some(connector);
+        }
+        let secret_suffices = self.secret.is_some() && !settings.is_set(INTER_BROKER_MECHANISM);
+        if !listener.security_protocol.has_sasl() || secret_suffices {
+            return Ok(());
+        }
+        let mechanism =
+            settings.str(INTER_BROKER_MECHANISM).parse::<Mechanism>().map_err(|error| {
+                let suggestion = format!(
+                    "{}, or leave it unset and set {SECRET_FILE}",
+                    UnsupportedMechanism::SUGGESTION
+                );
+                scope.error(INTER_BROKER_MECHANISM, error, suggestion)
+            })?;
+        if !scope.mechanisms()?.contains(&mechanism) {
+            let reason = format!("{mechanism} is not enabled");
+            return Err(scope.error(
+                INTER_BROKER_MECHANISM,
+                reason,
+                "add it to sasl.enabled.mechanisms",
+            ));
+        }
+        let scope = Scope::new(settings, &listener.name, Some(mechanism));
+        let login = jaas::options(mechanism, &scope.properties, self.jaas_section(listener))
+            .and_then(|options| Login::new(mechanism, &scope.properties, &options));
+        self.inter_broker_login = Some(login.map_err(|error| scope.sasl_error(error))?);
+        Ok(())
+    }
+
+    fn jaas_section(&self, listener: &Listener) -> &[jaas::Entry] {
+        let own = self.jaas.get(&format!("{}.KafkaServer", listener.name.to_lowercase()));
+        own.or(self.jaas.get("KafkaServer")).map_or(&[], Vec::as_slice)
+    }
+}
+
+fn read_secret(settings: &Settings, reloader: &Reloader) -> Result<Option<Secret>, ConfigError> {
+    let Some(path) = settings.string(SECRET_FILE).filter(|path| !path.is_empty()) else {
+        return Ok(None);
+    };
+    let secret = Secret::read(path.as_ref()).map_err(|error| {
+        settings.error(
+            SECRET_FILE,
+            format!("{SECRET_FILE}: {error}"),
+            "see docs/security/README.md",
+        )
+    })?;
+    reloader.watch_secret(&secret, path.into());
+    let key = "janus.cluster.secret.optional";
+    if !settings.bool(key) {
+        return Ok(Some(secret));
+    }
+    if settings.authorizer().is_some() {
+        return Err(settings.error(
+            key,
+            format!("{key} would let any client bypass ACLs as a broker"),
+            "remove it before you set authorizer.class.name",
+        ));
+    }
+    tracing::warn!("{key} is set, so any host can act as a cluster member");
+    Ok(Some(secret.optional()))
+}
+
+fn read_jaas_file(settings: &Settings) -> Result<jaas::File, ConfigError> {
+    let Some(path) = settings.string(JAAS_FILE).filter(|path| !path.is_empty()) else {
+        return Ok(jaas::File::new());
+    };
+    let invalid = |reason: String| {
+        settings.error(
+            JAAS_FILE,
+            format!("{JAAS_FILE}: {path}: {reason}"),
+            "provide a readable JAAS file in UTF-8",
+        )
+    };
+    if std::fs::metadata(path).is_ok_and(|it| !it.is_file() || it.len() > JAAS_FILE_BYTES_MAX) {
+        return Err(invalid("not a regular file of at most 16 MiB".into()));
+    }
+    let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
+    jaas::parse_file(&text).map_err(|error| invalid(error.to_string()))
+}

@@ -1,0 +1,95 @@
+//! Loads the credentials for ZooKeeper.
+
+use authentication::jaas;
+use config::{ConfigError, Settings};
+use metadata_zookeeper::Security;
+use tls::Connector;
+
+use crate::reload::Reloader;
+
+const JAAS_CONFIG: &str = "janus.zookeeper.sasl.jaas.config";
+
+pub(crate) fn load(
+    settings: &Settings,
+    file: &jaas::File,
+    reloader: &Reloader,
+) -> Result<Security, ConfigError> {
+    let tls =
+        settings.bool("zookeeper.ssl.client.enable").then(|| connector(settings)).transpose()?;
+    if let Some(tls) = &tls {
+        reloader.watch("zookeeper-client", tls.stores());
+    }
+    let (login, set_acl) = (login(settings, file)?, settings.bool("zookeeper.set.acl"));
+    if set_acl && login.is_none() && tls.as_ref().is_none_or(|tls| tls.stores().chain().is_empty())
+    {
+        let suggestion = format!(
+            "set {JAAS_CONFIG}, add a Client section to the JAAS file, or use TLS with zookeeper.ssl.keystore.location"
+        );
+        return Err(error(
+            settings,
+            "zookeeper.set.acl",
+            "this server has no ZooKeeper identity",
+            &suggestion,
+        ));
+    }
+    Ok(Security { tls, login, set_acl })
+}
+
+fn login(settings: &Settings, file: &jaas::File) -> Result<Option<(String, String)>, ConfigError> {
+    let suggestion = "for ZooKeeper, use org.apache.zookeeper.server.auth.DigestLoginModule with username and password";
+    let section = file.get(settings.str("janus.zookeeper.sasl.jaas.section"));
+    let (key, entry) = match (
+        settings.string(JAAS_CONFIG).filter(|it| !it.is_empty()),
+        section.and_then(|it| it.first()),
+    ) {
+        (Some(text), _) => (JAAS_CONFIG, jaas::parse_entry(text)),
+        (None, Some(entry)) => ("janus.jaas.file", Ok(entry.clone())),
+        (None, None) => return Ok(None),
+    };
+    let invalid = |reason: &str| error(settings, key, reason, suggestion);
+    let entry = entry.map_err(|error| invalid(&error.to_string()))?;
+    entry.check_class().map_err(|error| invalid(&error.reason))?;
+    let (user, password) =
+        entry.credentials().ok_or_else(|| invalid("the username or password is missing"))?;
+    Ok(Some((user.into(), password.into())))
+}
+
+fn connector(settings: &Settings) -> Result<Connector, ConfigError> {
+    let protocols = settings.list("zookeeper.ssl.enabled.protocols");
+    let unsupported = [
+        (
+            "endpoint.identification.algorithm",
+            settings.str("zookeeper.ssl.endpoint.identification.algorithm").is_empty(),
+        ),
+        ("crl.enable", settings.bool("zookeeper.ssl.crl.enable")),
+        ("ocsp.enable", settings.bool("zookeeper.ssl.ocsp.enable")),
+        ("cipher.suites", !settings.list("zookeeper.ssl.cipher.suites").is_empty()),
+        ("enabled.protocols", !protocols.is_empty() && !protocols.contains(&"TLSv1.2")),
+    ];
+    if let Some((name, _)) = unsupported.into_iter().find(|(_, is_set)| *is_set) {
+        let suggestion = "remove it (docs/security/zookeeper.md)";
+        return Err(error(
+            settings,
+            &format!("zookeeper.ssl.{name}"),
+            "this value is not supported",
+            suggestion,
+        ));
+    }
+    let keys = [
+        "ssl.keystore.location",
+        "ssl.keystore.password",
+        "ssl.truststore.location",
+        "ssl.truststore.password",
+    ];
+    let properties = keys
+        .into_iter()
+        .filter_map(|key| Some((key.into(), settings.string(&format!("zookeeper.{key}"))?.into())));
+    Connector::new(&properties.collect()).map_err(|it| {
+        let key = format!("zookeeper.{}", it.key.replace("key.password", "keystore.password"));
+        error(settings, &key, &it.reason, it.suggestion)
+    })
+}
+
+fn error(settings: &Settings, key: &str, reason: &str, suggestion: &str) -> ConfigError {
+    settings.error(key, format!("{key}: {reason}"), suggestion)
+}

@@ -1,0 +1,63 @@
+//! Applies `zookeeper.set.acl` to znodes that were created without it. ZooKeeper's ACLs are not inherited.
+
+use futures::{StreamExt, TryStreamExt, stream};
+use zookeeper_client::{Client, Error};
+
+use crate::access::Access;
+use crate::commit::descendants;
+use crate::config::Ensemble;
+use crate::session::{children, retried};
+use crate::znodes::{BASE, CONTROLLER, CONTROLLER_EPOCH, PRODUCER_IDS};
+
+const REQUESTS_IN_FLIGHT: usize = 256;
+/// Top-level znodes of Kafka and Janus besides [`BASE`]. Without a chroot, others may belong to other applications.
+const OTHER_ROOTS: [&str; 6] = [
+    CONTROLLER,
+    CONTROLLER_EPOCH,
+    PRODUCER_IDS,
+    "/delegation_token",
+    "/kafka-acl",
+    "/kafka-acl-extended",
+];
+
+/// Every controller does this at startup, so the last one of a rolling restart finds what the others
+/// created meanwhile.
+pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result<(), Error> {
+    let has_chroot = !ensemble.chroot.is_empty();
+    let mut paths = Vec::from_iter(has_chroot.then(|| "/".to_owned()));
+    for name in children(client, "/").await? {
+        let root = format!("/{name}");
+        if has_chroot || BASE.contains(&root.as_str()) || OTHER_ROOTS.contains(&root.as_str()) {
+            paths.extend(descendants(client, &root).await?);
+            paths.push(root);
+        }
+    }
+    let changes = stream::iter(paths).map(|path| protect(client.clone(), path));
+    let changes: Vec<bool> = changes.buffered(REQUESTS_IN_FLIGHT).try_collect().await?;
+    let changed = changes.iter().filter(|changed| **changed).count();
+    tracing::info!("Checked the ACLs of {} znodes and restricted {changed}", changes.len());
+    if !has_chroot {
+        tracing::warn!(
+            "zookeeper.connect has no chroot, so the ACL of / decides who can create and delete top-level znodes"
+        );
+    }
+    Ok(())
+}
+
+/// Replaces only what is granted to the world, and keeps the entries of other identities.
+async fn protect(client: Client, path: String) -> Result<bool, Error> {
+    let wanted = Access::Protected.acls(&path);
+    let changed = retried(|| async {
+        let (mut acls, _) = client.get_acl(&path).await?;
+        if acls.iter().all(|acl| acl.scheme() != "world" || wanted.contains(acl)) {
+            return Ok(false);
+        }
+        acls.retain(|acl| acl.scheme() != "world");
+        acls.extend_from_slice(wanted);
+        client.set_acl(&path, &acls, None).await.map(|_| true)
+    });
+    match changed.await {
+        Err(Error::NoNode) => Ok(false),
+        other => other,
+    }
+}

@@ -1,0 +1,120 @@
+//! The cluster secret, which can be rotated while servers run.
+//!
+//! Tokens are signed with the primary secret in `FILE`. Those signed with `FILE.next` or `FILE.previous`
+//! are accepted too, so no step of a rotation has to change two files at once.
+
+use std::path::Path;
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, Weak};
+use std::{fmt, io};
+
+/// Shorter secrets can be guessed.
+const SECRET_BYTES_MIN: usize = 16;
+const SECRET_BYTES_MAX: u64 = 4096;
+
+type Key = Arc<[u8]>;
+
+/// The shared secret of a cluster (`janus.cluster.secret.file`). Clones see every reload.
+#[derive(Clone)]
+pub struct Secret {
+    /// The primary one first.
+    keys: Arc<RwLock<Vec<Key>>>,
+    pub(crate) is_required: bool,
+}
+
+/// Why a secret cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    #[error("cannot read the cluster secret {path}: {source}")]
+    Read { path: String, source: io::Error },
+    #[error(
+        "the cluster secret {0} must contain between 16 and 4096 bytes; generate one with \
+         'head -c 32 /dev/urandom | base64 > FILE' and copy it to every server"
+    )]
+    Length(String),
+}
+
+/// Which secret a peer knew. Its connection is closed once that secret is retired.
+#[derive(Clone, Debug)]
+pub struct Proof(Weak<[u8]>);
+
+impl Proof {
+    pub fn is_retired(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}
+
+impl Secret {
+    /// Reads the secret from a file. Surrounding white space is ignored.
+    pub fn read(path: &Path) -> Result<Self, SecretError> {
+        read_keys(path).map(Self::from_keys)
+    }
+
+    /// `None` if it is too short.
+    pub fn new(bytes: &[u8]) -> Option<Self> {
+        key(bytes).map(|key| Self::from_keys(vec![key]))
+    }
+
+    fn from_keys(keys: Vec<Key>) -> Self {
+        Self { keys: Arc::new(RwLock::new(keys)), is_required: true }
+    }
+
+    /// Also admits peers without a token, while a running cluster gets its first secret.
+    pub fn optional(self) -> Self {
+        Self { is_required: false, ..self }
+    }
+
+    /// Reads the files again and returns whether they changed. After an error the previous secrets stay in use.
+    pub fn reload(&self, path: &Path) -> Result<bool, SecretError> {
+        let next = read_keys(path)?;
+        let mut keys = self.keys.write().unwrap_or_else(PoisonError::into_inner);
+        let changed = *keys != next;
+        // A secret that remains keeps its allocation, to which its proofs refer.
+        *keys = next
+            .iter()
+            .map(|new| keys.iter().find(|old| *old == new).unwrap_or(new).clone())
+            .collect();
+        Ok(changed)
+    }
+
+    pub(crate) fn primary(&self) -> Key {
+        self.keys()[0].clone()
+    }
+
+    pub(crate) fn find(&self, matches: impl Fn(&[u8]) -> bool) -> Option<Proof> {
+        self.keys().iter().find(|key| matches(key)).map(|key| Proof(Arc::downgrade(key)))
+    }
+
+    fn keys(&self) -> RwLockReadGuard<'_, Vec<Key>> {
+        self.keys.read().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Secret(hidden)")
+    }
+}
+
+fn read_keys(path: &Path) -> Result<Vec<Key>, SecretError> {
+    let mut keys = vec![read_key(path)?];
+    for extension in ["next", "previous"] {
+        match read_key(&path.with_added_extension(extension)) {
+            Err(SecretError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {}
+            key => keys.push(key?),
+        }
+    }
+    Ok(keys)
+}
+
+fn read_key(path: &Path) -> Result<Key, SecretError> {
+    let name = path.display().to_string();
+    let unreadable = |source| SecretError::Read { path: name.clone(), source };
+    if std::fs::metadata(path).map_err(unreadable)?.len() > SECRET_BYTES_MAX {
+        return Err(SecretError::Length(name));
+    }
+    key(&std::fs::read(path).map_err(unreadable)?).ok_or(SecretError::Length(name))
+}
+
+fn key(bytes: &[u8]) -> Option<Key> {
+    Some(bytes.trim_ascii()).filter(|it| it.len() >= SECRET_BYTES_MIN).map(Key::from)
+}
