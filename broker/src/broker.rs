@@ -9,7 +9,7 @@ use grpc::auth::Guard;
 use metadata::features::Build;
 use metadata::{BrokerId, ClusterImage, Partition};
 use mutants::Mutant;
-use security::Authorizer;
+use security::{Authorizer, QuotaEntity, QuotaKey, TokenBuckets};
 
 use crate::clock::monotonic_ms;
 use crate::control::Membership;
@@ -84,6 +84,8 @@ pub struct Broker {
     pub membership: Membership,
     pub replicas: Arc<Replicas>,
     pub sessions: FetchSessions,
+    /// What clients have used of their quotas.
+    pub quotas: TokenBuckets<(QuotaKey, QuotaEntity)>,
     pub contacts: Arc<Contacts>,
     pub groups: Arc<Groups>,
     pub transactions: Transactions,

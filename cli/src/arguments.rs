@@ -11,8 +11,9 @@ use indicatif::ProgressBar;
 
 use crate::Usage;
 use crate::commands::{
-    bench, brokers, completions, config, console, consume, context, demo, features, format, groups,
-    lab, metadata, mode, produce, quorum, servers, status, strays, topics, transactions, up,
+    acls, bench, brokers, completions, config, console, consume, context, demo, features, format,
+    groups, lab, metadata, mode, produce, quorum, quotas, servers, status, strays, topics,
+    transactions, up, users,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, confirm, is_person_there};
@@ -103,6 +104,12 @@ enum Command {
     #[command(subcommand)]
     Config(config::Config),
     #[command(subcommand)]
+    Acls(acls::Acls),
+    #[command(subcommand)]
+    Users(users::Users),
+    #[command(subcommand)]
+    Quotas(quotas::Quotas),
+    #[command(subcommand)]
     Mode(mode::Mode),
     #[command(subcommand)]
     Quorum(quorum::Quorum),
@@ -147,6 +154,9 @@ impl Arguments {
             Command::Groups(it) => it.run(common).await,
             Command::Transactions(it) => it.run(common).await,
             Command::Config(it) => it.run(common).await,
+            Command::Acls(it) => it.run(common).await,
+            Command::Users(it) => it.run(common).await,
+            Command::Quotas(it) => it.run(common).await,
             Command::Mode(it) => it.run(common).await,
             Command::Quorum(it) => it.run(common).await,
             Command::Metadata(it) => it.run(common).await,

@@ -131,6 +131,13 @@ impl Table {
         self.rows.push(cells.into());
     }
 
+    /// A row of text that clients chose. Control characters are escaped.
+    pub(crate) fn untrusted_row<const N: usize>(&mut self, cells: [&str; N]) {
+        let escape =
+            |it: char| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() };
+        self.row(cells.map(|cell| cell.chars().map(escape).collect()));
+    }
+
     fn plain(&self) -> String {
         let lines = self.rows.iter().map(|row| row.join("\t") + "\n");
         lines.collect()

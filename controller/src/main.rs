@@ -14,6 +14,7 @@ use tracing::{error, info, warn};
 
 use config::directory::{self, DirectoryError, FormattedDirectory};
 use config::{Role, Server, Settings, pinned_features};
+use controller_core::access::AccessOptions;
 use controller_core::driver::{Balance, Options};
 use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
@@ -115,10 +116,12 @@ async fn run(server: &Server) -> Result<(), Failure> {
         groups: Groups::default(),
     });
     let hint = stores.hint()?;
+    let initial_users = stores.initial_users(&hint)?;
     let home = stores.open_store(&hint.home_to_open(), hint.generation).await?;
     let coordination = Coordination::new(me.id, stores, hint, home);
     let endpoint = me.endpoint.clone();
-    let node = node(settings, me, &directory, pinned_features, &security, addresses, watched);
+    let mut node = node(settings, me, &directory, pinned_features, &security, addresses, watched);
+    node.options.access.initial_users = initial_users;
     let mut terminate = signal(SignalKind::terminate()).context("wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("wait for SIGINT")?;
     let stop = async move {
@@ -152,6 +155,7 @@ fn node(
         build: build(),
         pinned_features,
         defaults: Defaults::new(settings),
+        access: AccessOptions::new(settings),
         fence_on_process_death: settings.bool("janus.fence.on.process.death"),
         probe_on_takeover: settings.bool("janus.probe.brokers.on.takeover"),
         balance,

@@ -18,6 +18,7 @@ use tracing::{info, warn};
 
 use config::Settings;
 use config::directory::FormattedDirectory;
+use config::initial_users::{self, InitialUser};
 use controller_core::quorum::{Quorum, StoreError};
 use controller_core::switch::Stores;
 use grpc::ZnodeLease;
@@ -91,6 +92,20 @@ impl ControllerStores {
             *connect = now.to_owned();
         }
         hint
+    }
+
+    /// The users of `janus format --add-scram`. Fails if the first store of the cluster would reject them.
+    pub fn initial_users(&self, hint: &Hint) -> Result<Vec<InitialUser>, Failure> {
+        let users = initial_users::read(&self.directory.path).map_err(Failure::configuration)?;
+        let starts_in_zookeeper =
+            hint.generation == FIRST_GENERATION && matches!(hint.home, Store::ZooKeeper { .. });
+        if starts_in_zookeeper
+            && !users.is_empty()
+            && !zookeeper::allows_credentials(&self.settings)
+        {
+            return Err(Failure::configuration(metadata_zookeeper::UnprotectedCredentials));
+        }
+        Ok(users)
     }
 
     /// [`Stores::remember`] for callers that may block.
@@ -263,7 +278,8 @@ impl Stores for ControllerStores {
 
     async fn check(&self, store: &Store) -> Result<(), StoreError> {
         let Store::ZooKeeper { connect } = store else { return Ok(()) };
-        let config = self.zookeeper_config(connect, FIRST_GENERATION);
+        let mut config = self.zookeeper_config(connect, FIRST_GENERATION);
+        config.adopted_metadata.clear();
         Ok(metadata_zookeeper::check(&config).await.map_err(zookeeper::failure)?)
     }
 
@@ -276,8 +292,17 @@ impl Stores for ControllerStores {
 
     async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError> {
         let Store::ZooKeeper { .. } = store else { return Ok(()) };
+        if !image.credentials.is_empty() && !zookeeper::allows_credentials(&self.settings) {
+            return Err(StoreError::rejected(metadata_zookeeper::UnprotectedCredentials));
+        }
         let fits = tokio::task::spawn_blocking(move || metadata_zookeeper::fits(&image));
         fits.await.map_err(StoreError::unavailable)?.map_err(StoreError::rejected)
+    }
+
+    async fn remove_credentials(&self, left: &Store, generation: u32) {
+        if let Store::ZooKeeper { connect } = left {
+            zookeeper::remove_credentials(&self.zookeeper_config(connect, generation)).await;
+        }
     }
 
     async fn remember(&self, hint: &Hint) -> Result<(), StoreError> {

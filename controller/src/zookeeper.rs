@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use tokio::sync::watch;
-use tracing::warn;
+use tracing::{info, warn};
 
 use config::Settings;
 use config::directory::FormattedDirectory;
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::{QuorumMember, ZnodeLease};
+use metadata::features::{JANUS_VERSION, SECURITY};
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
     BrokerId, ClusterImage, Controller, ControllerId, Coordination, MetadataStore, Mode, Position,
@@ -65,11 +67,54 @@ pub fn configuration(
             .into_iter()
             .map(str::to_owned)
             .collect(),
+        adopted_metadata: adopted_metadata(settings, directory),
+        allow_credentials: allows_credentials(settings),
         generation: FIRST_GENERATION,
         fast_failover: settings.bool("janus.fence.on.process.death"),
         address_map: addresses.clone(),
         server_address_map: settings.zookeeper_addresses(),
         security: security.clone(),
+    }
+}
+
+/// Whether SCRAM credentials may be written to ZooKeeper.
+pub fn allows_credentials(settings: &Settings) -> bool {
+    settings.bool("zookeeper.set.acl")
+        || settings.bool("janus.zookeeper.allow.unprotected.credentials")
+}
+
+/// The three kinds are adopted together, so ignoring one or pinning a lower level rules out all.
+fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<&'static str> {
+    let mut kinds = vec!["acls", "scram-credentials", "quotas"];
+    let is_ignored =
+        settings.list("janus.zookeeper.ignored.metadata").iter().any(|it| kinds.contains(it));
+    let pinned = config::pinned_features::read(&directory.path).unwrap_or_default();
+    if is_ignored || pinned.get(JANUS_VERSION).is_some_and(|level| *level < SECURITY) {
+        return Vec::new();
+    }
+    kinds.retain(|kind| *kind != "acls" || settings.authorizer().is_some());
+    kinds
+}
+
+/// Removes the credentials from an ensemble that the cluster has left. Every controller tries.
+pub(crate) async fn remove_credentials(config: &ZooKeeperConfig) {
+    const ATTEMPTS: u64 = 5;
+    for attempt in 1..=ATTEMPTS {
+        // Also before the first attempt: brokers then have newer metadata than this tree, in case of a recovery.
+        tokio::time::sleep(Duration::from_secs(2 * attempt)).await;
+        match metadata_zookeeper::remove_credentials(config).await {
+            Ok(0) => return,
+            Ok(users) => {
+                return info!(
+                    "Removed the credentials of {users} users from ZooKeeper {}",
+                    config.connect
+                );
+            }
+            Err(error) if attempt == ATTEMPTS => {
+                warn!("Any SCRAM credentials remain below /config/users: {error}")
+            }
+            Err(_) => {}
+        }
     }
 }
 

@@ -103,6 +103,8 @@ impl Place {
             address_map: BTreeMap::new(),
             directory_id: Uuid::nil(),
             ignored_metadata: Vec::new(),
+            adopted_metadata: Vec::new(),
+            allow_credentials: true,
             server_address_map: BTreeMap::new(),
             security: Default::default(),
         };

@@ -91,8 +91,19 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     (
         "janus",
         &[
-            "bench", "client", "cluster", "config", "console", "strays", "demo", "grpc", "kafka",
-            "lab", "metadata", "recovery",
+            "authentication",
+            "bench",
+            "client",
+            "cluster",
+            "config",
+            "console",
+            "strays",
+            "demo",
+            "grpc",
+            "kafka",
+            "lab",
+            "metadata",
+            "recovery",
         ],
     ),
 ];

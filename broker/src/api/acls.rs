@@ -1,50 +1,202 @@
-//! DescribeAcls, CreateAcls and DeleteAcls, as a cluster without an authorizer answers them.
+//! DescribeAcls, CreateAcls and DeleteAcls.
 
-use kafka::messages::create_acls::AclCreationResult;
-use kafka::messages::delete_acls::DeleteAclsFilterResult;
+use kafka::messages::create_acls::{AclCreation, AclCreationResult};
+use kafka::messages::delete_acls::{
+    DeleteAclsFilter, DeleteAclsFilterResult, DeleteAclsMatchingAcl,
+};
+use kafka::messages::describe_acls::{AclDescription, DescribeAclsResource};
 use kafka::messages::{
     CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest, DeleteAclsResponse,
     DescribeAclsRequest, DescribeAclsResponse,
 };
 use kafka::{ErrorCode, Str};
+use metadata::Command;
+use security::{
+    AclBinding, AclEntry, AclError, AclFilter, InvalidPrincipal, Operation, PatternFilter,
+    PatternType, Permission, ResourcePattern, ResourceType,
+};
 
 use super::Context;
+use super::forward::{CHANGES_MAX, DEFAULT_TIMEOUT, current_image, forward};
+use super::refusal::{Refusal, error_fields};
 
-const CODE: ErrorCode = ErrorCode::SecurityDisabled;
-
-fn why() -> Option<Str> {
-    Some(Str::from_static("No Authorizer is configured."))
-}
+/// The ACLs of a request are one command, which must fit into a gRPC message.
+const COMMAND_BYTES_MAX: usize = 3 << 20;
 
 pub(super) async fn describe_acls(
-    _context: Context,
-    _request: DescribeAclsRequest,
+    context: Context,
+    request: DescribeAclsRequest,
 ) -> DescribeAclsResponse {
-    DescribeAclsResponse {
-        error_code: CODE.code(),
-        error_message: Some(Str::from_static("No Authorizer is configured on the broker")),
-        ..Default::default()
-    }
+    let found =
+        check_enabled(&context, "No Authorizer is configured on the broker").and_then(|()| {
+            let filter = filter(&DeleteAclsFilter {
+                resource_type_filter: request.resource_type_filter,
+                resource_name_filter: request.resource_name_filter,
+                pattern_type_filter: request.pattern_type_filter,
+                principal_filter: request.principal_filter,
+                host_filter: request.host_filter,
+                operation: request.operation,
+                permission_type: request.permission_type,
+            })?;
+            Ok(context.broker.image().acls.find(&filter))
+        });
+    let (error_code, error_message) = error_fields(&found);
+    let resources =
+        found.unwrap_or_default().chunk_by(|a, b| a.pattern == b.pattern).map(described).collect();
+    DescribeAclsResponse { error_code, error_message, resources, ..Default::default() }
 }
 
 pub(super) async fn create_acls(
-    _context: Context,
+    context: Context,
     request: CreateAclsRequest,
 ) -> CreateAclsResponse {
-    let refused = || AclCreationResult { error_code: CODE.code(), error_message: why() };
-    let results = request.creations.iter().map(|_| refused()).collect();
-    CreateAclsResponse { results, ..Default::default() }
+    let enabled = check_enabled(&context, "No Authorizer is configured.");
+    let parsed: Vec<_> =
+        request.creations.iter().map(|it| enabled.clone().and_then(|()| binding(it))).collect();
+    let created =
+        submit(&context, Command::CreateAcls, parsed.iter().flatten().cloned().collect()).await;
+    let results = parsed.into_iter().map(|acl| {
+        let (error_code, error_message) = error_fields(&acl.and(created.clone()));
+        AclCreationResult { error_code, error_message }
+    });
+    CreateAclsResponse { results: results.collect(), ..Default::default() }
 }
 
 pub(super) async fn delete_acls(
-    _context: Context,
+    context: Context,
     request: DeleteAclsRequest,
 ) -> DeleteAclsResponse {
-    let refused = || DeleteAclsFilterResult {
-        error_code: CODE.code(),
-        error_message: why(),
-        ..Default::default()
+    let deleted = delete(&context, &request.filters).await;
+    let results = deleted
+        .unwrap_or_else(|error| vec![Err(error); request.filters.len()])
+        .into_iter()
+        .map(|acls| {
+            let (error_code, error_message) = error_fields(&acls);
+            let matching_acls = acls.iter().flatten().map(matching).collect();
+            DeleteAclsFilterResult { error_code, error_message, matching_acls }
+        });
+    DeleteAclsResponse { filter_results: results.collect(), ..Default::default() }
+}
+
+/// Returns the deleted ACLs of each filter.
+async fn delete(
+    context: &Context,
+    filters: &[DeleteAclsFilter],
+) -> Result<Vec<Result<Vec<AclBinding>, Refusal>>, Refusal> {
+    check_enabled(context, "No Authorizer is configured.")?;
+    let image = current_image(context).await?;
+    let (mut results, mut all) = (Vec::new(), Vec::new());
+    for requested in filters {
+        let found = filter(requested).map(|it| image.acls.find(&it)).map_err(Refusal::from);
+        all.extend(found.iter().flatten().cloned());
+        if all.len() > CHANGES_MAX {
+            return Err(too_large());
+        }
+        results.push(found);
+        // Each filter may scan all ACLs.
+        tokio::task::coop::consume_budget().await;
+    }
+    submit(context, Command::DeleteAcls, all).await?;
+    Ok(results)
+}
+
+async fn submit(
+    context: &Context,
+    command: fn(Vec<AclBinding>) -> Command,
+    acls: Vec<AclBinding>,
+) -> Result<(), Refusal> {
+    let bytes: usize = acls.iter().flat_map(AclBinding::texts).map(str::len).sum();
+    if acls.len() > CHANGES_MAX || bytes > COMMAND_BYTES_MAX {
+        return Err(too_large());
+    }
+    let command = (!acls.is_empty()).then(|| command(acls));
+    forward(context, command.as_slice(), DEFAULT_TIMEOUT)
+        .await
+        .into_iter()
+        .try_for_each(|it| it.map(drop))
+}
+
+fn too_large() -> Refusal {
+    Refusal::invalid_request(format!(
+        "one request can change at most {CHANGES_MAX} ACLs of {COMMAND_BYTES_MAX} bytes in total; send several requests"
+    ))
+}
+
+fn check_enabled(context: &Context, message: &str) -> Result<(), Refusal> {
+    match context.broker.options.authorizer {
+        Some(_) => Ok(()),
+        None => Err(Refusal::new(ErrorCode::SecurityDisabled, message)),
+    }
+}
+
+fn binding(creation: &AclCreation) -> Result<AclBinding, Refusal> {
+    let pattern = ResourcePattern::new(
+        ResourceType::from_code(creation.resource_type)?,
+        PatternType::from_code(creation.resource_pattern_type)?,
+        &creation.resource_name,
+    );
+    let invalid = |error: InvalidPrincipal| Refusal::invalid_request(error.to_string());
+    let entry = AclEntry {
+        principal: creation.principal.parse().map_err(invalid)?,
+        host: (&*creation.host).into(),
+        operation: Operation::from_code(creation.operation)?,
+        permission: Permission::from_code(creation.permission_type)?,
     };
-    let filter_results = request.filters.iter().map(|_| refused()).collect();
-    DeleteAclsResponse { filter_results, ..Default::default() }
+    let acl = AclBinding { pattern, entry };
+    acl.validate()?;
+    Ok(acl)
+}
+
+fn filter(filter: &DeleteAclsFilter) -> Result<AclFilter, AclError> {
+    let code = |code: i8| (code != AclFilter::ANY).then_some(code);
+    let text = |text: &Option<Str>| text.as_deref().map(str::to_owned);
+    Ok(AclFilter {
+        resource_type: code(filter.resource_type_filter)
+            .map(ResourceType::from_code)
+            .transpose()?,
+        pattern_type: PatternFilter::from_code(filter.pattern_type_filter)?,
+        name: text(&filter.resource_name_filter),
+        principal: text(&filter.principal_filter),
+        host: text(&filter.host_filter),
+        operation: code(filter.operation).map(Operation::from_code).transpose()?,
+        permission: code(filter.permission_type).map(Permission::from_code).transpose()?,
+    })
+}
+
+/// `acls` share a pattern.
+fn described(acls: &[AclBinding]) -> DescribeAclsResource {
+    let describe = |AclBinding { entry, .. }: &AclBinding| AclDescription {
+        principal: entry.principal.as_str().into(),
+        host: (&*entry.host).into(),
+        operation: entry.operation.code(),
+        permission_type: entry.permission.code(),
+    };
+    let pattern = &acls[0].pattern;
+    DescribeAclsResource {
+        resource_type: pattern.resource_type.code(),
+        resource_name: (&*pattern.name).into(),
+        pattern_type: pattern.pattern_type.code(),
+        acls: acls.iter().map(describe).collect(),
+    }
+}
+
+fn matching(acl: &AclBinding) -> DeleteAclsMatchingAcl {
+    let [resource_name, principal, host] = acl.texts().map(Str::from);
+    DeleteAclsMatchingAcl {
+        error_code: 0,
+        error_message: None,
+        resource_type: acl.pattern.resource_type.code(),
+        resource_name,
+        pattern_type: acl.pattern.pattern_type.code(),
+        principal,
+        host,
+        operation: acl.entry.operation.code(),
+        permission_type: acl.entry.permission.code(),
+    }
+}
+
+impl From<AclError> for Refusal {
+    fn from(error: AclError) -> Self {
+        Self::invalid_request(error.to_string())
+    }
 }

@@ -1,9 +1,10 @@
 //! Admin requests end in commands to the controller: how they get there, and what comes back.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka::ErrorCode;
-use metadata::{Command, Record};
+use metadata::{ClusterImage, Command, Record};
 use tokio::time::Instant;
 
 use super::Context;
@@ -13,6 +14,8 @@ use crate::control::SubmitError;
 
 /// Longest time that any request waits for the controller, whatever the client asks for.
 const TIMEOUT_MAX: Duration = Duration::from_secs(300);
+/// For requests that carry no timeout. It is below the default request timeout of clients.
+pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(25);
 /// Commands that are decided, and that fail to be answered, together.
 const CHUNK: usize = 64;
 /// How long a request waits at a broker that cannot reach a controller.
@@ -95,4 +98,21 @@ pub(super) async fn forward(
         }
     }
     outcomes
+}
+
+/// Forwards the commands that passed validation. Returns one outcome for each item.
+pub(super) async fn forward_valid(
+    context: &Context,
+    items: Vec<Result<Command, Refusal>>,
+) -> Vec<Result<(), Refusal>> {
+    let commands: Vec<Command> = items.iter().flatten().cloned().collect();
+    let mut outcomes = forward(context, &commands, DEFAULT_TIMEOUT).await.into_iter();
+    let mut next = |_| outcomes.next().expect("one outcome per command").map(drop);
+    items.into_iter().map(|item| item.and_then(&mut next)).collect()
+}
+
+/// An image with every change that was committed before this call, through any broker.
+pub(super) async fn current_image(context: &Context) -> Result<Arc<ClusterImage>, Refusal> {
+    while_in_touch(context, context.broker.membership.controller.catch_up(DEFAULT_TIMEOUT)).await?;
+    Ok(context.broker.image())
 }

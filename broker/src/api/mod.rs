@@ -1,7 +1,7 @@
 //! The Kafka APIs, one file per request type or family: wire structs in, wire structs out.
 //!
-//! [`dispatch`] reads a frame, asks `access` whether the caller may send such a request, and calls its
-//! handler. All handlers have one shape:
+//! [`dispatch`] reads a frame, lets `access` remove what the caller may not do, and calls the
+//! handler. `responder` adds the denials and the throttle time. All handlers have one shape:
 //!
 //! ```text
 //! async fn delete_topics(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse
@@ -16,6 +16,7 @@ mod alter_configs;
 mod alter_partition_reassignments;
 mod api_versions;
 mod caller;
+mod client_quotas;
 mod config_resource;
 mod consumer_groups;
 mod context;
@@ -46,8 +47,11 @@ mod produce;
 mod produce_validation;
 mod produce_verification;
 mod refusal;
+mod responder;
 mod sasl;
+mod scram_credentials;
 mod strays;
+mod throttling;
 mod topics_on_demand;
 mod transactions;
 mod txn_offset_commit;
@@ -61,13 +65,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::Either;
-use kafka::messages::ProduceRequest;
-use kafka::{ApiKey, Chunks, Decoder, Message, RequestHeader};
+use kafka::messages::{ProduceRequest, ProduceResponse};
+use kafka::{ApiKey, Chunks, Decoder, RequestHeader};
 
-use self::access::Access;
+use self::access::{Access, Gate};
 pub use self::caller::Caller;
 use self::context::Context;
 use self::produce_verification::Guards;
+use self::responder::{Responder, metered};
+use self::throttling::{Meter, Throttled};
 use crate::broker::Broker;
 
 /// What dispatching one frame led to.
@@ -85,6 +91,7 @@ pub enum Reply {
 
 /// Reads one frame and starts to answer it.
 pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Reply {
+    let frame_bytes = frame.len();
     let mut body = Decoder::new(frame);
     let header = match RequestHeader::decode(&mut body) {
         Ok(header) => header,
@@ -112,7 +119,9 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
         version,
         client_id: caller.client_id(&client_id.unwrap_or_default()),
     };
-    Asked { context, correlation_id, body }.route(key)
+    let meter = Meter::start(&context, frame_bytes).map(Arc::new);
+    let _stopwatch = meter.as_deref().and_then(Meter::time);
+    Asked { context, correlation_id, body, meter: meter.clone() }.route(key)
 }
 
 /// A request whose body has not been read.
@@ -120,6 +129,7 @@ struct Asked {
     context: Context,
     correlation_id: i32,
     body: Decoder,
+    meter: Option<Arc<Meter>>,
 }
 
 impl Asked {
@@ -181,6 +191,10 @@ impl Asked {
                 self.answer(describe_topic_partitions::describe_topic_partitions)
             }
             ApiKey::OffsetDelete => self.answer(groups::offset_delete),
+            ApiKey::DescribeClientQuotas => self.answer(client_quotas::describe),
+            ApiKey::AlterClientQuotas => self.answer(client_quotas::alter),
+            ApiKey::DescribeUserScramCredentials => self.answer(scram_credentials::describe),
+            ApiKey::AlterUserScramCredentials => self.answer(scram_credentials::alter),
             ApiKey::DescribeQuorum => self.answer(describe_quorum::describe_quorum),
             ApiKey::UpdateFeatures => self.answer(update_features::update_features),
             ApiKey::DescribeCluster => self.answer(describe_cluster::describe_cluster),
@@ -198,79 +212,79 @@ impl Asked {
     fn answer<R, F>(self, handler: impl FnOnce(Context, R) -> F) -> Reply
     where
         R: Access,
-        R::Response: 'static,
+        R::Response: Throttled,
         F: Future<Output = R::Response> + Send + 'static,
     {
-        match self.accept() {
-            Ok((correlation_id, context, request)) => {
-                later(correlation_id, context.version, handler(context, request))
-            }
+        match self.accept(|_: &R, responder, denial| responder.now(denial)) {
+            Ok((responder, context, request)) => responder.later(handler(context, request)),
             Err(reply) => reply,
         }
     }
 
     /// Appends at once, unless the transaction coordinator must be asked first.
     fn produce(self) -> Reply {
-        let (correlation_id, context, request) = match self.accept::<ProduceRequest>() {
+        let deny =
+            |request: &ProduceRequest, responder, denial| produced(request.acks, responder, denial);
+        let (responder, context, request) = match self.accept(deny) {
             Ok(accepted) => accepted,
             Err(reply) => return reply,
         };
         let mut guards = Guards::take(&context, &request);
         if !guards.need_verification() {
-            return Self::append(correlation_id, context, request, &guards);
+            return append(responder, context, request, &guards);
         }
-        Reply::Deferred(Box::pin(async move {
+        let meter = responder.meter.clone();
+        let verified = async move {
             guards.verify(&context).await;
-            Self::append(correlation_id, context, request, &guards)
-        }))
+            append(responder, context, request, &guards)
+        };
+        metered(Reply::Deferred(Box::pin(verified)), meter)
     }
 
-    fn append(
-        correlation_id: i32,
-        context: Context,
-        request: ProduceRequest,
-        guards: &Guards,
-    ) -> Reply {
-        let (version, is_answered) = (context.version, request.acks != 0);
-        match produce::produce(context, request, guards) {
-            Either::Left(response) if is_answered => {
-                now(correlation_id, version, &response.into_inner())
-            }
-            // An error closes the connection, as in Kafka, so that the client notices.
-            Either::Left(response) => match produce::first_error(&response.into_inner()) {
-                Some(error) => Reply::Close(format!("Produce with acks=0: {error}")),
-                None => Reply::Nothing,
-            },
-            Either::Right(response) => later(correlation_id, version, response),
-        }
-    }
-
-    /// Reads the body and asks whether the caller may send it. An error is the whole reply.
-    fn accept<R: Access>(mut self) -> Result<(i32, Context, R), Reply> {
-        let version = self.context.version;
-        let request = R::decode(&mut self.body, version)
+    /// Decodes the body and returns its permitted part. An error is the whole reply.
+    fn accept<R: Access>(
+        self,
+        deny: impl FnOnce(&R, Responder<R::Response>, R::Response) -> Reply,
+    ) -> Result<(Responder<R::Response>, Context, R), Reply> {
+        let Self { context, correlation_id, mut body, meter } = self;
+        let version = context.version;
+        let mut request = R::decode(&mut body, version)
             .map_err(|error| Reply::Close(format!("{} v{version}: {error}", R::NAME)))?;
-        match request.refuse(&self.context) {
-            None => Ok((self.correlation_id, self.context, request)),
-            Some(refusal) => Err(now(self.correlation_id, version, &refusal)),
+        let mut responder = Responder { correlation_id, version, amendment: None, meter };
+        if let Some(gate) = Gate::new(&context) {
+            match request.authorize(&gate) {
+                Ok(amendment) => responder.amendment = amendment.map(|it| (it, gate)),
+                Err(denial) => return Err(deny(&request, responder, denial)),
+            }
         }
+        Ok((responder, context, request))
     }
 }
 
-fn now<M: Message>(correlation_id: i32, version: i16, response: &M) -> Reply {
-    kafka::encode_response(correlation_id, response, version)
-        .map_or_else(|error| Reply::Close(error.to_string()), Reply::Now)
+fn append(
+    responder: Responder<ProduceResponse>,
+    context: Context,
+    request: ProduceRequest,
+    guards: &Guards,
+) -> Reply {
+    let acks = request.acks;
+    match produce::produce(context, request, guards) {
+        Either::Left(response) => produced(acks, responder, response.into_inner()),
+        Either::Right(response) => responder.later(response),
+    }
 }
 
-fn later<M: Message + 'static>(
-    correlation_id: i32,
-    version: i16,
-    response: impl Future<Output = M> + Send + 'static,
+/// With acks=0, an error closes the connection, as in Kafka, so that the client notices.
+fn produced(
+    acks: i16,
+    mut responder: Responder<ProduceResponse>,
+    response: ProduceResponse,
 ) -> Reply {
-    Reply::Later(Box::pin(async move {
-        let response = response.await;
-        kafka::encode_response(correlation_id, &response, version)
-            .inspect_err(|error| tracing::error!("cannot encode {}: {error}", M::NAME))
-            .ok()
-    }))
+    if acks != 0 {
+        return responder.now(response);
+    }
+    match produce::first_error(&responder.amend(response)) {
+        Some(error) => Reply::Close(format!("Produce with acks=0: {error}")),
+        None => Reply::Nothing,
+    }
 }

@@ -108,6 +108,7 @@ impl From<SubmitError> for Refusal {
             // The client looks for the controller again, and is sent to another broker.
             SubmitError::CutOff => ErrorCode::NotController,
             SubmitError::Unsupported(_) => ErrorCode::UnsupportedVersion,
+            SubmitError::Denied(_) => ErrorCode::ClusterAuthorizationFailed,
             SubmitError::Garbled(_) => ErrorCode::UnknownServerError,
         };
         Self::new(code, error.to_string())

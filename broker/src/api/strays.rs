@@ -26,7 +26,7 @@ pub(super) async fn strays(context: Context, request: StraysRequest) -> StraysRe
 async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Refusal> {
     let audit = |what: &str| {
         let requester = context.requester();
-        tracing::info!("{} ({}) requested to {what}", requester.principal, requester.client);
+        tracing::info!(target: security::AUDIT_TARGET, "{} ({}) requested to {what}", requester.principal, requester.client);
     };
     match request {
         StraysRequest::List => return blocking(context, |it| Ok(it.report())).await,

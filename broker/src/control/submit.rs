@@ -54,6 +54,8 @@ pub enum SubmitError {
     /// Nothing was committed, and a retry would fail in the same way.
     #[error("the active controller does not support this request; upgrade the controllers ({0})")]
     Unsupported(String),
+    #[error("the active controller denied the request: {0}")]
+    Denied(String),
 }
 
 pub(super) fn to_wire(build: &Build) -> grpc::Build {
@@ -232,6 +234,9 @@ impl Controller {
                     if matches!(status.code(), Code::InvalidArgument | Code::Unimplemented) =>
                 {
                     return Err(SubmitError::Unsupported(status.message().to_owned()));
+                }
+                Err(status) if status.code() == Code::PermissionDenied => {
+                    return Err(SubmitError::Denied(status.message().to_owned()));
                 }
                 Err(status) => tracing::debug!("submit to the controller: {}", status.message()),
             }

@@ -20,6 +20,7 @@ pub struct Metrics {
     pub requests: Requests,
     pub topics: Topics,
     pub audit: AuditLog,
+    pub throttled_requests: Counter,
     /// Changes of the ISR of partitions that this broker leads.
     pub isr_shrinks: Counter,
     pub isr_expands: Counter,

@@ -111,6 +111,16 @@ impl Observed for Observer {
             "ISR expansions of partitions that this broker leads",
             metrics.isr_expands.get(),
         );
+        page.counter(
+            "janus_authorization_denials_total",
+            "Operations that ACLs denied, or would deny in audit-only mode",
+            metrics.audit.denials(),
+        );
+        page.counter(
+            "janus_throttled_requests_total",
+            "Responses to clients that exceeded a quota",
+            metrics.throttled_requests.get(),
+        );
         self.write_groups(page);
         self.write_standing(page);
         transaction_coordinator::write(page, &self.broker, &image);

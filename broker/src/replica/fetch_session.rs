@@ -3,11 +3,13 @@
 //! A session subscribes to each of its partitions, so that a fetch hears which ones moved. A request without
 //! a session uses the same code, with a session that lives as long as the request.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use kafka::Str;
-use metadata::Uuid;
+use metadata::{BrokerId, Uuid};
 use replica::{Look, Moves, Session, SessionCache, Wanted};
+use security::{Acls, Principal};
 
 use super::waiting::Signal;
 use super::{Partition, ReplicaError};
@@ -38,6 +40,8 @@ pub struct FetchSession {
     partitions: Session<SessionKey, Hosted>,
     /// Subscribing takes every partition's lock: a request without a session does it only before it waits.
     subscribes: bool,
+    /// As of the previous fetch.
+    acls: Option<Acls>,
 }
 
 impl FetchSession {
@@ -50,6 +54,7 @@ impl FetchSession {
             signal: Arc::default(),
             partitions: Session::default(),
             subscribes: id != 0,
+            acls: None,
         }
     }
 
@@ -114,6 +119,14 @@ impl FetchSession {
         indexes.into_iter().for_each(|index| self.look_again(index));
     }
 
+    /// Checks all partitions again if the ACLs have changed, so that a revocation also reaches the idle ones.
+    pub fn track_acls(&mut self, acls: &Acls) {
+        if !self.acls.as_ref().is_some_and(|it| it.ptr_eq(acls)) {
+            self.acls = Some(acls.clone());
+            self.look_again_at_all();
+        }
+    }
+
     pub fn entry(&mut self, index: u32) -> Option<&mut Entry> {
         self.partitions.entry(index)
     }
@@ -149,10 +162,18 @@ fn unsubscribe(hosted: &Hosted) {
     }
 }
 
+/// Who created a session. Session ids can be guessed, so for anyone else it does not exist.
+#[derive(Clone, PartialEq)]
+pub enum Owner {
+    Broker(BrokerId),
+    /// With its address and client id.
+    Client(Principal, IpAddr, Str),
+}
+
 type Shared = Arc<tokio::sync::Mutex<FetchSession>>;
 
 /// The sessions of all clients and followers, at most `max.incremental.fetch.session.cache.slots`.
-pub struct FetchSessions(Mutex<SessionCache<Shared>>);
+pub struct FetchSessions(Mutex<SessionCache<(Owner, Shared)>>);
 
 impl FetchSessions {
     pub fn new(slots_max: usize, seed: i32) -> Self {
@@ -164,21 +185,25 @@ impl FetchSessions {
         self.lock().reserve(follower, now_ms)
     }
 
-    pub fn insert(&self, session: FetchSession, follower: bool, now_ms: i64) {
+    pub fn insert(&self, session: FetchSession, owner: Owner, follower: bool, now_ms: i64) {
         let id = session.id;
         let session = Arc::new(tokio::sync::Mutex::new(session));
-        self.lock().insert(id, session, follower, now_ms);
+        self.lock().insert(id, (owner, session), follower, now_ms);
     }
 
-    pub fn get(&self, id: i32, now_ms: i64) -> Option<Shared> {
-        self.lock().get(id, now_ms)
+    pub fn get(&self, id: i32, caller: &Owner, now_ms: i64) -> Option<Shared> {
+        self.lock()
+            .get(id, now_ms)
+            .and_then(|(owner, session)| (owner == *caller).then_some(session))
     }
 
-    pub fn remove(&self, id: i32) {
-        self.lock().remove(id);
+    pub fn remove(&self, id: i32, caller: &Owner, now_ms: i64) {
+        if self.get(id, caller, now_ms).is_some() {
+            self.lock().remove(id);
+        }
     }
 
-    fn lock(&self) -> MutexGuard<'_, SessionCache<Shared>> {
+    fn lock(&self) -> MutexGuard<'_, SessionCache<(Owner, Shared)>> {
         self.0.lock().expect("no panic under this lock")
     }
 }

@@ -47,6 +47,14 @@ impl Applier {
         broker.replicas.learn(&published.image, &records, &evidence);
         broker.replicas.apply(&published.image, &records).await;
         self.count_isr_changes(&known, &records);
+        if broker.options.authorizer.is_none()
+            && known.acls.is_empty()
+            && !published.image.acls.is_empty()
+        {
+            tracing::warn!(
+                "the cluster has ACLs, but this broker does not enforce them; set authorizer.class.name"
+            );
+        }
         broker.membership.images.publish(published);
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {
             broker.groups.topics_deleted();

@@ -131,6 +131,7 @@ pub(super) fn assemble(
         membership,
         replicas,
         sessions: FetchSessions::new(fetch_sessions, rand::random()),
+        quotas: Default::default(),
         contacts: Arc::<Contacts>::default(),
         groups,
         transactions,

@@ -15,6 +15,7 @@ use kafka::messages::{
 };
 use kafka::{ErrorCode, Request};
 
+mod acls;
 mod configs;
 mod connection;
 mod copies;
@@ -33,6 +34,7 @@ pub mod transactions;
 mod trouble;
 pub mod words;
 
+pub use acls::acl_creation;
 pub use configs::{Change, Resource, nearest_key};
 pub use connection::{ClientError, Connection};
 pub use copies::{Behind, Copies};
@@ -296,6 +298,7 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
     match error {
         ErrorCode::UnknownTopicOrPartition => Some("run `janus topics list` to list topics"),
         ErrorCode::GroupIdNotFound => Some("run `janus groups list` to list groups"),
+        ErrorCode::SecurityDisabled => Some("set authorizer.class.name on all servers"),
         ErrorCode::NonEmptyGroup => Some("stop the group's consumers first"),
         ErrorCode::UnknownMemberId => {
             Some("stop the group's consumers before changing its offsets")

@@ -7,6 +7,7 @@ use clap::Args;
 use cluster::format::{directories, format_directory, load, random_cluster_id};
 use cluster::set_in_text;
 use config::directory::{ClusterId, DirectoryError};
+use metadata::features::{JANUS_VERSION, SECURITY};
 
 use crate::Usage;
 use crate::arguments::Common;
@@ -32,6 +33,10 @@ pub(crate) struct FormatCommand {
     initial_controllers: Option<String>,
     #[command(flatten)]
     features: PinnedFeatures,
+    /// A SCRAM user of the new cluster: 'SCRAM-SHA-512=[name=admin,password=SECRET]', or passwordfile=FILE
+    /// instead of password; must be the same on all controllers
+    #[arg(long, value_name = "CREDENTIAL", conflicts_with = "random_cluster_id")]
+    add_scram: Vec<String>,
     /// Skip directories that are already formatted for this cluster and node
     #[arg(long)]
     ignore_formatted: bool,
@@ -52,6 +57,14 @@ impl FormatCommand {
             return Err(Usage::new("--config FILE and --cluster-id ID are required").into());
         };
         let features = self.features.levels()?;
+        let users =
+            self.add_scram.iter().map(|it| super::add_scram::parse(it)).collect::<Result<Vec<_>>>();
+        let users = users.map_err(|error| Usage::new(format!("--add-scram: {error:#}")))?;
+        if !users.is_empty() && features.get(JANUS_VERSION).is_some_and(|level| *level < SECURITY) {
+            return Err(
+                Usage::new(format!("--add-scram requires {JANUS_VERSION} {SECURITY}")).into()
+            );
+        }
         if let Some(controllers) = &self.initial_controllers {
             write_voters(config, controllers)?;
         }
@@ -67,6 +80,7 @@ impl FormatCommand {
                 Ok(one) => {
                     if directory == settings.metadata_log_dir() {
                         config::pinned_features::write(&directory, &features)?;
+                        config::initial_users::write(&directory, &users)?;
                     }
                     formatted.push(one);
                 }

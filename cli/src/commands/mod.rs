@@ -1,5 +1,7 @@
 //! The commands, one file for each group. Each reads its arguments, asks, and shows the answer.
 
+pub(crate) mod acls;
+mod add_scram;
 pub(crate) mod bench;
 pub(crate) mod brokers;
 pub(crate) mod completions;
@@ -16,6 +18,7 @@ pub(crate) mod metadata;
 pub(crate) mod mode;
 pub(crate) mod produce;
 pub(crate) mod quorum;
+pub(crate) mod quotas;
 mod recover;
 pub(crate) mod servers;
 pub(crate) mod shop_page;
@@ -24,4 +27,5 @@ pub(crate) mod strays;
 pub(crate) mod topics;
 pub(crate) mod transactions;
 pub(crate) mod up;
+pub(crate) mod users;
 pub(crate) mod voters;

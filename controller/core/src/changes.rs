@@ -38,6 +38,10 @@ pub(crate) fn asked_for(command: &Command) -> Option<Command> {
             | Command::UnregisterBroker { .. }
             | Command::RemoveController { .. }
             | Command::UpdateFeatures(_)
+            | Command::CreateAcls(_)
+            | Command::DeleteAcls(_)
+            | Command::AlterUserCredential(_)
+            | Command::AlterClientQuota(_)
     );
     is_administration.then(|| command.clone())
 }
@@ -49,10 +53,17 @@ pub(crate) fn lines(
     outcomes: &[Outcome],
 ) -> Vec<String> {
     let decided = asked.iter().zip(outcomes);
-    let changes: Vec<Change> = decided
-        .filter_map(|(command, outcome)| describe(command.as_ref()?, outcome.as_ref().ok()?))
-        .collect();
-    let mut lines = Vec::new();
+    let (mut lines, mut changes) = (Vec::new(), Vec::new());
+    for (command, outcome) in decided {
+        if let (Some(command), Ok(records @ [_, ..])) = (command, outcome.as_deref()) {
+            changes.extend(describe(command, records));
+            lines.extend(
+                access_changes(command)
+                    .iter()
+                    .map(|it| format!("{requester} {}", it.escape_debug())),
+            );
+        }
+    }
     for changes in changes.chunk_by(|a, b| a.action == b.action) {
         if changes.len() <= LINES_MAX {
             lines.extend(changes.iter().map(|Change { action, name, details }| {
@@ -67,11 +78,27 @@ pub(crate) fn lines(
     lines
 }
 
-/// `None`: nothing has changed.
-fn describe(command: &Command, records: &[Record]) -> Option<Change> {
-    if records.is_empty() {
-        return None;
+/// Changes to ACLs, users and quotas, which are never summarized.
+fn access_changes(command: &Command) -> Vec<String> {
+    match command {
+        Command::CreateAcls(acls) => acls.iter().map(|it| format!("created ACL {it}")).collect(),
+        Command::DeleteAcls(acls) => acls.iter().map(|it| format!("deleted ACL {it}")).collect(),
+        Command::AlterUserCredential(it) => {
+            let action = if it.credential.is_some() { "set" } else { "deleted" };
+            vec![format!("{action} the {} credential of user {}", it.mechanism, it.user)]
+        }
+        Command::AlterClientQuota(it) => {
+            let changes = it.changes.iter().map(|(key, rate)| match rate {
+                Some(rate) => format!("set quota {key}={} for {}", rate.get(), it.entity),
+                None => format!("removed quota {key} for {}", it.entity),
+            });
+            changes.collect()
+        }
+        _ => Vec::new(),
     }
+}
+
+fn describe(command: &Command, records: &[Record]) -> Option<Change> {
     let change = |action, name: &str, details| {
         Some(Change { action, name: name.escape_debug().to_string(), details })
     };

@@ -20,6 +20,7 @@ use metadata::{
     Leadership, Listener, MetadataStore, Outcome, Record, TermStart, Uuid, decide,
 };
 
+use crate::access::AccessOptions;
 use crate::batch::Request;
 use crate::broker_ports::BrokerPorts;
 use crate::features::Bootstrap;
@@ -46,6 +47,7 @@ pub struct Options {
     /// Upper bounds for the feature levels of a new cluster (`janus format --feature`).
     pub pinned_features: Levels,
     pub defaults: Defaults,
+    pub access: AccessOptions,
     /// Probe a broker whose stream broke, and fence it if its port refuses
     /// (`janus.fence.on.process.death`).
     pub fence_on_process_death: bool,

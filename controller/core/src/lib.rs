@@ -16,6 +16,7 @@
 //! `decide`, which makes all decisions, is in the crate `metadata`; what makes them durable is behind
 //! its trait `MetadataStore`.
 
+pub mod access;
 pub mod batch;
 pub mod broker_ports;
 mod changes;

@@ -14,6 +14,7 @@ use grpc::Leases;
 use grpc::auth::{Credentials, Guard, Role, Secret};
 use telemetry::Process;
 
+use crate::access::AccessControl;
 use crate::broker_ports::BrokerPorts;
 use crate::driver::{Driver, Options};
 use crate::features::{Bootstrap, Builds};
@@ -141,6 +142,7 @@ impl Node {
             store_guard: store_guard.clone(),
             sought: Sought::new(session_timeout),
             collection: Collection::default(),
+            access: AccessControl::new(options.access.clone(), options.defaults.clone()),
         };
         let guard = Guard::new(secret.clone(), &cluster_id);
         let routes = server::routes(quorum.routes(), service, guard);

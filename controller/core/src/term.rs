@@ -151,6 +151,8 @@ impl<'a> Term<'a> {
         let mut queue = VecDeque::from_iter(features.map(Request::internal));
         let options = &driver.options;
         if committed.image.cluster_id.is_none() {
+            // Before the cluster id, so that an interrupted bootstrap creates them again.
+            queue.extend(options.access.create_initial_users().map(Request::internal));
             let cluster_id = options.cluster_id.clone();
             queue.push_back(Request::internal(Command::FormCluster { cluster_id }));
         }

@@ -1,6 +1,7 @@
 //! The store that the controller sees: [`MetadataStore`] on a raft quorum.
 
 use std::fmt::Display;
+use std::os::unix::fs::PermissionsExt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -104,6 +105,10 @@ impl RaftStore {
         let openraft = config.openraft()?;
         let (key, timing, directory) = (config.key(), config.timing(), config.directory.clone());
         std::fs::create_dir_all(&directory)?;
+        // The log and the snapshots contain SCRAM credentials. Some file systems have no modes.
+        if let Err(error) = std::fs::set_permissions(&directory, PermissionsExt::from_mode(0o700)) {
+            tracing::warn!("Cannot hide {} from other users: {error}", directory.display());
+        }
         let blocking_work = storage.blocking_work();
         let (database, newest) = open_verified(storage, &config).await?;
         let log = LogStore::new(database.clone());

@@ -299,6 +299,8 @@ async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, Wr
     }
     for change in changes {
         repaired.extend(match change {
+            // Kafka creates the same parents.
+            Change::Create { path, data } if is_there(&path) && data.is_empty() => Vec::new(),
             Change::Create { path, data } if is_there(&path) => {
                 tracing::warn!("{path} was created by another client; overwriting it");
                 vec![Change::Set { path, data }]

@@ -24,6 +24,10 @@ pub struct ZooKeeperConfig {
     pub directory_id: Uuid,
     /// `janus.zookeeper.ignored.metadata`: kinds of unsupported Kafka metadata that are tolerated.
     pub ignored_metadata: Vec<String>,
+    /// Kinds of metadata for which a tree that only Kafka has used is raised to `janus.version` 3.
+    pub adopted_metadata: Vec<&'static str>,
+    /// Whether SCRAM credentials may be written.
+    pub allow_credentials: bool,
     /// First half of the epochs of this store: rises with every mode switch.
     pub generation: u32,
     /// Elect as soon as the active controller's process is seen to be dead (its connection broke and
@@ -37,6 +41,11 @@ pub struct ZooKeeperConfig {
 }
 
 impl ZooKeeperConfig {
+    /// The target of a mode switch adopts nothing.
+    pub(crate) fn may_adopt(&self) -> bool {
+        self.generation == metadata::switch::FIRST_GENERATION && !self.adopted_metadata.is_empty()
+    }
+
     pub(crate) fn unsupported(&self, reason: impl ToString) -> OpenError {
         OpenError::Unsupported { connect: self.connect.clone(), reason: reason.to_string() }
     }

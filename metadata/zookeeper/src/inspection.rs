@@ -49,7 +49,7 @@ async fn read_contents(config: &ZooKeeperConfig) -> Result<Contents, SessionErro
 }
 
 /// A session at the root that ends with its client, if the tree passes [`check_tree`].
-async fn connect(config: &ZooKeeperConfig) -> Result<(Client, Ensemble), SessionError> {
+pub(crate) async fn connect(config: &ZooKeeperConfig) -> Result<(Client, Ensemble), SessionError> {
     let ensemble =
         Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
     let connector = Client::connector().with_session_timeout(ensemble.session_timeout);

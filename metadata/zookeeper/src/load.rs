@@ -1,20 +1,23 @@
-//! The whole tree, read once: three rounds of pipelined requests, however large the cluster is.
+//! The whole tree, read once: a few rounds of pipelined requests, however large the cluster is.
 
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
+use metadata::ClusterImage;
+use metadata::features::SECURITY;
 use zookeeper_client::{Client, Error, MultiReadResult, Stat};
 
 use crate::commit::{Cursor, WriteError, read_fences};
-use crate::session::retried;
+use crate::session::{children, retried};
 use crate::znodes::assembly::{Assembled, Assembly};
 use crate::znodes::json::{ReadError, format_at};
-use crate::znodes::{DIRECTORIES, OFFSET, SINGLE, Znode};
+use crate::znodes::{DIRECTORIES, OFFSET, SINGLE, Znode, access};
 
 /// Znodes that one request reads. Topics can be large, states are small.
 const TOPICS_AT_ONCE: usize = 32;
 const STATES_AT_ONCE: usize = 512;
 /// Requests that are under way at once.
 const READS_IN_FLIGHT: usize = 8;
+const LISTS_IN_FLIGHT: usize = 256;
 /// How often a tree that somebody else writes to is read again.
 const TRIES_MAX: usize = 5;
 
@@ -61,9 +64,41 @@ pub(crate) async fn read_tree(client: &Client) -> Result<Assembled, WriteError> 
     let states: Vec<Znode> = assembly.states().collect();
     let rest = read(client, others.into_iter().chain(states).collect(), STATES_AT_ONCE).await?;
     add(&mut assembly, rest);
+    if assembly.level() >= SECURITY {
+        add(&mut assembly, read_access_znodes(client).await?);
+    }
     let mut tree = assembly.finish()?;
     tree.findings.extend(foreign);
     Ok(tree)
+}
+
+/// Only the ACLs, credentials and quotas in a tree, whatever its feature level.
+pub(crate) async fn read_access(client: &Client) -> Result<ClusterImage, WriteError> {
+    let mut assembly = Assembly::default();
+    for (znode, data, _) in read_access_znodes(client).await? {
+        assembly.add(znode, &data);
+    }
+    Ok(assembly.finish()?.image)
+}
+
+async fn read_access_znodes(client: &Client) -> Result<Vec<(Znode, Vec<u8>, Stat)>, WriteError> {
+    let (mut directories, mut znodes) = (access::directories(), Vec::new());
+    while !directories.is_empty() {
+        let lists = stream::iter(directories).map(|path| list_entities(client.clone(), path));
+        let found: Vec<Znode> = lists.buffered(LISTS_IN_FLIGHT).try_concat().await?;
+        directories = found.iter().filter_map(access::subdirectory).collect();
+        znodes.extend(found);
+    }
+    read(client, znodes, TOPICS_AT_ONCE).await
+}
+
+async fn list_entities(client: Client, directory: String) -> Result<Vec<Znode>, WriteError> {
+    let paths =
+        children(&client, &directory).await?.into_iter().map(|name| format!("{directory}/{name}"));
+    let invalid = |path: &str| {
+        ReadError::malformed(path, "its name is not encoded as Kafka encodes it").into()
+    };
+    paths.map(|path| access::znode(&path).ok_or_else(|| invalid(&path))).collect()
 }
 
 /// What there is to read, without the states of partitions.

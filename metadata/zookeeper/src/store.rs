@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::{BoxFuture, FutureExt};
 use metadata::codec::encode_records;
-use metadata::features::DATA_SAFETY;
+use metadata::features::{DATA_SAFETY, FeatureLevels, JANUS_VERSION, SECURITY};
 use metadata::identity::{Conflict, ConflictKind, digest};
 use metadata::{
     BATCH_BYTES_MAX, BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId,
@@ -22,6 +22,7 @@ use tokio::time::timeout;
 
 use crate::commit::{self, Cursor, WriteError};
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
+use crate::credentials::UnprotectedCredentials;
 use crate::election::{Election, Request};
 use crate::leadership::{Standing, Term};
 use crate::load::{self, Loaded};
@@ -278,6 +279,7 @@ impl ZooKeeperStore {
         let is_intact = known.tree.as_ref().is_some_and(Tree::is_intact);
         if known.lapses == lapses || !is_intact || !self.recall(term, known).await? {
             self.read_in_term(term, known).await?;
+            self.adopt_from_kafka(term, known).await?;
         }
         known.lapses = lapses;
         let tree = known.tree.as_ref().expect("it has just been read or recalled");
@@ -321,6 +323,31 @@ impl ZooKeeperStore {
         Ok(())
     }
 
+    /// Raises the level of a tree that only Kafka has used, if it has ACLs, credentials or quotas. This happens before
+    /// the tree is served, so no broker ever runs without them.
+    async fn adopt_from_kafka(&self, term: &Term, known: &mut Known) -> Result<(), CommitError> {
+        let is_unused =
+            |it: &Tree| it.image.feature_levels.is_none() && it.image.controllers.is_empty();
+        if !self.config.may_adopt() || !known.tree.as_ref().is_some_and(is_unused) {
+            return Ok(());
+        }
+        let tree = known.tree.take();
+        let inherited = self.while_leading(term, load::read_access(&term.client)).await?.records();
+        known.tree = tree;
+        if !inherited.is_empty() {
+            let levels =
+                FeatureLevels { epoch: 1, levels: [(JANUS_VERSION.to_owned(), SECURITY)].into() };
+            // A failure must lead to another attempt, and not to serving the tree as it was.
+            let written =
+                self.write(term, &[Record::FeatureLevels(levels)], &inherited, known).await;
+            written.inspect_err(|_| known.tree = None)?;
+            tracing::info!(
+                "Adopted Kafka's ACLs, credentials and quotas at {JANUS_VERSION} {SECURITY}"
+            );
+        }
+        Ok(())
+    }
+
     /// Removes what an interrupted removal of a topic left.
     async fn sweep(
         &self,
@@ -356,6 +383,40 @@ impl ZooKeeperStore {
         }
         let tree = known.tree.as_ref().expect("it has just been loaded");
         switch::check(tree.image.mode.as_deref(), term.epoch, records)?;
+        let is_credential =
+            |it: &Record| matches!(it, Record::UserCredential(it) if it.credential.is_some());
+        if !self.config.allow_credentials && records.iter().any(is_credential) {
+            return Err(CommitError::Refused(UnprotectedCredentials.to_string()));
+        }
+        let raises = |it: &Record| matches!(it, Record::FeatureLevels(_)) && it.level() >= SECURITY;
+        if tree.image.level() < SECURITY
+            && let Some(last) = records.iter().position(raises)
+        {
+            let inherited = match timed(load::read_access(&term.client)).await {
+                Ok(image) => image.records(),
+                Err(WriteError::Edited(reason)) => return Err(CommitError::Refused(reason)),
+                Err(error) => return Err(CommitError::Unavailable(error.to_string())),
+            };
+            if !inherited.is_empty() {
+                // The level makes these znodes part of the metadata all at once, so the caller must load it again.
+                self.write(term, &records[..=last], &inherited, known).await?;
+                return Err(CommitError::Unavailable(
+                    "reloading with Kafka's ACLs, credentials and quotas".into(),
+                ));
+            }
+        }
+        self.write(term, records, &[], known).await
+    }
+
+    /// `inherited` is already in the znodes, and becomes visible with the last of `records`.
+    async fn write(
+        &self,
+        term: &Term,
+        records: &[Record],
+        inherited: &[Record],
+        known: &mut Known,
+    ) -> Result<Offset, CommitError> {
+        let tree = known.tree.as_ref().expect("the caller has loaded it");
         let mut cursor = tree.cursor;
         // A reduced limit is a guess, so it never causes a record to be rejected.
         let within = |bytes_max| {
@@ -367,7 +428,8 @@ impl ZooKeeperStore {
             .map_err(|error| CommitError::Refused(error.to_string()))?;
         let count = steps.len();
         tracing::debug!("{} records take {count} transactions", records.len());
-        for (done, Step { changes, image }) in steps.into_iter().enumerate() {
+        for (done, Step { changes, mut image }) in steps.into_iter().enumerate() {
+            inherited.iter().filter(|_| done + 1 == count).for_each(|record| image.apply(record));
             let (epoch, token) = (term.epoch, Uuid::new_v4());
             known.unsettled = Some(Unsettled { epoch, commit: Some((token, image.clone())) });
             cursor.digest = (image.level() >= DATA_SAFETY).then(|| digest(&image));

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 
 use futures::{StreamExt, stream};
+use metadata::features::SECURITY;
 use zookeeper_client::{Client, Error};
 
 use crate::commit::descendants;
 use crate::config::{OpenError, ZooKeeperConfig};
 use crate::session::{SessionError, children, read};
-use crate::znodes::{BROKER_IDS, CONTROLLER, JANUS, json, signs};
+use crate::znodes::{BROKER_IDS, CONTROLLER, CONTROLLERS, JANUS, json, signs};
 
 const READS_IN_FLIGHT: usize = 256;
 
@@ -23,6 +24,8 @@ const DELETIONS: Kind = ("topic-deletions", "pending topic deletions");
 const REASSIGNMENTS: Kind = ("reassignments", "a pending partition reassignment");
 const MIGRATION: Kind = ("kraft-migration", "a migration to KRaft");
 const TIERED: Kind = ("tiered-storage", "topics with tiered storage");
+/// The kinds that `janus.version` 3 supports.
+const ACCESS: [Kind; 3] = [ACLS, CREDENTIALS, QUOTAS];
 
 /// Where entries are, and how many slashes their paths have. Kafka creates the levels above them
 /// even when it has no entry.
@@ -41,7 +44,22 @@ pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(
         return Err(OpenError::KafkaRunning { connect: config.connect.clone(), path }.into());
     }
     let (mut names, mut findings) = (Vec::new(), Vec::new());
-    for ((name, description), path) in find(client).await? {
+    // Read before the level, which a controller raises before it registers.
+    let adopts = config.may_adopt() && children(client, CONTROLLERS).await?.is_empty();
+    let mut advice = "";
+    for (kind @ (name, description), path) in find(client).await? {
+        if adopts && config.adopted_metadata.contains(&name) {
+            continue;
+        }
+        if ACCESS.contains(&kind) {
+            advice = match adopts {
+                true => ". To enforce the ACLs instead, set authorizer.class.name on all servers",
+                false => {
+                    ". Ignored ACLs, credentials and quotas take effect when the cluster on this ensemble is \
+                          finalized at janus.version 3, and are deleted by a switch to it at that level"
+                }
+            };
+        }
         let finding = format!("{description} ({})", path.escape_debug());
         if config.ignored_metadata.iter().any(|ignored| ignored == name) {
             tracing::warn!(
@@ -56,8 +74,8 @@ pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(
         return Ok(());
     }
     let reason = format!(
-        "it contains Kafka metadata that Janus does not support: {}. Remove it with Kafka's tools, \
-         or set janus.zookeeper.ignored.metadata={} to run as if it did not exist",
+        "it contains Kafka metadata that Janus would not apply: {}. Remove it with Kafka's tools, \
+         or set janus.zookeeper.ignored.metadata={} to run as if it did not exist{advice}",
         findings.join(", "),
         names.join(",")
     );
@@ -84,7 +102,10 @@ async fn kafka_session(client: &Client) -> Result<Option<String>, Error> {
 /// One example path for each kind that is present.
 async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Error> {
     let mut found = BTreeMap::new();
-    for (kind, root, depth) in ENTRIES {
+    let janus = read(client, JANUS).await?;
+    let format = janus.as_ref().and_then(|data| signs::check_format(JANUS, data).ok());
+    let supports_access = format >= Some(json::format_at(SECURITY));
+    for (kind, root, depth) in ENTRIES.into_iter().filter(|it| !supports_access || it.0 != ACLS) {
         let paths = descendants(client, root).await?.into_iter();
         if let Some(path) = paths.filter(|path| path.matches('/').count() == depth).min() {
             found.entry(kind).or_insert(path);
@@ -96,11 +117,13 @@ async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Error> {
         }
     }
     let mut paths = Vec::new();
-    for root in ["/config/users", "/config/clients", "/config/ips"] {
-        paths.extend(descendants(client, root).await?);
+    if !supports_access {
+        for root in ["/config/users", "/config/clients", "/config/ips"] {
+            paths.extend(descendants(client, root).await?);
+        }
     }
     // Reading every topic is worthwhile only when a tree comes from Kafka.
-    if read(client, JANUS).await?.is_none() {
+    if janus.is_none() {
         paths.extend(descendants(client, "/config/topics").await?);
     }
     let mut configs =

@@ -17,7 +17,7 @@ use crate::arguments::Common;
 use crate::commands::voters::Controllers;
 use crate::output::print;
 
-/// Export cluster metadata: topics, partitions, configuration and registrations, without topic data
+/// Export cluster metadata: topics, partitions, configuration, ACLs, credentials, quotas and registrations, without topic data
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus metadata export cluster.json")]
 pub(crate) struct MetadataExportCommand {

@@ -7,8 +7,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
-use metadata::control::{AlterConfigs, ConfigOperation, CreateTopic};
-use metadata::{ClusterImage, Command, ConfigResource};
+use metadata::control::{AlterClientQuota, AlterConfigs, ConfigOperation, CreateTopic};
+use metadata::{ClusterImage, Command, ConfigResource, UserCredential};
+use security::{AclFilter, Permission};
 use serde_json::json;
 
 use super::export;
@@ -16,7 +17,7 @@ use crate::arguments::Common;
 use crate::commands::topics::wait_until_visible;
 use crate::commands::voters::{Controllers, submit};
 
-/// Create the topics and configuration of an export in an empty cluster
+/// Create the topics, configuration, ACLs, users and quotas of an export in an empty cluster
 #[derive(Debug, Args)]
 #[command(after_help = "An export has no topic data: the topics start out empty.\n\nExample:\n  \
                   janus metadata import cluster.json")]
@@ -62,7 +63,7 @@ impl MetadataImportCommand {
         let mut client = controllers.connect_to_active().await?;
         let topics = self.topics(&export, &here);
         let (created, configured) = (topics.len(), configurations(&export));
-        for (name, command) in configured.iter().chain(&topics) {
+        for (name, command) in access(&export, &here).iter().chain(&configured).chain(&topics) {
             submit(&mut client, &controllers.cluster_id, "janus metadata import", command)
                 .await
                 .with_context(|| format!("{name}; run the command again to resume"))?;
@@ -120,4 +121,30 @@ fn configurations(export: &ClusterImage) -> Vec<(String, Command)> {
         (format!("configure {resource:?}"), command)
     });
     alter.collect()
+}
+
+/// ACLs, denials first, then users and quotas. Existing users keep their passwords, so the operator is not locked out.
+fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> {
+    const ACLS_PER_COMMAND: usize = 32;
+    let mut acls = export.acls.find(&AclFilter::default());
+    acls.sort_by_key(|it| it.entry.permission != Permission::Deny);
+    let acls = acls
+        .chunks(ACLS_PER_COMMAND)
+        .map(|it| ("create ACLs".to_owned(), Command::CreateAcls(it.to_vec())));
+    let users =
+        export.credentials.iter().filter(|(key, _)| !here.credentials.contains_key(*key)).map(
+            |(key, credential)| {
+                let ((user, mechanism), credential) = (key.clone(), Some(credential.clone()));
+                (
+                    format!("create user {user:?}"),
+                    Command::AlterUserCredential(UserCredential { user, mechanism, credential }),
+                )
+            },
+        );
+    let quotas = export.quotas.iter().map(|(entity, values)| {
+        let changes = values.iter().map(|(key, rate)| (*key, Some(*rate))).collect();
+        let request = AlterClientQuota { entity: entity.clone(), changes, validate_only: false };
+        (format!("set the quotas of {:?}", entity.to_string()), Command::AlterClientQuota(request))
+    });
+    acls.chain(users).chain(quotas).collect()
 }

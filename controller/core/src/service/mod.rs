@@ -31,6 +31,7 @@ use metadata::{BrokerId, ClusterImage, Command, ControlError, ControllerId, Lead
 
 pub(crate) use collection::Collection;
 
+use crate::access::AccessControl;
 use crate::batch::{Answer, Request as Queued};
 use crate::epoch;
 use crate::features::{self, Builds};
@@ -62,6 +63,7 @@ pub struct ControllerService {
     pub store_guard: Arc<StoreGuard>,
     pub sought: Sought,
     pub(crate) collection: Collection,
+    pub(crate) access: AccessControl,
 }
 
 /// When a broker last asked this controller which one is active. Brokers do so when they hear from none.
@@ -185,13 +187,15 @@ impl grpc::controller_server::Controller for ControllerService {
         request: Request<SubmitRequest>,
     ) -> Result<Response<SubmitReply>, Status> {
         self.check_cluster(&request.get_ref().cluster_id)?;
-        Ok(Response::new(self.submit_reply(request.into_inner()).await?))
+        let peer = request.extensions().get::<Peer>().copied();
+        Ok(Response::new(self.submit_reply(peer, request.into_inner()).await?))
     }
 
     async fn heartbeat(
         &self,
         request: Request<HeartbeatRequest>,
     ) -> Result<Response<HeartbeatReply>, Status> {
+        self.access.require_role(&request, "Heartbeat", &[Role::Broker])?;
         check_peer(&request, request.get_ref().broker_id)?;
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
@@ -282,6 +286,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<TransferLeadershipRequest>,
     ) -> Result<Response<TransferLeadershipReply>, Status> {
+        self.access.require_role(&request, "TransferLeadership", &[Role::Tool])?;
         let TransferLeadershipRequest { cluster_id, to_id } = request.into_inner();
         self.check_cluster(&cluster_id)?;
         if !self.is_active() {
@@ -301,6 +306,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<ChangeQuorumRequest>,
     ) -> Result<Response<ChangeQuorumReply>, Status> {
+        self.access.require_role(&request, "ChangeQuorum", &[Role::Tool])?;
         let ChangeQuorumRequest { cluster_id, id, change } = request.into_inner();
         self.check_cluster(&cluster_id)?;
         if !self.is_active() {
@@ -339,6 +345,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<ChangeModeRequest>,
     ) -> Result<Response<ChangeModeReply>, Status> {
+        self.access.require_role(&request, "ChangeMode", &[Role::Tool])?;
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
         Ok(Response::new(self.change_mode_reply(request).await?))
@@ -348,6 +355,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<CheckStoreRequest>,
     ) -> Result<Response<CheckStoreReply>, Status> {
+        self.access.require_role(&request, "CheckStore", &[Role::Controller, Role::Tool])?;
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
         Ok(Response::new(self.check_store_reply(&request).await?))
@@ -357,6 +365,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<ConfirmCopyRequest>,
     ) -> Result<Response<ConfirmCopyReply>, Status> {
+        self.access.require_role(&request, "ConfirmCopy", &[Role::Controller])?;
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
         Ok(Response::new(self.confirm_copy_reply(request)?))
@@ -368,6 +377,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<ReadMetadataRequest>,
     ) -> Result<Response<Self::ReadMetadataStream>, Status> {
+        self.access.require_role(&request, "ReadMetadata", &[Role::Tool])?;
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
         Ok(Response::new(self.copies(&request).await))
@@ -379,6 +389,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<grpc::CollectCopiesRequest>,
     ) -> Result<Response<Self::CollectCopiesStream>, Status> {
+        self.access.require_role(&request, "CollectCopies", &[Role::Tool])?;
         let request = request.into_inner();
         self.check_cluster(&request.cluster_id)?;
         Ok(Response::new(self.collected(&request)))
@@ -388,6 +399,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<Response<OfferMetadataReply>, Status> {
+        self.access.require_role(&request, "ReportLogs", &[Role::Broker])?;
         self.take_log_report(request).await?;
         Ok(Response::new(OfferMetadataReply {}))
     }
@@ -396,6 +408,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<Streaming<MetadataCopy>>,
     ) -> Result<Response<OfferMetadataReply>, Status> {
+        self.access.require_role(&request, "OfferMetadata", &[Role::Broker])?;
         self.take_offer(request).await?;
         Ok(Response::new(OfferMetadataReply {}))
     }
@@ -404,6 +417,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<GiveUpStoresRequest>,
     ) -> Result<Response<GiveUpStoresReply>, Status> {
+        self.access.require_role(&request, "GiveUpStores", &[Role::Tool])?;
         self.give_up(request).await?;
         Ok(Response::new(GiveUpStoresReply {}))
     }
@@ -412,6 +426,7 @@ impl grpc::controller_server::Controller for ControllerService {
         &self,
         request: Request<Streaming<FoundQuorumRequest>>,
     ) -> Result<Response<FoundQuorumReply>, Status> {
+        self.access.require_role(&request, "FoundQuorum", &[Role::Tool])?;
         self.found(request).await?;
         Ok(Response::new(FoundQuorumReply {}))
     }

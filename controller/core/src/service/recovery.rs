@@ -14,7 +14,7 @@ use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, Streaming};
 use tracing::{info, warn};
 
-use grpc::auth::{Peer, Role};
+use grpc::auth::Peer;
 use grpc::{
     CollectCopiesRequest, FoundQuorumRequest, GiveUpStoresRequest, MetadataCopy,
     ReadMetadataRequest,
@@ -181,7 +181,6 @@ impl ControllerService {
         &self,
         request: Request<GiveUpStoresRequest>,
     ) -> Result<(), Status> {
-        check_tool(&request)?;
         let GiveUpStoresRequest { cluster_id, before_generation } = request.into_inner();
         self.check_cluster(&cluster_id)?;
         if self.coordination.stores().is_none() {
@@ -197,7 +196,6 @@ impl ControllerService {
         &self,
         request: Request<Streaming<FoundQuorumRequest>>,
     ) -> Result<(), Status> {
-        check_tool(&request)?;
         let mut generation = 0;
         let messages = request.into_inner().map_ok(|request| {
             generation = request.generation;
@@ -219,13 +217,6 @@ impl ControllerService {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         Ok(bootstrap(&self.coordination, carry_on(&image, generation, now), generation).await?)
     }
-}
-
-fn check_tool<T>(request: &Request<T>) -> Result<(), Status> {
-    if request.extensions().get::<Peer>().is_some_and(|peer| peer.role != Role::Tool) {
-        return Err(Status::permission_denied("only an operator's tool may abandon a store"));
-    }
-    Ok(())
 }
 
 /// Commits the first records of a new quorum, and moves this controller there.

@@ -4,11 +4,13 @@ use bytes::Bytes;
 use tonic::Status;
 use tracing::info;
 
+use grpc::auth::Peer;
 use grpc::{SubmitReply, SubmitRequest};
 use metadata::codec::{self, DecodeError};
 use metadata::control::Server;
 use metadata::features::{JANUS_VERSION, LATEST, Level};
 use metadata::{ClusterImage, Command, ControlError, Outcome, Record};
+use security::AUDIT_TARGET;
 
 use super::{ControllerService, Unanswered};
 use crate::batch::Answer;
@@ -18,7 +20,11 @@ use crate::{changes, epoch, features};
 const COMMANDS_MAX: usize = 1000;
 
 impl ControllerService {
-    pub(super) async fn submit_reply(&self, request: SubmitRequest) -> Result<SubmitReply, Status> {
+    pub(super) async fn submit_reply(
+        &self,
+        peer: Option<Peer>,
+        request: SubmitRequest,
+    ) -> Result<SubmitReply, Status> {
         if request.commands.len() > COMMANDS_MAX {
             return Err(Status::invalid_argument(format!(
                 "the request has {} commands, but at most {COMMANDS_MAX} are allowed",
@@ -34,6 +40,16 @@ impl ControllerService {
                 Err(DecodeError::NewerFormat { found }) => unknown.push((index, found)),
                 Err(error) => {
                     return Err(Status::invalid_argument(format!("cannot decode: {error}")));
+                }
+            }
+        }
+        let mut client = self.access.check_sender(peer, &commands, request.forwarded)?;
+        let mut rejected = Vec::new();
+        if let Some(client) = &mut client {
+            for (index, command) in std::mem::take(&mut commands).into_iter().enumerate() {
+                match self.access.admit(&published.image, client, &command) {
+                    Ok(()) => commands.push(command),
+                    Err(error) => rejected.push((index, error)),
                 }
             }
         }
@@ -61,7 +77,10 @@ impl ControllerService {
             false => format!("{} ({})", request.principal, request.client),
         };
         for line in changes::lines(&requester, &asked, &outcomes) {
-            info!("{line}");
+            info!(target: AUDIT_TARGET, "{line}");
+        }
+        for (index, error) in rejected {
+            outcomes.insert(index, Err(error));
         }
         for (index, level) in unknown {
             let reason = format!(
@@ -73,7 +92,7 @@ impl ControllerService {
         }
         Ok(SubmitReply {
             not_active: None,
-            throttle_time_ms: 0,
+            throttle_time_ms: client.map_or(0, |it| it.throttle_time.as_millis() as u32),
             epoch: Some(epoch::to_wire(epoch)),
             offset,
             outcomes: outcomes.into_iter().map(|it| brief(it, build.max_level)).collect(),
@@ -94,14 +113,16 @@ impl ControllerService {
 }
 
 /// Encodes an outcome with only its first partition, since all of them may not fit into a message, and without
-/// records that the sender cannot decode.
+/// ACLs, credentials, and records that the sender cannot decode.
 fn brief(outcome: Outcome, sender: Level) -> Bytes {
     let outcome = outcome.map(|mut records| {
         let mut partitions = 0;
         records.retain(|record| {
             let is_partition = matches!(record, Record::Partition(_));
             partitions += usize::from(is_partition);
-            (!is_partition || partitions == 1) && record.level() <= sender
+            (!is_partition || partitions == 1)
+                && !matches!(record, Record::Acls(_) | Record::UserCredential(_))
+                && record.level() <= sender
         });
         records
     });

@@ -351,7 +351,13 @@ impl Coordination {
             self.0.hint.send_replace(hint.clone());
             self.0.target.send_replace(None);
             self.0.home.send_replace(opened);
-            tokio::spawn(async move { home.close().await });
+            let (cleaner, generation) = (self.0.stores.clone(), hint.generation);
+            tokio::spawn(async move {
+                home.close().await;
+                if let Some(stores) = cleaner {
+                    stores.remove_credentials(&home.store, generation).await;
+                }
+            });
             self.remember(stores, hint).await?;
             return Ok(true);
         }

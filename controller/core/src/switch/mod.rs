@@ -51,6 +51,9 @@ pub trait Stores: Send + Sync + 'static {
     /// Whether a store of this kind can hold all that a cluster knows about itself.
     async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError>;
 
+    /// Cleans up a store that the cluster has left, once the store of `generation` serves.
+    async fn remove_credentials(&self, _left: &Store, _generation: u32) {}
+
     /// Keeps the hint for the next start. It is on disk before this returns.
     async fn remember(&self, hint: &Hint) -> Result<(), StoreError>;
 

@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use metadata::features::Level;
 use metadata::{
     Cluster, ClusterImage, Config, Feature, Partition, Record, Tombstone, Topic, TopicPartition,
 };
 
 use super::json::{self, Assignment, ReadError, TopicValue};
-use super::{Directory, Znode};
+use super::{Directory, Znode, access};
 
 /// Collects znodes in any order, topics before the states of their partitions.
 #[derive(Debug, Default)]
@@ -77,6 +78,13 @@ impl Assembly {
             Znode::Config(resource) => {
                 Record::Config(Config { resource, values: json::parse_config(path, data)? })
             }
+            Znode::Acls(pattern) => access::parse_acls(path, data, pattern)?,
+            Znode::Entity(entity) => {
+                access::parse_entity(path, data, entity)?
+                    .iter()
+                    .for_each(|it| self.image.apply(it));
+                return Ok(());
+            }
             Znode::Topic(name) => {
                 let value = json::parse_topic(path, data)?;
                 self.add_topic(name, value);
@@ -105,6 +113,11 @@ impl Assembly {
             let id = TopicPartition { topic: name.clone(), partition };
             self.assignments.insert(id, assignment);
         }
+    }
+
+    /// The `janus.version` in the znodes that were added so far.
+    pub(crate) fn level(&self) -> Level {
+        self.image.level()
     }
 
     /// The states that must be added.

@@ -4,9 +4,11 @@
 //! for stands in a member `janus` of its JSON, or below `/janus`. Everything here is pure:
 //!
 //! - `json`: the value of every znode that holds an entity, `signs` of every other one.
+//! - `access`: ACLs, credentials and quotas, which are read from `janus.version` 3 on.
 //! - `plan`: what to write so that one image becomes another.
 //! - `assembly`: the image, out of what was read.
 
+pub(crate) mod access;
 pub(crate) mod assembly;
 pub(crate) mod json;
 pub(crate) mod plan;
@@ -17,6 +19,7 @@ mod tests;
 use std::sync::Arc;
 
 use metadata::{BrokerId, ConfigResource, ControllerId, TopicPartition};
+use security::{QuotaEntity, ResourcePattern};
 
 pub(crate) const CONTROLLER: &str = "/controller";
 pub(crate) const CONTROLLER_EPOCH: &str = "/controller_epoch";
@@ -102,6 +105,9 @@ pub(crate) enum Znode {
     Topic(Arc<str>),
     /// Leadership and membership of one partition.
     State(TopicPartition),
+    Acls(ResourcePattern),
+    /// The quotas of an entity and, for a user, its credentials.
+    Entity(QuotaEntity),
 }
 
 /// Those that are always at the same place.
@@ -159,6 +165,8 @@ impl Znode {
                 }
             },
             Self::Topic(name) => format!("{TOPICS}/{}", encode_name(name)),
+            Self::Acls(pattern) => access::acls_path(pattern),
+            Self::Entity(entity) => access::entity_path(entity),
             Self::State(id) => format!("{}/state", partition_path(&id.topic, id.partition)),
         }
     }

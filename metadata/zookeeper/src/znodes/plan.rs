@@ -175,6 +175,7 @@ pub(crate) fn misfit(image: &ClusterImage, limits: Limits<'_>) -> Option<TooLarg
 pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) -> Vec<Change> {
     let mut changes = Vec::new();
     singles(before, after, &mut changes);
+    changes.extend(super::access::changes(before, after));
     differences(&before.brokers, &after.brokers, &mut changes, |id, value| {
         (Znode::Broker(*id), value.map(|it| json::broker(it)))
     });

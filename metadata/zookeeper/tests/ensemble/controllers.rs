@@ -46,6 +46,8 @@ pub(crate) fn config(connect: &str, id: i32) -> ZooKeeperConfig {
         cluster_id: CLUSTER_ID.into(),
         directory_id: metadata::Uuid::nil(),
         ignored_metadata: Vec::new(),
+        adopted_metadata: Vec::new(),
+        allow_credentials: true,
         generation: 1,
         fast_failover: true,
         address_map: BTreeMap::new(),

@@ -42,6 +42,7 @@ impl ControllerProcess {
             me: me.clone(),
             build: site.build.clone(),
             pinned_features: BTreeMap::new(),
+            access: Default::default(),
             defaults: Defaults::new(&server.settings),
             fence_on_process_death: true,
             probe_on_takeover: true,

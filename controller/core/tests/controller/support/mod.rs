@@ -168,6 +168,7 @@ pub fn options(id: ControllerId, endpoint: &str) -> Options {
         },
         build: Build::default(),
         pinned_features: BTreeMap::new(),
+        access: Default::default(),
         defaults: Defaults::default(),
         fence_on_process_death: false,
         probe_on_takeover: false,

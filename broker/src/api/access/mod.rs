@@ -1,0 +1,159 @@
+//! The authorization rule of every request type. A type without an [`Access`] implementation cannot be routed.
+//!
+//! A rule removes what is denied from the request, so a handler sees only the permitted part and cannot reveal whether
+//! the rest exists. It then amends the response: it adds the denials, filters lists and fills in authorized operations.
+//! Rules do not run without an authorizer, or for other brokers.
+
+mod cluster;
+mod configs;
+mod groups;
+mod offsets;
+mod records;
+mod topics;
+mod transactions;
+
+use std::sync::Arc;
+
+use kafka::{ErrorCode, Request, Str};
+use metadata::{ClusterImage, Uuid};
+use security::{Action, CLUSTER_NAME, Operation, ResourceType};
+
+use super::Context;
+use super::refusal::authorization_error;
+
+pub(super) trait Access: Request {
+    /// An error is the whole response, and the handler is not called.
+    fn authorize(&mut self, gate: &Gate) -> Verdict<Self::Response>;
+}
+
+pub(super) type Verdict<M> = Result<Option<Amendment<M>>, M>;
+pub(super) type Amendment<M> = Box<dyn FnOnce(&mut M, &Gate) + Send>;
+
+fn amend<M>(amendment: impl FnOnce(&mut M, &Gate) + Send + 'static) -> Verdict<M> {
+    Ok(Some(Box::new(amendment)))
+}
+
+/// Adds denials to a list in the response.
+fn append<M: 'static, T: Send + 'static>(
+    denied: Vec<T>,
+    list: fn(&mut M) -> &mut Vec<T>,
+) -> Verdict<M> {
+    if denied.is_empty() {
+        Ok(None)
+    } else {
+        amend(move |response, _| list(response).extend(denied))
+    }
+}
+
+/// Allows or denies a whole request.
+fn require<M>(check: Result<(), ErrorCode>, denial: impl FnOnce(ErrorCode) -> M) -> Verdict<M> {
+    check.map(|()| None).map_err(denial)
+}
+
+/// Removes the items that fail the check, and returns their denials.
+fn remove_denied<T, D>(
+    items: &mut Vec<T>,
+    check: impl Fn(&T) -> Result<(), ErrorCode>,
+    denial: impl Fn(&T, ErrorCode) -> D,
+) -> Vec<D> {
+    let mut denied = Vec::new();
+    items.retain(|item| check(item).map_err(|error| denied.push(denial(item, error))).is_ok());
+    denied
+}
+
+fn map<T, U>(items: &[T], convert: impl Fn(&T) -> U) -> Vec<U> {
+    items.iter().map(convert).collect()
+}
+
+fn message(error: ErrorCode) -> Option<Str> {
+    Some(Str::from_static(error.message()))
+}
+
+/// The rule of a request that needs one permission, and whose response has a top-level error code.
+macro_rules! requires {
+    ($request:ty, |$it:pat_param, $gate:ident| $check:expr $(, $message:ident)?) => {
+        impl Access for $request {
+            fn authorize(&mut self, $gate: &Gate) -> Verdict<Self::Response> {
+                type Response = <$request as kafka::Request>::Response;
+                let $it = &*self;
+                super::require($check, |error| Response {
+                    error_code: error.code(),
+                    $($message: super::message(error),)?
+                    ..Default::default()
+                })
+            }
+        }
+    };
+}
+use requires;
+
+/// Authorizes the actions of one request against one image.
+pub(super) struct Gate {
+    context: Context,
+    image: Arc<ClusterImage>,
+}
+
+impl Gate {
+    /// `None` if no ACLs apply to the caller.
+    pub(super) fn new(context: &Context) -> Option<Self> {
+        context
+            .authorizer()
+            .map(|_| Self { context: context.clone(), image: context.broker.image() })
+    }
+
+    fn check(&self, action: Action<'_>) -> Result<(), ErrorCode> {
+        let is_allowed = self.context.authorize(&self.image, action);
+        is_allowed.then_some(()).ok_or(authorization_error(action.resource_type))
+    }
+
+    fn cluster(&self, operation: Operation) -> Result<(), ErrorCode> {
+        self.check(operation.on_cluster())
+    }
+
+    fn group(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+        self.check(operation.on(ResourceType::Group, id))
+    }
+
+    fn transactional_id(&self, operation: Operation, id: &str) -> Result<(), ErrorCode> {
+        self.check(operation.on(ResourceType::TransactionalId, id))
+    }
+
+    fn topic(&self, operation: Operation, name: &str) -> Result<(), ErrorCode> {
+        self.check(operation.on(ResourceType::Topic, name))
+    }
+
+    /// An unknown id fails here, because the handler may see a newer image that has it.
+    pub(super) fn topic_or_id(
+        &self,
+        operation: Operation,
+        name: &str,
+        id: Uuid,
+    ) -> Result<(), ErrorCode> {
+        self.topic(operation, self.topic_name(name, id).ok_or(ErrorCode::UnknownTopicId)?)
+    }
+
+    fn topic_name<'a>(&'a self, name: &'a str, id: Uuid) -> Option<&'a str> {
+        if id.is_nil() { Some(name) } else { self.image.topic_names.get(&id).map(|it| &**it) }
+    }
+
+    /// For a cluster permission that makes a narrower one unnecessary. Only the denial of the narrower one is logged.
+    fn has_on_cluster(&self, operation: Operation) -> bool {
+        self.context.is_granted(&self.image, operation.on_cluster())
+    }
+
+    fn can_describe(&self, resource_type: ResourceType, name: &str) -> bool {
+        self.context.can(&self.image, Operation::Describe.on(resource_type, name))
+    }
+
+    /// The bit field of authorized operations (KIP-430).
+    fn operations(&self, resource_type: ResourceType, name: &str) -> i32 {
+        let all = resource_type.operations().iter();
+        let allowed = all.filter(|it| self.context.can(&self.image, it.on(resource_type, name)));
+        allowed.fold(0, |bits, it| bits | (1 << it.code()))
+    }
+
+    fn cluster_operations(&self) -> i32 {
+        self.cluster(Operation::Describe)
+            .map_or(0, |()| self.operations(ResourceType::Cluster, CLUSTER_NAME))
+    }
+}

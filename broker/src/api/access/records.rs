@@ -1,0 +1,121 @@
+//! Requests that read or write the logs of partitions.
+
+use kafka::messages::*;
+use security::Operation::{ClusterAction, Delete, Describe, Read, Write};
+
+use super::{Access, Gate, Verdict, append, map, message, remove_denied};
+
+impl Access for ProduceRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<ProduceResponse> {
+        let transaction =
+            self.transactional_id.as_ref().map_or(Ok(()), |id| gate.transactional_id(Write, id));
+        let responses = remove_denied(
+            &mut self.topic_data,
+            |topic| transaction.and_then(|()| gate.topic_or_id(Write, &topic.name, topic.topic_id)),
+            |topic, error| produce::TopicProduceResponse {
+                name: topic.name.clone(),
+                topic_id: topic.topic_id,
+                partition_responses: map(&topic.partition_data, |it| {
+                    produce::PartitionProduceResponse {
+                        index: it.index,
+                        error_code: error.code(),
+                        base_offset: -1,
+                        ..Default::default()
+                    }
+                }),
+            },
+        );
+        if self.topic_data.is_empty() {
+            return Err(ProduceResponse { responses, ..Default::default() });
+        }
+        append(responses, |response| &mut response.responses)
+    }
+}
+
+impl Access for FetchRequest {
+    /// A fetch session serves partitions that the request does not name, and a long poll may outlast an ACL. So the
+    /// handler authorizes each partition when it reads it.
+    fn authorize(&mut self, _: &Gate) -> Verdict<FetchResponse> {
+        Ok(None)
+    }
+}
+
+impl Access for ListOffsetsRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<ListOffsetsResponse> {
+        use list_offsets::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+        let denied = remove_denied(
+            &mut self.topics,
+            |topic| gate.topic(Describe, &topic.name),
+            |topic, error| ListOffsetsTopicResponse {
+                name: topic.name.clone(),
+                partitions: map(&topic.partitions, |it| ListOffsetsPartitionResponse {
+                    partition_index: it.partition_index,
+                    error_code: error.code(),
+                    ..Default::default()
+                }),
+            },
+        );
+        append(denied, |response| &mut response.topics)
+    }
+}
+
+impl Access for OffsetForLeaderEpochRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<OffsetForLeaderEpochResponse> {
+        use offset_for_leader_epoch::{EpochEndOffset, OffsetForLeaderTopicResult};
+        if gate.has_on_cluster(ClusterAction) {
+            return Ok(None);
+        }
+        let denied = remove_denied(
+            &mut self.topics,
+            |topic| gate.topic(Describe, &topic.topic),
+            |topic, error| OffsetForLeaderTopicResult {
+                topic: topic.topic.clone(),
+                partitions: map(&topic.partitions, |it| EpochEndOffset {
+                    partition: it.partition,
+                    error_code: error.code(),
+                    ..Default::default()
+                }),
+            },
+        );
+        append(denied, |response| &mut response.topics)
+    }
+}
+
+impl Access for DeleteRecordsRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<DeleteRecordsResponse> {
+        use delete_records::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
+        let denied = remove_denied(
+            &mut self.topics,
+            |topic| gate.topic(Delete, &topic.name),
+            |topic, error| DeleteRecordsTopicResult {
+                name: topic.name.clone(),
+                partitions: map(&topic.partitions, |it| DeleteRecordsPartitionResult {
+                    partition_index: it.partition_index,
+                    low_watermark: -1,
+                    error_code: error.code(),
+                }),
+            },
+        );
+        append(denied, |response| &mut response.topics)
+    }
+}
+
+impl Access for DescribeProducersRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeProducersResponse> {
+        use describe_producers::{PartitionResponse, TopicResponse};
+        let denied = remove_denied(
+            &mut self.topics,
+            |topic| gate.topic(Read, &topic.name),
+            |topic, error| TopicResponse {
+                name: topic.name.clone(),
+                partitions: map(&topic.partition_indexes, |index| PartitionResponse {
+                    partition_index: *index,
+                    error_code: error.code(),
+                    error_message: message(error),
+                    active_producers: Vec::new(),
+                }),
+            },
+        );
+        append(denied, |response| &mut response.topics)
+    }
+}

@@ -1,0 +1,176 @@
+//! Requests that describe, create and delete topics.
+
+use kafka::messages::create_topics::CreatableTopicResult;
+use kafka::messages::delete_topics::DeletableTopicResult;
+use kafka::messages::describe_topic_partitions::DescribeTopicPartitionsResponseTopic;
+use kafka::messages::metadata::{MetadataRequestTopic, MetadataResponseTopic};
+use kafka::messages::*;
+use kafka::{ErrorCode, Str};
+use security::Operation::{Alter, Create, Delete, Describe, DescribeConfigs};
+use security::ResourceType::Topic;
+
+use super::{Access, Gate, Verdict, amend, append, message, remove_denied};
+
+fn check_create(gate: &Gate, name: &str) -> Result<(), ErrorCode> {
+    if gate.has_on_cluster(Create) { Ok(()) } else { gate.topic(Create, name) }
+}
+
+impl Access for MetadataRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<MetadataResponse> {
+        let creates = gate.context.broker.options.auto_create_topics
+            && (gate.context.version < 4 || self.allow_auto_topic_creation);
+        let mut none = Vec::new();
+        let topics = self.topics.as_mut().unwrap_or(&mut none);
+        // An id takes precedence, so the handler must not see a name next to it.
+        topics.iter_mut().filter(|it| !it.topic_id.is_nil()).for_each(|it| it.name = None);
+        let check = |topic: &MetadataRequestTopic| {
+            gate.topic_or_id(Describe, topic.name.as_deref().unwrap_or_default(), topic.topic_id)?;
+            match topic.name.as_deref() {
+                Some(name) if creates && !gate.image.topics.contains_key(name) => {
+                    check_create(gate, name)
+                }
+                _ => Ok(()),
+            }
+        };
+        let denied = remove_denied(topics, check, |topic, error| MetadataResponseTopic {
+            error_code: error.code(),
+            name: topic.name.clone(),
+            topic_id: topic.topic_id,
+            ..Default::default()
+        });
+        // In version 0, the handler takes an empty list for all topics.
+        let all_denied = topics.is_empty() && !denied.is_empty();
+        let topic_operations = self.include_topic_authorized_operations;
+        let cluster_operations = self.include_cluster_authorized_operations;
+        amend(move |response: &mut MetadataResponse, gate| {
+            response.topics.retain_mut(|topic| {
+                let Some(name) = &topic.name else { return true };
+                if topic_operations {
+                    topic.topic_authorized_operations = gate.operations(Topic, name);
+                }
+                !all_denied && gate.can_describe(Topic, name)
+            });
+            response.topics.extend(denied);
+            if cluster_operations {
+                response.cluster_authorized_operations = gate.cluster_operations();
+            }
+        })
+    }
+}
+
+impl Access for DescribeTopicPartitionsRequest {
+    /// When it lists all topics, the handler skips the hidden ones itself, so that a cursor never names one.
+    fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeTopicPartitionsResponse> {
+        let mut topics = remove_denied(
+            &mut self.topics,
+            |topic| gate.topic(Describe, &topic.name),
+            |topic, error| DescribeTopicPartitionsResponseTopic {
+                error_code: error.code(),
+                name: Some(topic.name.clone()),
+                ..Default::default()
+            },
+        );
+        if let Some(first) = self.cursor.as_ref().map(|it| it.topic_name.clone()) {
+            topics.retain(|it| it.name.as_ref() >= Some(&first));
+            if topics.iter().any(|it| it.name.as_ref() == Some(&first)) {
+                self.cursor = None;
+                self.topics.retain(|it| it.name > first);
+            }
+        }
+        if self.topics.is_empty() && !topics.is_empty() {
+            return Err(DescribeTopicPartitionsResponse { topics, ..Default::default() });
+        }
+        amend(|response: &mut DescribeTopicPartitionsResponse, gate| {
+            for topic in &mut response.topics {
+                topic.topic_authorized_operations =
+                    gate.operations(Topic, topic.name.as_deref().unwrap_or_default());
+            }
+            response.topics.extend(topics);
+        })
+    }
+}
+
+impl Access for CreateTopicsRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<CreateTopicsResponse> {
+        let denied = remove_denied(
+            &mut self.topics,
+            |topic| check_create(gate, &topic.name),
+            |topic, error| CreatableTopicResult {
+                name: topic.name.clone(),
+                error_code: error.code(),
+                error_message: message(error),
+                ..Default::default()
+            },
+        );
+        amend(|response: &mut CreateTopicsResponse, gate| {
+            for topic in response.topics.iter_mut().filter(|it| it.error_code == 0) {
+                if gate.context.version >= 5
+                    && !gate.context.can(&gate.image, DescribeConfigs.on(Topic, &topic.name))
+                {
+                    topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
+                    (topic.num_partitions, topic.replication_factor) = (-1, -1);
+                    topic.configs = Some(Vec::new());
+                }
+            }
+            response.topics.extend(denied);
+        })
+    }
+}
+
+impl Access for CreatePartitionsRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<CreatePartitionsResponse> {
+        let denied = remove_denied(
+            &mut self.topics,
+            |topic| gate.topic(Alter, &topic.name),
+            |topic, error| create_partitions::CreatePartitionsTopicResult {
+                name: topic.name.clone(),
+                error_code: error.code(),
+                error_message: message(error),
+            },
+        );
+        append(denied, |response| &mut response.results)
+    }
+}
+
+impl Access for DeleteTopicsRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<DeleteTopicsResponse> {
+        if gate.has_on_cluster(Delete) {
+            return Ok(None);
+        }
+        let by_name = |name: &Str| {
+            gate.topic(Describe, name)?;
+            let exists = gate.image.topics.contains_key(&**name);
+            gate.topic(Delete, name)
+                .map_err(|error| if exists { error } else { ErrorCode::UnknownTopicOrPartition })
+        };
+        let denial = |name, topic_id, error: ErrorCode| DeletableTopicResult {
+            name,
+            topic_id,
+            error_code: error.code(),
+            error_message: message(error),
+        };
+        let mut denied = remove_denied(&mut self.topic_names, by_name, |name, error| {
+            denial(Some(name.clone()), Default::default(), error)
+        });
+        denied.extend(remove_denied(
+            &mut self.topics,
+            |topic| match &topic.name {
+                Some(name) => by_name(name),
+                None => gate.topic_or_id(Delete, "", topic.topic_id),
+            },
+            |topic, error| {
+                let known = gate
+                    .image
+                    .topic_names
+                    .get(&topic.topic_id)
+                    .filter(|it| gate.can_describe(Topic, it));
+                denial(
+                    topic.name.clone().or(known.map(|it| Str::from(&**it))),
+                    topic.topic_id,
+                    error,
+                )
+            },
+        ));
+        append(denied, |response| &mut response.responses)
+    }
+}

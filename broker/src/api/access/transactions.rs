@@ -1,0 +1,134 @@
+//! Producer ids and transactions.
+
+use kafka::ErrorCode;
+use kafka::messages::add_partitions_to_txn::{
+    AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
+};
+use kafka::messages::write_txn_markers::{
+    WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
+};
+use kafka::messages::*;
+use security::Operation::{
+    Alter, ClusterAction, Describe, IdempotentWrite, Read, TwoPhaseCommit, Write,
+};
+use security::ResourceType::{Topic, TransactionalId};
+
+use super::{Access, Gate, Verdict, amend, map, remove_denied, require, requires};
+
+requires!(EndTxnRequest, |it, gate| gate.transactional_id(Write, &it.transactional_id));
+requires!(AddOffsetsToTxnRequest, |it, gate| {
+    gate.transactional_id(Write, &it.transactional_id).and_then(|()| gate.group(Read, &it.group_id))
+});
+
+impl Access for InitProducerIdRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<InitProducerIdResponse> {
+        let Gate { context, image } = gate;
+        let may_write = || {
+            context
+                .authorizer()
+                .is_some_and(|it| it.may_write_some_topic(&image.acls, context.client()))
+        };
+        let check = match &self.transactional_id {
+            Some(id) if self.enable2_pc => gate
+                .transactional_id(Write, id)
+                .and_then(|()| gate.transactional_id(TwoPhaseCommit, id)),
+            Some(id) => gate.transactional_id(Write, id),
+            None if may_write() => Ok(()),
+            None => gate.cluster(IdempotentWrite),
+        };
+        require(check, |error| InitProducerIdResponse {
+            error_code: error.code(),
+            producer_epoch: -1,
+            ..Default::default()
+        })
+    }
+}
+
+impl Access for AddPartitionsToTxnRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<AddPartitionsToTxnResponse> {
+        if gate.context.version >= 4 {
+            return require(gate.cluster(ClusterAction), |error| AddPartitionsToTxnResponse {
+                error_code: error.code(),
+                ..Default::default()
+            });
+        }
+        let transaction = gate.transactional_id(Write, &self.v3_and_below_transactional_id);
+        let topics = &self.v3_and_below_topics;
+        let checks = map(topics, |topic| transaction.and_then(|()| gate.topic(Write, &topic.name)));
+        if transaction.is_ok() && checks.iter().all(Result::is_ok) {
+            return Ok(None);
+        }
+        // The request is atomic: one denial fails all partitions.
+        let results = topics.iter().zip(checks).map(|(topic, check)| {
+            let count = gate.image.topics.get(&*topic.name).map_or(0, |it| it.partitions);
+            let results_by_partition = map(&topic.partitions, |index| {
+                let error = match check {
+                    Err(error) => error,
+                    Ok(()) if (0..count).contains(index) => ErrorCode::OperationNotAttempted,
+                    Ok(()) => ErrorCode::UnknownTopicOrPartition,
+                };
+                AddPartitionsToTxnPartitionResult {
+                    partition_index: *index,
+                    partition_error_code: error.code(),
+                }
+            });
+            AddPartitionsToTxnTopicResult { name: topic.name.clone(), results_by_partition }
+        });
+        Err(AddPartitionsToTxnResponse {
+            results_by_topic_v3_and_below: results.collect(),
+            ..Default::default()
+        })
+    }
+}
+
+impl Access for WriteTxnMarkersRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<WriteTxnMarkersResponse> {
+        if gate.has_on_cluster(Alter) {
+            return Ok(None);
+        }
+        require(gate.cluster(ClusterAction), |error| {
+            let denial = |index: &i32| WritableTxnMarkerPartitionResult {
+                partition_index: *index,
+                error_code: error.code(),
+            };
+            let markers = map(&self.markers, |marker| WritableTxnMarkerResult {
+                producer_id: marker.producer_id,
+                topics: map(&marker.topics, |topic| WritableTxnMarkerTopicResult {
+                    name: topic.name.clone(),
+                    partitions: map(&topic.partition_indexes, denial),
+                }),
+            });
+            WriteTxnMarkersResponse { markers }
+        })
+    }
+}
+
+impl Access for DescribeTransactionsRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeTransactionsResponse> {
+        let denied = remove_denied(
+            &mut self.transactional_ids,
+            |id| gate.transactional_id(Describe, id),
+            |id, error| describe_transactions::TransactionState {
+                transactional_id: id.clone(),
+                error_code: error.code(),
+                ..Default::default()
+            },
+        );
+        amend(|response: &mut DescribeTransactionsResponse, gate| {
+            for state in &mut response.transaction_states {
+                state.topics.retain(|it| gate.can_describe(Topic, &it.topic));
+            }
+            response.transaction_states.extend(denied);
+        })
+    }
+}
+
+impl Access for ListTransactionsRequest {
+    fn authorize(&mut self, _: &Gate) -> Verdict<ListTransactionsResponse> {
+        amend(|response: &mut ListTransactionsResponse, gate| {
+            response
+                .transaction_states
+                .retain(|it| gate.can_describe(TransactionalId, &it.transactional_id));
+        })
+    }
+}

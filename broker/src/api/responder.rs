@@ -1,0 +1,68 @@
+//! Turns the response of a handler into a frame, after adding denials and the throttle time.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::Arc;
+
+use kafka::{Chunks, EncodeError};
+
+use super::Reply;
+use super::access::{Amendment, Gate};
+use super::throttling::{Meter, Throttled};
+
+pub(super) struct Responder<M> {
+    pub(super) correlation_id: i32,
+    pub(super) version: i16,
+    pub(super) amendment: Option<(Amendment<M>, Gate)>,
+    pub(super) meter: Option<Arc<Meter>>,
+}
+
+impl<M: Throttled> Responder<M> {
+    pub(super) fn now(self, response: M) -> Reply {
+        self.encode(response).map_or_else(|error| Reply::Close(error.to_string()), Reply::Now)
+    }
+
+    pub(super) fn later(self, response: impl Future<Output = M> + Send + 'static) -> Reply {
+        let meter = self.meter.clone();
+        let frame = Box::pin(async move {
+            let response = response.await;
+            self.encode(response)
+                .inspect_err(|error| tracing::error!("cannot encode {}: {error}", M::NAME))
+                .ok()
+        });
+        metered(Reply::Later(frame), meter)
+    }
+
+    pub(super) fn amend(&mut self, mut response: M) -> M {
+        if let Some((amend, gate)) = self.amendment.take() {
+            amend(&mut response, &gate);
+        }
+        response
+    }
+
+    fn encode(mut self, response: M) -> Result<Chunks, EncodeError> {
+        let mut response = self.amend(response);
+        if let Some(meter) = &self.meter {
+            response.set_throttle_time_ms(meter.finish(response.record_bytes()));
+        }
+        kafka::encode_response(self.correlation_id, &response, self.version)
+    }
+}
+
+/// Charges the time that a reply spends running, but not the time that it waits.
+pub(super) fn metered(reply: Reply, meter: Option<Arc<Meter>>) -> Reply {
+    match (reply, meter) {
+        (Reply::Later(future), Some(meter)) => Reply::Later(Box::pin(timed(future, meter))),
+        (Reply::Deferred(future), Some(meter)) => Reply::Deferred(Box::pin(timed(future, meter))),
+        (reply, _) => reply,
+    }
+}
+
+async fn timed<T>(future: impl Future<Output = T>, meter: Arc<Meter>) -> T {
+    let mut future = pin!(future);
+    poll_fn(|context| {
+        let _stopwatch = meter.time();
+        future.as_mut().poll(context)
+    })
+    .await
+}

@@ -1,0 +1,135 @@
+//! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka::messages::alter_user_scram_credentials::*;
+use kafka::messages::describe_user_scram_credentials::*;
+use kafka::{ErrorCode, Str};
+use metadata::{ClusterImage, Command, UserCredential};
+use security::{CredentialError, ScramCredential, ScramMechanism};
+
+use super::Context;
+use super::forward::{current_image, forward_valid};
+use super::refusal::{Refusal, error_fields};
+
+pub(super) async fn describe(
+    context: Context,
+    request: DescribeUserScramCredentialsRequest,
+) -> DescribeUserScramCredentialsResponse {
+    let image = context.broker.image();
+    let mut users: Vec<Str> = request.users.into_iter().flatten().map(|it| it.name).collect();
+    if users.is_empty() {
+        users.extend(image.credentials.keys().map(|(user, _)| Str::from(&**user)));
+        users.dedup();
+    }
+    let found =
+        by_user(users.into_iter().map(|user| (user.clone(), credential_infos(&image, &user))));
+    let results = found.into_iter().map(|(user, infos)| {
+        let (error_code, error_message) = error_fields(&infos);
+        DescribeUserScramCredentialsResult {
+            user,
+            error_code,
+            error_message,
+            credential_infos: infos.unwrap_or_default(),
+        }
+    });
+    DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+}
+
+fn credential_infos(image: &ClusterImage, user: &str) -> Result<Vec<CredentialInfo>, Refusal> {
+    let info = |mechanism: ScramMechanism| {
+        let iterations = image.scram_credential(user, mechanism)?.iterations;
+        Some(CredentialInfo {
+            mechanism: mechanism.code(),
+            iterations: iterations.try_into().unwrap_or(i32::MAX),
+        })
+    };
+    let infos: Vec<_> = ScramMechanism::ALL.into_iter().filter_map(info).collect();
+    match infos.is_empty() {
+        true => Err(Refusal::new(ErrorCode::ResourceNotFound, "the user has no SCRAM credential")),
+        false => Ok(infos),
+    }
+}
+
+pub(super) async fn alter(
+    context: Context,
+    request: AlterUserScramCredentialsRequest,
+) -> AlterUserScramCredentialsResponse {
+    // Existence is checked here, so that a resent deletion does not fail at the controller.
+    let image = current_image(&context).await;
+    let deletions = request
+        .deletions
+        .iter()
+        .map(|it| (it.name.clone(), image.clone().and_then(|image| deletion(&image, it))));
+    let upsertions = request.upsertions.iter().map(|it| (it.name.clone(), upsertion(it)));
+    let (users, commands): (Vec<_>, Vec<_>) =
+        by_user(deletions.chain(upsertions)).into_iter().unzip();
+    let outcomes = forward_valid(&context, commands).await;
+    let results = users.into_iter().zip(outcomes).map(|(user, outcome)| {
+        let (error_code, error_message) = error_fields(&outcome);
+        AlterUserScramCredentialsResult { user, error_code, error_message }
+    });
+    AlterUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
+}
+
+/// A request may name each user once.
+fn by_user<T>(
+    items: impl Iterator<Item = (Str, Result<T, Refusal>)>,
+) -> BTreeMap<Str, Result<T, Refusal>> {
+    let mut users = BTreeMap::new();
+    for (user, item) in items {
+        let duplicate = || {
+            Refusal::new(ErrorCode::DuplicateResource, "the request names this user more than once")
+        };
+        users.entry(user).and_modify(|it| *it = Err(duplicate())).or_insert(item);
+    }
+    users
+}
+
+fn deletion(image: &ClusterImage, request: &ScramCredentialDeletion) -> Result<Command, Refusal> {
+    let (user, mechanism) = key(&request.name, request.mechanism)?;
+    if image.scram_credential(&user, mechanism).is_none() {
+        return Err(Refusal::new(
+            ErrorCode::ResourceNotFound,
+            format!("the user has no {mechanism} credential"),
+        ));
+    }
+    Ok(Command::AlterUserCredential(UserCredential { user, mechanism, credential: None }))
+}
+
+fn upsertion(request: &ScramCredentialUpsertion) -> Result<Command, Refusal> {
+    let (user, mechanism) = key(&request.name, request.mechanism)?;
+    let (salt, iterations) = (request.salt.to_vec(), request.iterations.try_into().unwrap_or(0));
+    let credential = ScramCredential::from_salted_password(
+        mechanism,
+        &request.salted_password,
+        salt,
+        iterations,
+    );
+    credential.validate(&user, mechanism)?;
+    Ok(Command::AlterUserCredential(UserCredential {
+        user,
+        mechanism,
+        credential: Some(Arc::new(credential)),
+    }))
+}
+
+fn key(user: &str, mechanism: i8) -> Result<(Arc<str>, ScramMechanism), Refusal> {
+    if user.is_empty() {
+        return Err(CredentialError::UserName.into());
+    }
+    let unknown = || {
+        Refusal::new(
+            ErrorCode::UnsupportedSaslMechanism,
+            format!("unknown SCRAM mechanism {mechanism}"),
+        )
+    };
+    Ok((user.into(), ScramMechanism::from_code(mechanism).ok_or_else(unknown)?))
+}
+
+impl From<CredentialError> for Refusal {
+    fn from(error: CredentialError) -> Self {
+        Self::new(ErrorCode::UnacceptableCredential, error.to_string())
+    }
+}

@@ -1,0 +1,166 @@
+//! Enforces the quotas on bytes and request time.
+//!
+//! A request is served first and charged to its client's token buckets. A client in debt gets its response at once,
+//! with a throttle time, and its connection is muted for that time (KIP-219).
+
+use std::time::{Duration, Instant};
+
+use kafka::messages::*;
+use kafka::{ApiKey, Chunks, Message};
+use security::{Limit, QuotaEntity, QuotaKey, resolve_quota};
+
+use super::Context;
+use crate::clock::monotonic_ms;
+
+/// One quota of one client.
+struct Quota {
+    bucket: (QuotaKey, QuotaEntity),
+    limit: Limit,
+}
+
+impl Quota {
+    fn find(context: &Context, key: QuotaKey) -> Option<Self> {
+        let (broker, user) = (&context.broker, context.caller.principal().name());
+        let (entity, rate) = resolve_quota(&broker.image().quotas, key, user, &context.client_id)?;
+        let setting = |key| broker.settings.i32(key).unsigned_abs();
+        let mut limit =
+            Limit::new(rate, Duration::from_secs(setting("quota.window.size.seconds").into()));
+        if key == QuotaKey::RequestPercentage {
+            // A pause of the broker counts as request time, and must not penalize a client for long.
+            limit.debt_max = limit.debt_max.min(limit.burst * setting("quota.window.num"));
+        }
+        Some(Self { bucket: (key, entity), limit })
+    }
+
+    /// Returns the throttle time.
+    fn charge(&self, context: &Context, amount: f64) -> Duration {
+        let now = Duration::from_millis(monotonic_ms().unsigned_abs());
+        context.broker.quotas.charge(&self.bucket, self.limit, amount, now)
+    }
+}
+
+fn may_have_quota(context: &Context) -> bool {
+    context.caller.broker().is_none() && !context.broker.image().quotas.is_empty()
+}
+
+/// Measures one request.
+pub(super) struct Meter {
+    context: Context,
+    fetch_quota: Option<Quota>,
+    time_quota: Option<Quota>,
+}
+
+impl Meter {
+    /// `None` if no quota can apply. A Produce request is charged now, to hold back those pipelined behind it.
+    pub(super) fn start(context: &Context, request_bytes: usize) -> Option<Self> {
+        if !may_have_quota(context) {
+            return None;
+        }
+        let quota = |api, key| (context.api == api).then(|| Quota::find(context, key)).flatten();
+        if let Some(quota) = quota(ApiKey::Produce, QuotaKey::ProducerByteRate) {
+            context.caller.throttle.extend(quota.charge(context, request_bytes as f64));
+        }
+        Some(Self {
+            context: context.clone(),
+            fetch_quota: quota(ApiKey::Fetch, QuotaKey::ConsumerByteRate),
+            time_quota: Quota::find(context, QuotaKey::RequestPercentage),
+        })
+    }
+
+    /// Charges the time until the returned value is dropped.
+    pub(super) fn time(&self) -> Option<Stopwatch<'_>> {
+        let quota = self.time_quota.as_ref()?;
+        Some(Stopwatch { context: &self.context, quota, started: Instant::now() })
+    }
+
+    /// Charges a response, and returns its throttle time in milliseconds.
+    pub(super) fn finish(&self, record_bytes: usize) -> i32 {
+        let Context { broker, caller, .. } = &self.context;
+        if let Some(quota) = &self.fetch_quota {
+            caller.throttle.extend(quota.charge(&self.context, record_bytes as f64));
+        }
+        let Some(remaining) = caller.throttle.remaining() else { return 0 };
+        broker.metrics.throttled_requests.increment();
+        remaining.as_millis().try_into().unwrap_or(i32::MAX)
+    }
+}
+
+pub(super) struct Stopwatch<'a> {
+    context: &'a Context,
+    quota: &'a Quota,
+    started: Instant,
+}
+
+impl Drop for Stopwatch<'_> {
+    fn drop(&mut self) {
+        let debt = self.quota.charge(self.context, self.started.elapsed().as_secs_f64() * 100.0);
+        self.context.caller.throttle.extend(debt.min(self.quota.limit.burst));
+    }
+}
+
+/// Limits a fetch to one window of the client's quota, which keeps throttle times short.
+pub(super) async fn limit_fetch(context: &Context, request: &mut FetchRequest) {
+    let quota = may_have_quota(context).then(|| Quota::find(context, QuotaKey::ConsumerByteRate));
+    let Some(quota) = quota.flatten() else { return };
+    request.max_bytes = request.max_bytes.min((quota.limit.capacity() as i32).max(1));
+    request.min_bytes = request.min_bytes.min(request.max_bytes);
+    // Reconnecting does not cancel a debt.
+    let debt = quota.charge(context, 0.0);
+    if !debt.is_zero() && !context.caller.throttle.was_ever_muted() {
+        tokio::time::sleep(debt).await;
+    }
+}
+
+/// A response, as quotas see it.
+pub(super) trait Throttled: Message + Send + 'static {
+    fn set_throttle_time_ms(&mut self, _time_ms: i32) {}
+
+    fn record_bytes(&self) -> usize {
+        0
+    }
+}
+
+impl Throttled for FetchResponse {
+    fn set_throttle_time_ms(&mut self, time_ms: i32) {
+        self.throttle_time_ms = time_ms;
+    }
+
+    fn record_bytes(&self) -> usize {
+        let partitions = self.responses.iter().flat_map(|topic| &topic.partitions);
+        partitions.flat_map(|it| &it.records).map(Chunks::len).sum()
+    }
+}
+
+impl Throttled for DescribeQuorumResponse {}
+impl Throttled for SaslAuthenticateResponse {}
+impl Throttled for SaslHandshakeResponse {}
+impl Throttled for strays::StraysResponse {}
+impl Throttled for WriteTxnMarkersResponse {}
+
+macro_rules! with_throttle_time {
+    ($($response:ident)*) => {$(
+        impl Throttled for $response {
+            fn set_throttle_time_ms(&mut self, time_ms: i32) {
+                self.throttle_time_ms = time_ms;
+            }
+        }
+    )*};
+}
+
+with_throttle_time! {
+    AddOffsetsToTxnResponse AddPartitionsToTxnResponse AlterClientQuotasResponse
+    AlterConfigsResponse AlterPartitionReassignmentsResponse AlterUserScramCredentialsResponse
+    ApiVersionsResponse ConsumerGroupDescribeResponse ConsumerGroupHeartbeatResponse
+    CreateAclsResponse CreatePartitionsResponse CreateTopicsResponse DeleteAclsResponse
+    DeleteGroupsResponse DeleteRecordsResponse DeleteTopicsResponse DescribeAclsResponse
+    DescribeClientQuotasResponse DescribeClusterResponse DescribeConfigsResponse
+    DescribeGroupsResponse DescribeLogDirsResponse DescribeProducersResponse
+    DescribeTopicPartitionsResponse DescribeTransactionsResponse
+    DescribeUserScramCredentialsResponse ElectLeadersResponse EndTxnResponse
+    FindCoordinatorResponse HeartbeatResponse IncrementalAlterConfigsResponse
+    InitProducerIdResponse JoinGroupResponse LeaveGroupResponse ListConfigResourcesResponse
+    ListGroupsResponse ListOffsetsResponse ListPartitionReassignmentsResponse
+    ListTransactionsResponse MetadataResponse OffsetCommitResponse OffsetDeleteResponse
+    OffsetFetchResponse OffsetForLeaderEpochResponse ProduceResponse SyncGroupResponse
+    TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse
+}

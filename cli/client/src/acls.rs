@@ -1,0 +1,109 @@
+//! Lists, creates and deletes ACLs.
+
+use anyhow::Result;
+use kafka::Str;
+use kafka::messages::create_acls::AclCreation;
+use kafka::messages::delete_acls::DeleteAclsFilter;
+use kafka::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use security::{
+    AclBinding, AclEntry, AclFilter, Operation, PatternType, Permission, ResourcePattern,
+    ResourceType,
+};
+
+use crate::{Client, check};
+
+const ACLS_PER_REQUEST: usize = 1000;
+
+impl Client {
+    pub async fn describe_acls(&mut self, filter: &AclFilter) -> Result<Vec<AclBinding>> {
+        let request = DescribeAclsRequest {
+            resource_type_filter: filter.resource_type.map_or(AclFilter::ANY, ResourceType::code),
+            resource_name_filter: filter.name.as_deref().map(Str::from),
+            pattern_type_filter: filter.pattern_type.code(),
+            principal_filter: filter.principal.as_deref().map(Str::from),
+            host_filter: filter.host.as_deref().map(Str::from),
+            operation: filter.operation.map_or(AclFilter::ANY, Operation::code),
+            permission_type: filter.permission.map_or(AclFilter::ANY, Permission::code),
+        };
+        let response = self.call(&request).await?;
+        check("cannot list ACLs", response.error_code, response.error_message.as_deref())?;
+        let mut acls = Vec::new();
+        for resource in response.resources {
+            let pattern = ResourcePattern::new(
+                ResourceType::from_code(resource.resource_type)?,
+                PatternType::from_code(resource.pattern_type)?,
+                &resource.resource_name,
+            );
+            for acl in resource.acls {
+                let entry = AclEntry {
+                    principal: acl.principal.parse()?,
+                    host: (&*acl.host).into(),
+                    operation: Operation::from_code(acl.operation)?,
+                    permission: Permission::from_code(acl.permission_type)?,
+                };
+                acls.push(AclBinding { pattern: pattern.clone(), entry });
+            }
+        }
+        Ok(acls)
+    }
+
+    /// Creates the denials first, in case a later request fails.
+    pub async fn create_acls(&mut self, acls: &[AclBinding]) -> Result<()> {
+        for acls in ordered(acls, Permission::Deny).chunks(ACLS_PER_REQUEST) {
+            let request = CreateAclsRequest { creations: acls.to_vec() };
+            let response = self
+                .administer(&request, |it| it.results.first().map_or(0, |it| it.error_code))
+                .await?;
+            for result in response.results {
+                check("cannot create ACLs", result.error_code, result.error_message.as_deref())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes exactly these ACLs, the denials last.
+    pub async fn delete_acls(&mut self, acls: &[AclBinding]) -> Result<()> {
+        let filter = |acl: AclCreation| DeleteAclsFilter {
+            resource_type_filter: acl.resource_type,
+            resource_name_filter: Some(acl.resource_name),
+            pattern_type_filter: acl.resource_pattern_type,
+            principal_filter: Some(acl.principal),
+            host_filter: Some(acl.host),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        };
+        for acls in ordered(acls, Permission::Allow).chunks(ACLS_PER_REQUEST) {
+            let request = DeleteAclsRequest { filters: acls.iter().cloned().map(filter).collect() };
+            let response = self
+                .administer(&request, |it| it.filter_results.first().map_or(0, |it| it.error_code))
+                .await?;
+            for result in response.filter_results {
+                check("cannot delete ACLs", result.error_code, result.error_message.as_deref())?;
+                for acl in result.matching_acls {
+                    check("cannot delete ACLs", acl.error_code, acl.error_message.as_deref())?;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn ordered(acls: &[AclBinding], first: Permission) -> Vec<AclCreation> {
+    let mut creations: Vec<AclCreation> = acls.iter().map(acl_creation).collect();
+    creations.sort_by_key(|it| it.permission_type != first.code());
+    creations
+}
+
+/// An ACL as the protocol encodes it.
+pub fn acl_creation(acl: &AclBinding) -> AclCreation {
+    let [resource_name, principal, host] = acl.texts().map(Str::from);
+    AclCreation {
+        resource_type: acl.pattern.resource_type.code(),
+        resource_name,
+        resource_pattern_type: acl.pattern.pattern_type.code(),
+        principal,
+        host,
+        operation: acl.entry.operation.code(),
+        permission_type: acl.entry.permission.code(),
+    }
+}

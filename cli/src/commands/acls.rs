@@ -1,0 +1,299 @@
+//! `janus acls`: lists, adds and removes ACLs.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use anyhow::{Result, ensure};
+use clap::{ArgGroup, Args, Subcommand};
+use client::Client;
+use security::{
+    AclBinding, AclEntry, AclFilter, CLUSTER_NAME, Operation, PatternFilter, PatternType,
+    Permission, Principal, ResourcePattern, ResourceType, WILDCARD,
+};
+use serde_json::{Value, json};
+
+use crate::Usage;
+use crate::arguments::Common;
+use crate::output::{Table, confirm};
+
+/// List, add and remove ACLs
+#[derive(Debug, Subcommand)]
+pub(crate) enum Acls {
+    /// List ACLs; for a resource, also the wildcard and prefixed ACLs that apply to it
+    #[command(
+        after_help = "Examples:\n  janus acls list\n  janus acls list --topic orders\n  janus acls list --user alice"
+    )]
+    List(Selection),
+    /// Allow or deny operations on resources
+    #[command(
+        after_help = "Examples:\n  janus acls add --user alice --producer --topic orders\n  \
+            janus acls add --user bob --consumer --topic shop. --group shop. --prefixed\n  \
+            janus acls add --user '*' --deny --operation delete --topic '*'",
+        group = ArgGroup::new("who").args(["user", "principal"]).multiple(true).required(true),
+        group = ArgGroup::new("what").args(["operation", "producer", "consumer"]).multiple(true).required(true),
+        group = ArgGroup::new("where").args(["topic", "group", "transactional_id", "cluster"]).multiple(true).required(true),
+    )]
+    Add(Selection),
+    /// Remove the ACLs that match all given options; denials only with --deny
+    #[command(
+        after_help = "Examples:\n  janus acls remove --user alice --producer --topic orders\n  janus acls remove --user bob --yes",
+        group = ArgGroup::new("which").args(["user", "principal", "topic", "group", "transactional_id", "cluster"]).multiple(true).required(true),
+    )]
+    Remove {
+        #[command(flatten)]
+        selection: Selection,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Selection {
+    /// A user name, or * for all users
+    #[arg(long, value_name = "NAME")]
+    user: Vec<String>,
+    /// A principal with its type, such as User:alice
+    #[arg(long, value_name = "TYPE:NAME")]
+    principal: Vec<Principal>,
+    /// The client's IP address, or *
+    #[arg(long, value_name = "IP", value_parser = host)]
+    host: Option<String>,
+    /// A topic, or * for all
+    #[arg(long, value_name = "NAME")]
+    topic: Vec<String>,
+    /// A consumer group, or * for all
+    #[arg(long, value_name = "ID")]
+    group: Vec<String>,
+    /// A transactional ID, or * for all
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// The cluster resource
+    #[arg(long)]
+    cluster: bool,
+    /// Treat the resource names as prefixes
+    #[arg(long)]
+    prefixed: bool,
+    /// read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action, idempotent-write or all
+    #[arg(long, value_name = "OPERATION,...", value_delimiter = ',')]
+    operation: Vec<Operation>,
+    /// Write, describe and create on topics; write and describe on transactional IDs
+    #[arg(long, requires = "topic")]
+    producer: bool,
+    /// Read and describe on topics; read on groups
+    #[arg(long, requires_all = ["topic", "group"])]
+    consumer: bool,
+    /// Denials instead of permissions
+    #[arg(long)]
+    deny: bool,
+}
+
+impl Acls {
+    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+        let (acls, title) = match self {
+            Self::List(selection) => {
+                let permission = selection.deny.then_some(Permission::Deny);
+                (
+                    selection
+                        .find(&mut common.client().await?, PatternFilter::Match, permission)
+                        .await?,
+                    None,
+                )
+            }
+            Self::Add(selection) => {
+                let acls = selection.bindings()?;
+                common.client().await?.create_acls(&acls).await?;
+                (acls, Some("added"))
+            }
+            Self::Remove { selection, yes } => {
+                let mut client = common.client().await?;
+                let literal = PatternFilter::Only(PatternType::Literal);
+                let acls =
+                    selection.find(&mut client, literal, Some(selection.permission())).await?;
+                ensure!(
+                    !acls.is_empty(),
+                    "no ACL matches; see `janus acls list`, and the options --prefixed and --deny"
+                );
+                if !yes {
+                    acls.iter().for_each(|acl| {
+                        common.output().note(acl.to_string().escape_debug().to_string())
+                    });
+                    confirm(&format!("Remove the matching ACLs ({})?", acls.len()))?;
+                }
+                client.delete_acls(&acls).await?;
+                (acls, Some("removed"))
+            }
+        };
+        let document: Vec<Value> = acls.iter().map(document).collect();
+        Ok(common.output().show(&document, || table(&acls, title))?)
+    }
+}
+
+impl Selection {
+    fn principals(&self) -> Vec<Principal> {
+        self.user.iter().map(|it| Principal::user(it)).chain(self.principal.clone()).collect()
+    }
+
+    fn permission(&self) -> Permission {
+        if self.deny { Permission::Deny } else { Permission::Allow }
+    }
+
+    fn patterns(&self) -> Vec<ResourcePattern> {
+        use ResourceType::{Cluster, Group, Topic, TransactionalId};
+        let pattern_type = if self.prefixed { PatternType::Prefixed } else { PatternType::Literal };
+        let named =
+            [(Topic, &self.topic), (Group, &self.group), (TransactionalId, &self.transactional_id)];
+        let named = named.into_iter().flat_map(|(kind, names)| {
+            names.iter().map(move |it| ResourcePattern::new(kind, pattern_type, it))
+        });
+        named
+            .chain(
+                self.cluster
+                    .then(|| ResourcePattern::new(Cluster, PatternType::Literal, CLUSTER_NAME)),
+            )
+            .collect()
+    }
+
+    fn operations(&self, resource_type: ResourceType) -> BTreeSet<Operation> {
+        use Operation::{Create, Describe, Read, Write};
+        let (producer, consumer): (&[Operation], &[Operation]) = match resource_type {
+            ResourceType::Topic => (&[Write, Describe, Create], &[Read, Describe]),
+            ResourceType::Group => (&[], &[Read]),
+            ResourceType::TransactionalId => (&[Write, Describe], &[]),
+            _ => (&[], &[]),
+        };
+        let roles = producer
+            .iter()
+            .filter(|_| self.producer)
+            .chain(consumer.iter().filter(|_| self.consumer));
+        roles.chain(&self.operation).copied().collect()
+    }
+
+    /// The ACLs to add. One that could never have an effect is an error.
+    fn bindings(&self) -> Result<Vec<AclBinding>, Usage> {
+        if let Some(user) = self.user.iter().find(|it| it.is_empty() || it.starts_with("User:")) {
+            return Err(Usage::new(format!(
+                "--user {user:?}: expected a name without a type; or use --principal"
+            )));
+        }
+        let mut acls = BTreeSet::new();
+        for pattern in self.patterns() {
+            let kind = pattern.resource_type;
+            let (operations, valid) = (self.operations(kind), kind.operations());
+            if operations.is_empty()
+                || operations.iter().any(|it| *it != Operation::All && !valid.contains(it))
+            {
+                let valid: Vec<&str> = valid.iter().map(|it| it.name()).collect();
+                return Err(Usage::new(format!(
+                    "the --operation for a {kind} must be {} or All",
+                    valid.join(", ")
+                )));
+            }
+            if kind == ResourceType::Topic
+                && pattern.name.contains('*')
+                && (self.prefixed || &*pattern.name != WILDCARD)
+            {
+                return Err(Usage::new(
+                    "* is a wildcard only as a whole name; for a prefix, leave it out and use --prefixed",
+                ));
+            }
+            for operation in operations {
+                for principal in self.principals() {
+                    let host = self.host.as_deref().unwrap_or(WILDCARD).into();
+                    let entry =
+                        AclEntry { principal, host, operation, permission: self.permission() };
+                    acls.insert(AclBinding { pattern: pattern.clone(), entry });
+                }
+            }
+        }
+        acls.iter()
+            .try_for_each(AclBinding::validate)
+            .map_err(|error| Usage::new(error.to_string()))?;
+        Ok(acls.into_iter().collect())
+    }
+
+    /// The selected ACLs. `literal` is how a name is matched without `--prefixed`.
+    async fn find(
+        &self,
+        client: &mut Client,
+        literal: PatternFilter,
+        permission: Option<Permission>,
+    ) -> Result<Vec<AclBinding>> {
+        let pattern_type = if self.prefixed {
+            PatternFilter::Only(PatternType::Prefixed)
+        } else {
+            PatternFilter::Any
+        };
+        let all = AclFilter { pattern_type, permission, ..Default::default() };
+        let filter = |pattern: ResourcePattern| AclFilter {
+            resource_type: Some(pattern.resource_type),
+            pattern_type: if pattern.pattern_type == PatternType::Literal {
+                literal
+            } else {
+                pattern_type
+            },
+            name: Some(pattern.name.to_string()),
+            ..all.clone()
+        };
+        let filters: Vec<AclFilter> = self.patterns().into_iter().map(filter).collect();
+        let mut acls = BTreeSet::new();
+        for filter in if filters.is_empty() { vec![all] } else { filters } {
+            acls.extend(client.describe_acls(&filter).await?);
+        }
+        let principals = self.principals();
+        let any_operation = self.operation.is_empty() && !self.producer && !self.consumer;
+        acls.retain(|AclBinding { pattern, entry }| {
+            (principals.is_empty() || principals.contains(&entry.principal))
+                && (self.host.is_none() || self.host == host(&entry.host).ok())
+                && (any_operation
+                    || self.operations(pattern.resource_type).contains(&entry.operation))
+        });
+        Ok(acls.into_iter().collect())
+    }
+}
+
+/// Kafka compares hosts as text, and writes an IPv6 address without abbreviating it.
+fn host(text: &str) -> Result<String, Usage> {
+    match text.parse::<IpAddr>().map(|it| it.to_canonical()) {
+        Ok(IpAddr::V4(address)) => Ok(address.to_string()),
+        Ok(IpAddr::V6(address)) => Ok(address.segments().map(|it| format!("{it:x}")).join(":")),
+        Err(_) if text == WILDCARD => Ok(text.to_owned()),
+        Err(_) => {
+            Err(Usage::new("expected an IP address or *; ACLs do not match host names or subnets"))
+        }
+    }
+}
+
+fn document(AclBinding { pattern, entry }: &AclBinding) -> Value {
+    json!({
+        "resource_type": pattern.resource_type,
+        "pattern_type": pattern.pattern_type,
+        "name": pattern.name,
+        "principal": entry.principal,
+        "host": entry.host,
+        "operation": entry.operation,
+        "permission": entry.permission,
+    })
+}
+
+fn table(acls: &[AclBinding], title: Option<&str>) -> Table {
+    let mut table =
+        Table::new(["resource", "pattern", "name", "principal", "host", "operation", "permission"]);
+    if let Some(title) = title {
+        table.title(format!("{title}:"));
+    }
+    for acl @ AclBinding { pattern, entry } in acls {
+        let [name, principal, host] = acl.texts();
+        let (kind, pattern_type) = (pattern.resource_type.name(), pattern.pattern_type.name());
+        table.untrusted_row([
+            kind,
+            pattern_type,
+            name,
+            principal,
+            host,
+            entry.operation.name(),
+            entry.permission.name(),
+        ]);
+    }
+    table
+}

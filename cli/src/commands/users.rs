@@ -1,0 +1,248 @@
+//! `janus users`: manages SCRAM credentials. Passwords are hashed here, and never sent.
+
+use std::fs::File;
+use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use authentication::scram::{random_salt, salted_password};
+use clap::{Args, Subcommand};
+use client::{Client, check};
+use kafka::messages::alter_user_scram_credentials::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use kafka::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
+use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use security::ScramMechanism;
+use serde::Serialize;
+use serde_json::json;
+
+use crate::Usage;
+use crate::arguments::Common;
+use crate::output::Table;
+
+const PASSWORD_BYTES_MAX: u64 = 4096;
+
+/// List, create and delete SCRAM users
+#[derive(Debug, Subcommand)]
+pub(crate) enum Users {
+    /// List users and their SCRAM mechanisms
+    #[command(after_help = "Example:\n  janus users list")]
+    List,
+    /// Create a user; the password is read from the terminal or from stdin
+    #[command(
+        alias = "add",
+        after_help = "Examples:\n  janus users create alice\n  janus users create bob --password-file bob.txt"
+    )]
+    Create(Password),
+    /// Change the password of a user
+    #[command(after_help = "Example:\n  janus users set-password alice")]
+    SetPassword(Password),
+    /// Delete the credentials of a user; its ACLs and quotas remain
+    #[command(after_help = "Example:\n  janus users delete alice")]
+    Delete {
+        #[command(flatten)]
+        user: User,
+        /// Do not ask for confirmation
+        #[arg(short, long)]
+        yes: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct User {
+    /// The user name, without "User:"
+    name: String,
+    /// SCRAM-SHA-256 or SCRAM-SHA-512 [default: those that the user has; both for a new user]
+    #[arg(long, value_parser = mechanism)]
+    mechanism: Option<ScramMechanism>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Password {
+    #[command(flatten)]
+    user: User,
+    /// Read the password from a file
+    #[arg(long, value_name = "FILE")]
+    password_file: Option<PathBuf>,
+    /// Iteration count of the password hash
+    #[arg(long, default_value_t = 4096, value_parser = clap::value_parser!(u16).range(4096..=16384))]
+    iterations: u16,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord, Serialize)]
+struct Credential {
+    user: String,
+    mechanism: &'static str,
+    iterations: i32,
+}
+
+impl Users {
+    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+        let mut client = common.client().await?;
+        let existing = list(&mut client).await?;
+        let (user, mechanisms, done) = match self {
+            Self::List => return Ok(common.output().show(&existing, || table(&existing))?),
+            Self::Create(password) => {
+                let name = &password.user.name;
+                ensure!(
+                    existing.iter().all(|it| it.user != *name),
+                    "user {name:?} already exists; use `janus users set-password`"
+                );
+                let mechanisms =
+                    password.user.mechanism.map_or(ScramMechanism::ALL.to_vec(), |it| vec![it]);
+                password.store(&mut client, &mechanisms).await?;
+                (password.user, mechanisms, "created")
+            }
+            Self::SetPassword(password) => {
+                let mechanisms = password.user.mechanisms(&existing)?;
+                password.store(&mut client, &mechanisms).await?;
+                (password.user, mechanisms, "changed the password of")
+            }
+            Self::Delete { user, yes } => {
+                let mechanisms = user.mechanisms(&existing)?;
+                common.agree_to_delete(&format!("user {:?}", user.name), yes)?;
+                for mechanism in &mechanisms {
+                    let deletions = vec![ScramCredentialDeletion {
+                        name: user.name.as_str().into(),
+                        mechanism: mechanism.code(),
+                    }];
+                    alter(
+                        &mut client,
+                        *mechanism,
+                        AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() },
+                    )
+                    .await?;
+                }
+                (user, mechanisms, "deleted")
+            }
+        };
+        let names: Vec<&str> = mechanisms.iter().map(|it| it.name()).collect();
+        let document = json!({ "user": user.name, "mechanisms": names });
+        Ok(common
+            .output()
+            .say(&document, || format!("{done} user {:?} ({})", user.name, names.join(", ")))?)
+    }
+}
+
+impl User {
+    /// The mechanisms to change for an existing user.
+    fn mechanisms(&self, existing: &[Credential]) -> Result<Vec<ScramMechanism>> {
+        let own = existing.iter().filter(|it| it.user == self.name);
+        let own: Vec<_> = own.filter_map(|it| ScramMechanism::from_name(it.mechanism)).collect();
+        ensure!(
+            !own.is_empty(),
+            "user {:?} does not exist; run `janus users list` to list users",
+            self.name
+        );
+        Ok(self.mechanism.map_or(own, |it| vec![it]))
+    }
+}
+
+impl Password {
+    /// A request may change only one credential of a user.
+    async fn store(&self, client: &mut Client, mechanisms: &[ScramMechanism]) -> Result<()> {
+        let password = read_password(self.password_file.as_deref())?;
+        for &mechanism in mechanisms {
+            let salt = random_salt();
+            let upsertions = vec![ScramCredentialUpsertion {
+                name: self.user.name.as_str().into(),
+                mechanism: mechanism.code(),
+                iterations: self.iterations.into(),
+                salted_password: salted_password(
+                    mechanism,
+                    password.as_bytes(),
+                    &salt,
+                    self.iterations.into(),
+                )
+                .into(),
+                salt: salt.into(),
+            }];
+            alter(
+                client,
+                mechanism,
+                AlterUserScramCredentialsRequest { upsertions, deletions: Vec::new() },
+            )
+            .await?;
+        }
+        Ok(())
+    }
+}
+
+async fn alter(
+    client: &mut Client,
+    mechanism: ScramMechanism,
+    request: AlterUserScramCredentialsRequest,
+) -> Result<()> {
+    let response =
+        client.administer(&request, |it| it.results.first().map_or(0, |it| it.error_code)).await?;
+    let result = response.results.first().context("the broker returned an empty response")?;
+    let what = format!("cannot change the {mechanism} credential of {:?}", &*result.user);
+    check(what, result.error_code, result.error_message.as_deref())
+}
+
+async fn list(client: &mut Client) -> Result<Vec<Credential>> {
+    let response = client.call(&DescribeUserScramCredentialsRequest { users: None }).await?;
+    check("cannot list users", response.error_code, response.error_message.as_deref())?;
+    let mut credentials = Vec::new();
+    for result in response.results {
+        check("cannot list users", result.error_code, result.error_message.as_deref())?;
+        credentials.extend(result.credential_infos.iter().map(|it| Credential {
+            user: result.user.to_string(),
+            mechanism:
+                ScramMechanism::from_code(it.mechanism).map_or("unknown", ScramMechanism::name),
+            iterations: it.iterations,
+        }));
+    }
+    credentials.sort();
+    Ok(credentials)
+}
+
+fn table(credentials: &[Credential]) -> Table {
+    let mut table = Table::new(["user", "mechanism", "iterations"]);
+    for it in credentials {
+        table.untrusted_row([&it.user, it.mechanism, &it.iterations.to_string()]);
+    }
+    table
+}
+
+pub(super) fn mechanism(text: &str) -> Result<ScramMechanism, Usage> {
+    ScramMechanism::from_name(&text.to_uppercase())
+        .ok_or_else(|| Usage::new("the mechanism must be SCRAM-SHA-256 or SCRAM-SHA-512"))
+}
+
+/// Reads a password from a file, or else from the terminal or stdin.
+pub(super) fn read_password(file: Option<&Path>) -> Result<String> {
+    let text = match file {
+        Some(path) => File::open(path)
+            .and_then(|file| io::read_to_string(file.take(PASSWORD_BYTES_MAX)))
+            .with_context(|| format!("read {}", path.display()))?,
+        None if io::stdin().is_terminal() => {
+            let text = prompt("Password: ")?;
+            ensure!(text == prompt("Repeat the password: ")?, "the passwords do not match");
+            text
+        }
+        None => io::read_to_string(io::stdin().take(PASSWORD_BYTES_MAX))
+            .context("read the password from stdin")?,
+    };
+    let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    if password.is_empty()
+        || password.contains(char::is_control)
+        || text.len() as u64 >= PASSWORD_BYTES_MAX
+    {
+        return Err(Usage::new(format!("the password must be one non-empty line of UTF-8, shorter than {PASSWORD_BYTES_MAX} bytes")).into());
+    }
+    Ok(password.to_owned())
+}
+
+/// Reads a line from the terminal without echoing it.
+fn prompt(label: &str) -> io::Result<String> {
+    let (stdin, mut line) = (io::stdin(), String::new());
+    let original = tcgetattr(&stdin)?;
+    let mut hidden = original.clone();
+    hidden.local_modes = (hidden.local_modes - LocalModes::ECHO) | LocalModes::ECHONL;
+    tcsetattr(&stdin, OptionalActions::Now, &hidden)?;
+    let read = write!(io::stderr(), "{label}").and_then(|()| stdin.lock().read_line(&mut line));
+    tcsetattr(&stdin, OptionalActions::Now, &original)?;
+    read.map(|_| line)
+}

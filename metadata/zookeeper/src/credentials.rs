@@ -1,0 +1,55 @@
+//! Keeps SCRAM credentials out of znodes that anyone can read, and out of a tree that the cluster has left.
+
+use metadata::{Store, Uuid};
+use zookeeper_client::{Client, Error};
+
+use crate::commit::{WriteError, read_fences};
+use crate::config::{OpenError, ZooKeeperConfig};
+use crate::session::{chrooted, read};
+use crate::znodes::{MODE, OFFSET, access, json, signs};
+use crate::{inspection, load};
+
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "every ZooKeeper client could read the SCRAM credentials; set zookeeper.set.acl=true on the \
+     servers, or janus.zookeeper.allow.unprotected.credentials=true on the controllers"
+)]
+pub struct UnprotectedCredentials;
+
+/// Removes the credentials from a tree, if the cluster left it for a raft quorum of `config.generation`. Returns the
+/// number of users. It fails if another controller writes to the tree meanwhile, and can then be retried.
+pub async fn remove_credentials(config: &ZooKeeperConfig) -> Result<usize, OpenError> {
+    let failed =
+        |reason: String| OpenError::Unreachable { connect: config.connect.clone(), reason };
+    let (root, ensemble) =
+        inspection::connect(config).await.map_err(|error| failed(error.to_string()))?;
+    remove(&chrooted(root, &ensemble)?, config.generation)
+        .await
+        .map_err(|error| failed(error.to_string()))
+}
+
+async fn remove(client: &Client, generation: u32) -> Result<usize, WriteError> {
+    let (_, last, mut version) = read_fences(client).await?;
+    let mode = read(client, MODE).await?.map(|data| json::parse_mode(MODE, &data)).transpose()?;
+    let is_left = mode.is_some_and(|it| {
+        it.generation == generation && it.next.is_none() && matches!(it.serves, Store::Raft { .. })
+    });
+    // Below this level, any credentials are Kafka's and were not copied.
+    if !is_left || last.version < json::format_at(metadata::features::SECURITY) {
+        return Ok(0);
+    }
+    let users = access::remove_credentials(&load::read_access(client).await?);
+    for (path, data) in &users {
+        // The version of the offset orders this with the commits of a switch back. The digest no longer holds.
+        let mut writer = client.new_multi_writer();
+        writer.add_set_data(
+            OFFSET,
+            &signs::offset(last.version, last.offset, Uuid::nil(), None),
+            Some(version),
+        )?;
+        writer.add_set_data(path, data, None)?;
+        writer.commit().await.map_err(Error::from)?;
+        version = version.wrapping_add(1);
+    }
+    Ok(users.len())
+}
