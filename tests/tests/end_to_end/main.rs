@@ -10,6 +10,7 @@ mod command_line;
 mod configuration;
 mod console;
 mod console_scale;
+mod consumer_groups;
 mod day;
 mod disks;
 mod environment;
