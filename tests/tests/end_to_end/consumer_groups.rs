@@ -31,7 +31,7 @@ struct Workload<'a> {
 impl Workload<'_> {
     fn wait_for(&self, what: &str, is_done: impl Fn(&Value) -> bool) -> Value {
         eventually(what, || {
-            let described = self.cluster.janus("groups describe billing --json").run();
+            let described = self.cluster.janus("groups describe billing -o json").run();
             serde_json::from_str(&described.stdout).ok().filter(&is_done)
         })
     }
