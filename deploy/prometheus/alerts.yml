@@ -51,6 +51,21 @@ groups:
         annotations:
           summary: "Stray logs on {{ $labels.instance }}: {{ $value }}"
           action: "Run `janus strays list`, then restore or delete them. They may be the only copy."
+      - alert: LongOpenTransaction
+        # Raise the threshold if your transactions, such as Flink's checkpoints, take longer.
+        expr: janus_oldest_open_transaction_age_seconds > 600
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A transaction on {{ $labels.instance }} has held back read_committed consumers for {{ $value | humanizeDuration }}"
+          action: "Find its producer with `janus transactions list --state Ongoing`."
+      - alert: HangingTransactions
+        expr: kafka_server_replicamanager_partitionswithlatetransactionscount > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "Partitions on {{ $labels.instance }} with a transaction that has outlived transaction.max.timeout.ms: {{ $value }}"
+          action: "Check `janus status`, then run `janus transactions list --hanging`."
       - alert: FollowerLag
         expr: kafka_server_replicafetchermanager_maxlag > 100000
         for: 5m
