@@ -346,25 +346,6 @@ fn a_cleaning_can_be_cancelled_and_leaves_nothing() {
     assert!(!names(&fixture.directory).iter().any(|name| name.ends_with(".cleaned")));
 }
 
-#[test]
-fn transactional_batches_are_copied_as_they_are() {
-    let mut fixture = Fixture::new(LogConfig { segment_bytes: 150, ..config() }, 0);
-    for offset in 0..4 {
-        let mut builder = BatchBuilder::new(offset);
-        builder.is_transactional = offset == 1;
-        builder.push_next(0, Some(b"key"), Some(&[offset as u8; 60]));
-        fixture.log.append_as_follower(builder.build().expect("build"), 0).expect("append");
-    }
-    let entries = b"what Kafka wrote of the transaction";
-    fs::write(fixture.directory.join(format!("{:020}.txnindex", 1)), entries).expect("write");
-    clean(&mut fixture.log, 0);
-    let offsets: Vec<i64> = read_all(&fixture.log).iter().map(|record| record.offset).collect();
-    assert_eq!(offsets, [1, 2, 3], "it stays, and supersedes nothing that is later");
-    let kept = names(&fixture.directory).into_iter().filter(|name| name.ends_with(".txnindex"));
-    let kept: Vec<_> = kept.map(|name| fs::read(fixture.directory.join(name))).collect();
-    assert!(kept.iter().any(|it| it.as_ref().is_ok_and(|it| it == entries)));
-}
-
 fn names(directory: &Path) -> Vec<String> {
     let entries = fs::read_dir(directory).expect("list");
     let mut names: Vec<String> =

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use partition_log::{Log, LogConfig, Recovery, Shared};
 use records::{BatchHeader, TimestampType, batches};
 
-use crate::support::{headers, read_all, temporary_directory};
+use crate::support::{committed_offsets, files_of_kind, headers, read_all, temporary_directory};
 
 fn fixture(name: &str) -> PathBuf {
     Path::new("tests/fixtures/kafka-4.3.0").join(name)
@@ -193,4 +193,36 @@ fn a_kafka_log_goes_on_where_it_ended() {
     assert_eq!(appended.base_offset, 143);
     let chunks = log.read(142, 1 << 20, 145, true).expect("plan").execute().expect("read");
     assert_eq!(headers(&chunks).len(), 2);
+}
+
+#[test]
+fn committed_records_are_those_that_kafka_served() {
+    for name in ["ledger-0", "changelog-0"] {
+        let served = fs::read_to_string(fixture(&format!("{name}.committed"))).expect("read");
+        let served: Vec<i64> =
+            served.split_whitespace().map(|it| it.parse().expect("offset")).collect();
+        for clean in [true, false] {
+            let (log, _root) = open(name, clean);
+            assert_eq!((log.last_stable_offset(101), log.log_end_offset()), (96, 101), "{name}");
+            assert_eq!(committed_offsets(&log), served, "{name}");
+        }
+    }
+}
+
+#[test]
+fn a_follower_writes_the_same_transaction_index_as_kafka() {
+    let entries = |directory: &Path| -> Vec<u8> {
+        files_of_kind(directory, "txnindex")
+            .iter()
+            .flat_map(|it| fs::read(it).expect("read"))
+            .collect()
+    };
+    for name in ["ledger-0", "mixed-0"] {
+        let (leader, _root) = open(name, true);
+        let mut follower = crate::support::Fixture::new(LogConfig::KAFKA, 0);
+        for (_, batch) in all_batches(&leader) {
+            follower.log.append_as_follower(batch, 0).expect("append");
+        }
+        assert_eq!(entries(&follower.directory), entries(&fixture(name)), "{name}");
+    }
 }

@@ -11,4 +11,6 @@ mod recovery;
 mod refusals;
 mod retention;
 mod support;
+mod transaction_model;
+mod transactions;
 mod validation;

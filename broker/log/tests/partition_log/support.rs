@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use partition_log::{Log, LogConfig, Recovery, Shared};
-use records::{BatchBuilder, BatchHeader, Record, RecordIter, batches};
+use records::{AbortFilter, BatchBuilder, BatchHeader, Record, RecordIter, batches};
 
 pub(crate) const INFLATED_BYTES_MAX: usize = 64 << 20;
 
@@ -144,4 +144,44 @@ pub(crate) fn keyed(records: &[(&[u8], Option<&[u8]>)], timestamp: i64) -> Bytes
         builder.push_next(timestamp + index as i64, Some(key), *value);
     }
     builder.build().expect("build")
+}
+
+/// The records that a `read_committed` consumer receives from an offset on, in small fetches.
+pub(crate) fn read_committed(log: &Log, mut from: i64, high_watermark: i64) -> Vec<Record> {
+    let mut records = Vec::new();
+    loop {
+        let read = log.read(from, 300, log.last_stable_offset(high_watermark), true).expect("plan");
+        let lookup = log.plan_abort_lookup(from, &read).expect("plan");
+        let chunks = read.execute().expect("read");
+        let Some(last) = headers(&chunks).pop() else { return records };
+        let aborted = lookup.execute(from..last.next_offset()).expect("look up");
+        let mut filter =
+            AbortFilter::new(aborted.iter().map(|it| (it.producer_id, it.first_offset)));
+        let bytes = Bytes::from(chunks.concat());
+        for batch in batches(&bytes) {
+            let (range, header) = batch.expect("a whole batch");
+            let batch = bytes.slice(range);
+            if !filter.is_aborted(&header, &batch) && !header.is_control() {
+                let inner = RecordIter::new(&batch, INFLATED_BYTES_MAX).expect("open");
+                records.extend(inner.map(|record| record.expect("record")));
+            }
+        }
+        from = last.next_offset();
+    }
+}
+
+pub(crate) fn committed_offsets(log: &Log) -> Vec<i64> {
+    read_committed(log, log.log_start_offset(), log.log_end_offset())
+        .iter()
+        .map(|it| it.offset)
+        .collect()
+}
+
+/// The files with this extension, in the order of their offsets.
+pub(crate) fn files_of_kind(directory: &Path, extension: &str) -> Vec<PathBuf> {
+    let paths = std::fs::read_dir(directory).expect("list").map(|it| it.expect("entry").path());
+    let mut paths: Vec<_> =
+        paths.filter(|it| it.extension().is_some_and(|it| it == extension)).collect();
+    paths.sort();
+    paths
 }

@@ -52,3 +52,36 @@ impl Leader {
         self.redirects.try_again(consumer, offset).then_some(id)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Brokers 2 and 3 are in sync, with offsets up to 8 and 9. Broker 4 is not.
+    fn leader() -> Leader {
+        let partition = metadata::contract::partition("orders", 0, &[1, 2, 3, 4]);
+        let mut leader =
+            Leader::new(1, &metadata::Partition { isr: vec![1, 2, 3].into(), ..partition }, 10, 0);
+        for (id, start, end) in [(2, 0, 8), (3, 5, 9), (4, 0, 10)] {
+            leader.fetched(id, 1, end, 10, 0);
+            leader.starts_at(id, start);
+        }
+        leader
+    }
+
+    #[test]
+    fn the_most_advanced_in_sync_candidate_with_the_offset_is_selected() {
+        let selected = [4, 5, 10].map(|offset| leader().read_replica(0, offset, &[2, 3, 4]));
+        assert_eq!(selected, [Some(2), Some(3), None]);
+        assert_eq!(leader().read_replica(0, 5, &[2]), Some(2));
+    }
+
+    #[test]
+    fn the_leader_serves_a_consumer_that_keeps_returning() {
+        let mut leader = leader();
+        let fetches = [(7, 5), (7, 5), (7, 5), (7, 5), (8, 5), (7, 6)];
+        let redirected =
+            fetches.map(|(consumer, offset)| leader.read_replica(consumer, offset, &[2]).is_some());
+        assert_eq!(redirected, [true, true, true, false, true, true]);
+    }
+}

@@ -1,0 +1,244 @@
+//! Verification, marker checks, the transaction index, and what compaction does to transactions.
+
+use std::fs;
+use std::ops::ControlFlow;
+
+use partition_log::{
+    AppendError, Appended, Log, LogConfig, OffsetMap, Reason, Recovery, TransactionalWrite,
+    Validated, VerificationGuard, stray,
+};
+use records::{BatchBuilder, Marker};
+use uuid::Uuid;
+
+use crate::support::{Fixture, committed_offsets, files_of_kind, keyed, read_all, sequenced};
+
+fn classic(producer_id: i64, base_sequence: i32) -> TransactionalWrite {
+    TransactionalWrite { producer_id, producer_epoch: 0, base_sequence, bumps_epoch: false }
+}
+
+fn bumping(producer_epoch: i16, base_sequence: i32) -> TransactionalWrite {
+    TransactionalWrite { producer_id: 1, producer_epoch, base_sequence, bumps_epoch: true }
+}
+
+fn marker(producer_epoch: i16, transaction_version: i8) -> Marker {
+    Marker {
+        producer_id: 1,
+        producer_epoch,
+        coordinator_epoch: 5,
+        commit: true,
+        transaction_version,
+    }
+}
+
+fn append(
+    log: &mut Log,
+    write: TransactionalWrite,
+    guard: Option<VerificationGuard>,
+    key: u8,
+) -> Result<Appended, AppendError> {
+    let mut batch = BatchBuilder::new(0);
+    (batch.producer_id, batch.producer_epoch) = (write.producer_id, write.producer_epoch);
+    (batch.base_sequence, batch.is_transactional) = (write.base_sequence, true);
+    batch.push_next(0, Some(&[key]), Some(b"value"));
+    let batch = Validated::new(batch.build().unwrap(), log.config(), 0)?;
+    log.append_validated(batch.with_guard(guard), 1, 0)
+}
+
+fn verified(log: &mut Log, write: TransactionalWrite, key: u8) -> Result<Appended, AppendError> {
+    let guard = log.start_verification(&write, 0)?;
+    append(log, write, guard, key)
+}
+
+/// Appends the next record of a classic producer.
+pub(crate) fn write(log: &mut Log, producer_id: i64, key: u8) {
+    let sequence = log.producer(producer_id).map_or(0, |it| it.last_sequence() + 1);
+    verified(log, classic(producer_id, sequence), key).unwrap();
+}
+
+pub(crate) fn end(log: &mut Log, producer_id: i64, commit: bool) {
+    log.append_marker(&Marker { producer_id, commit, ..marker(0, 0) }, 1, 0).unwrap();
+}
+
+pub(crate) fn clean(log: &mut Log, high_watermark: i64, removal_bound: i64) {
+    let plan = log
+        .plan_cleaning(log.cleanable(high_watermark, 0).unwrap())
+        .unwrap()
+        .with_removal_bound(removal_bound);
+    let cleaned = plan.execute(&mut OffsetMap::new(0), 0, &mut |_| ControlFlow::Continue(()));
+    log.finish_cleaning(cleaned.unwrap(), 0).unwrap();
+}
+
+pub(crate) fn compacted(segment_bytes: u32) -> LogConfig {
+    LogConfig {
+        compact: true,
+        delete: false,
+        delete_retention_ms: 0,
+        segment_bytes,
+        ..LogConfig::KAFKA
+    }
+}
+
+fn empty() -> Fixture {
+    Fixture::new(LogConfig::KAFKA, 1 << 20)
+}
+
+#[test]
+fn a_batch_cannot_land_after_its_marker() {
+    let log = &mut empty().log;
+    let is_rejected = |result| matches!(result, Err(AppendError::InvalidTransactionState(_)));
+    assert!(is_rejected(append(log, classic(1, 0), None, 0)));
+    let stale = log.start_verification(&classic(1, 0), 0).unwrap();
+    end(log, 1, false);
+    let fresh = log.start_verification(&classic(1, 0), 0).unwrap();
+    assert!(is_rejected(append(log, classic(1, 0), stale, 0)));
+    append(log, classic(1, 0), fresh, 0).unwrap();
+    assert_eq!(log.start_verification(&classic(1, 1), 0).unwrap(), None);
+    assert!(is_rejected(log.append_as_leader(sequenced(1, 0, 1, 1), 1, 0)), "a plain batch");
+    end(log, 1, true);
+    assert!(is_rejected(append(log, classic(1, 1), fresh, 0)));
+    assert!(verified(log, classic(1, 0), 0).unwrap().duplicate);
+    assert_eq!(
+        verified(log, classic(1, 1), 0).unwrap().base_offset,
+        3,
+        "a late retry blocks nothing"
+    );
+}
+
+#[test]
+fn a_marker_of_another_leader_voids_the_guard() {
+    let log = &mut empty().log;
+    let guard = log.start_verification(&classic(1, 0), 0).unwrap();
+    log.append_as_follower(marker(0, 0).to_batch(0), 0).unwrap();
+    assert!(matches!(
+        append(log, classic(1, 0), guard, 0),
+        Err(AppendError::InvalidTransactionState(_))
+    ));
+}
+
+#[test]
+fn an_unknown_producer_cannot_skip_its_first_batch() {
+    let log = &mut empty().log;
+    assert!(matches!(verified(log, bumping(0, 1), 0), Err(AppendError::OutOfOrderSequence(_))));
+    log.start_verification(&classic(2, 7), 0).unwrap();
+    assert!(matches!(verified(log, classic(2, 8), 0), Err(AppendError::OutOfOrderSequence(_))));
+    verified(log, classic(2, 7), 0).unwrap();
+}
+
+#[test]
+fn a_repeated_marker_is_accepted_until_the_next_transaction_opens() {
+    let log = &mut empty().log;
+    let is_stale = |result| matches!(result, Err(AppendError::InvalidProducerEpoch(_)));
+    verified(log, bumping(0, 0), 0).unwrap();
+    let next = log.start_verification(&bumping(1, 0), 0).unwrap();
+    log.append_marker(&marker(1, 2), 1, 0).unwrap();
+    log.append_marker(&marker(1, 2), 1, 0).unwrap();
+    assert!(is_stale(append(log, bumping(0, 1), next, 0)));
+    append(log, bumping(1, 0), next, 0).unwrap();
+    assert!(is_stale(log.append_marker(&marker(1, 2), 1, 0)));
+    assert!(is_stale(log.append_marker(&marker(0, 0), 1, 0)));
+    let zombie = log.append_marker(&Marker { coordinator_epoch: 4, ..marker(2, 2) }, 1, 0);
+    assert!(matches!(zombie, Err(AppendError::CoordinatorFenced(_))));
+    assert_eq!((log.last_stable_offset(4), log.log_end_offset()), (3, 4));
+}
+
+#[test]
+fn the_last_stable_offset_stays_between_log_start_and_high_watermark() {
+    let log = &mut empty().log;
+    (0..3).for_each(|key| write(log, 1, key));
+    log.advance_log_start_offset(2, Reason::DeleteRecords).unwrap();
+    assert_eq!((log.last_stable_offset(3), log.oldest_transaction_start_ms()), (2, Some(0)));
+    end(log, 1, true);
+    assert_eq!([3, 4].map(|it| log.last_stable_offset(it)), [2, 4]);
+    assert_eq!(log.oldest_transaction_start_ms(), None);
+}
+
+/// One long aborted transaction around 900 short ones, of which every third commits. Returns the committed offsets.
+fn many_aborts(log: &mut Log) -> Vec<i64> {
+    write(log, 2, 0);
+    for number in 0..900 {
+        write(log, 1, 0);
+        end(log, 1, number % 3 == 0);
+    }
+    end(log, 2, false);
+    (1..1800).step_by(6).collect()
+}
+
+#[test]
+fn only_recent_aborts_stay_in_memory() {
+    let log = &mut empty().log;
+    let committed = many_aborts(log);
+    let reads_disk = |from| {
+        log.plan_abort_lookup(from, &log.read(from, 300, 1802, true).unwrap()).unwrap().reads_disk()
+    };
+    assert_eq!([0, 1700].map(reads_disk), [true, false]);
+    assert_eq!(committed_offsets(log), committed);
+    log.truncate_to(502, Reason::Diverged).unwrap();
+    end(log, 1, true);
+    end(log, 2, true);
+    assert_eq!(committed_offsets(log), [&[0], &committed[..84], &[501]].concat());
+}
+
+#[test]
+fn a_corrupt_index_fails_reads_and_is_rebuilt_at_the_next_start() {
+    let mut fixture = Fixture::new(LogConfig { segment_bytes: 30_000, ..LogConfig::KAFKA }, 0);
+    let committed = many_aborts(&mut fixture.log);
+    let indexes = files_of_kind(&fixture.directory, "txnindex");
+    let good = fs::read(&indexes[1]).unwrap();
+    let foreign = fs::read(&indexes[0]).unwrap();
+    for bad in [good[..50].to_vec(), vec![0; good.len()], vec![0xff; good.len()], foreign] {
+        fs::write(&indexes[1], bad).unwrap();
+        assert!(fixture.log.aborted_transactions(0..1802).is_err());
+        assert_eq!(committed_offsets(fixture.reopen_clean()), committed);
+        assert_eq!(fs::read(&indexes[1]).unwrap(), good);
+    }
+}
+
+#[test]
+fn a_restored_stray_hides_its_aborted_records() {
+    let mut fixture = Fixture::new(LogConfig { segment_bytes: 30_000, ..LogConfig::KAFKA }, 0);
+    let committed = many_aborts(&mut fixture.log);
+    fixture.log.plan_suffix_copy(600).unwrap().execute(Uuid::nil(), b"").unwrap();
+    let path = stray::path_for(&fixture.directory, Uuid::nil());
+    fixture.log.truncate_to(600, Reason::KeptAsStray).unwrap();
+    fixture.log.append_stray(&path, 0).unwrap();
+    assert_eq!(committed_offsets(&fixture.log), committed);
+    fixture.directory = path;
+    let alone = fixture.open(Recovery { recovery_point: 1802, ..Recovery::default() });
+    assert_eq!(committed_offsets(alone), committed[100..]);
+}
+
+#[test]
+fn markers_and_tombstones_stay_until_no_replica_needs_them() {
+    let log = &mut Fixture::new(compacted(100), 0).log;
+    for (key, commit) in [(0, true), (1, true), (1, false), (0, true), (2, false)] {
+        write(log, 1, key);
+        end(log, 1, commit);
+    }
+    for (key, value) in [(b"a", None), (b"b", Some(&b"x"[..])), (b"c", Some(b"x"))] {
+        log.append_as_leader(keyed(&[(key, value)], 0), 1, 0).unwrap();
+    }
+    let after_cleaning = |log: &mut Log, removal_bound| -> Vec<i64> {
+        (0..3).for_each(|_| clean(log, 13, removal_bound));
+        read_all(log).iter().map(|it| it.offset).collect()
+    };
+    assert_eq!(after_cleaning(log, 0), [1, 2, 3, 5, 6, 7, 9, 10, 11, 12]);
+    assert_eq!(after_cleaning(log, 11), [1, 2, 3, 5, 6, 7, 9, 11, 12]);
+    assert_eq!(after_cleaning(log, 12), [2, 3, 6, 7, 9, 11, 12], "9 is the producer's last");
+    log.expire_producers(i64::MAX);
+    assert_eq!(after_cleaning(log, 12), [2, 3, 6, 7, 11, 12]);
+    assert_eq!(log.aborted_transactions(0..13).unwrap(), []);
+}
+
+#[test]
+fn a_read_keeps_its_aborts_across_a_compaction() {
+    let log = &mut Fixture::new(compacted(100), 0).log;
+    for commit in [false, true, true] {
+        write(log, 1, 0);
+        end(log, 1, commit);
+    }
+    let read = log.read(0, 300, 6, true).unwrap();
+    let lookup = log.plan_abort_lookup(0, &read).unwrap();
+    (0..3).for_each(|_| clean(log, 6, i64::MAX));
+    assert_eq!(log.aborted_transactions(0..1).unwrap(), []);
+    assert_eq!((read.execute().unwrap().len(), lookup.execute(0..1).unwrap().len()), (1, 1));
+}
