@@ -13,6 +13,7 @@ use coordinator::{
     Batch, Effects, Moment, Record, Refusal, Replayed, ReplyToken, Shard, Write, WriteError,
     WriteId,
 };
+use futures::FutureExt;
 use metadata::{ClusterImage, TopicPartition, Uuid};
 use partition_log::{Log, LogConfig, Recovery, Shared};
 use tokio::sync::mpsc;
@@ -223,6 +224,33 @@ impl<const STRICT: bool> Fixture<STRICT> {
         self.runtime.ask(0, ask).await
     }
 
+    /// Starts to load a log with the numbers 42 and 1, of which the first is corrupt.
+    async fn with_corrupt_log() -> Self {
+        let mut broker = Self::new();
+        broker.lead(1);
+        broker.publish();
+        assert_eq!(broker.ask_loaded(Ask::Add(42)).await, Ok(42));
+        assert_eq!(broker.ask(Ask::Add(1)).await, Ok(43));
+        broker.follow(2, None);
+        damage(broker.folder.path());
+        broker.lead(3);
+        broker.publish();
+        broker
+    }
+
+    /// Starts to load a log with the number 42, which the other member of the ISR lacks.
+    async fn with_unreplicated_log() -> Self {
+        let mut broker = Self::new();
+        broker.lead_with(1, &[ME, ME + 1]);
+        broker.publish();
+        assert_eq!(broker.ask_loaded(Ask::Sum).await, Ok(0));
+        assert_eq!(broker.ask(Ask::Add(42)).now_or_never(), None);
+        assert_eq!(broker.ask(Ask::Sum).await, Ok(0));
+        broker.lead_with(2, &[ME, ME + 1]);
+        broker.publish();
+        broker
+    }
+
     /// Asks again for as long as the shard is loading, as clients do.
     async fn ask_loaded(&self, ask: Ask) -> Result<i64, Refusal> {
         loop {
@@ -279,18 +307,23 @@ async fn a_damaged_log_is_reported_and_tried_again() {
 }
 
 #[tokio::test]
-async fn what_nobody_can_read_any_more_is_passed_over() {
-    let mut broker = Broker::new();
-    broker.lead(1);
-    broker.publish();
-    assert_eq!(broker.ask_loaded(Ask::Add(42)).await, Ok(42));
-    assert_eq!(broker.ask(Ask::Add(1)).await, Ok(43));
-    broker.follow(2, None);
+async fn only_a_lenient_load_skips_corrupt_records() {
+    let strict = Fixture::<true>::with_corrupt_log().await;
+    let lenient = Broker::with_corrupt_log().await;
+    assert_eq!(lenient.ask_loaded(Ask::Sum).await, Ok(1));
+    assert_eq!(strict.ask(Ask::Sum).await, Err(Refusal::Loading));
+}
 
-    damage(broker.folder.path());
-    broker.lead(3);
-    broker.publish();
-    assert_eq!(broker.ask_loaded(Ask::Sum).await, Ok(1));
+#[tokio::test]
+async fn only_a_lenient_load_serves_unreplicated_records() {
+    let mut strict = Fixture::<true>::with_unreplicated_log().await;
+    let lenient = Broker::with_unreplicated_log().await;
+    assert_eq!(lenient.ask_loaded(Ask::Sum).await, Ok(42));
+    assert_eq!(strict.ask(Ask::Sum).await, Err(Refusal::Loading));
+
+    strict.lead(3);
+    strict.publish();
+    assert_eq!(strict.ask_loaded(Ask::Sum).await, Ok(42));
 }
 
 #[tokio::test]

@@ -110,7 +110,8 @@ struct Link {
     peer: PeerOptions,
     images: Images,
     to: BrokerId,
-    connection: Option<PeerConnection>,
+    /// With the epoch of the broker that it was opened to. It is useless once that broker has restarted.
+    connection: Option<(Option<i64>, PeerConnection)>,
 }
 
 impl Link {
@@ -130,9 +131,10 @@ impl Link {
     }
 
     async fn exchange<R: Batched>(&mut self, mut jobs: Vec<Job<R>>) -> Result<(), PeerError> {
+        let epoch = self.images.load().brokers.get(&self.to).map(|it| it.epoch);
         let mut connection = match self.connection.take() {
-            Some(connection) => connection,
-            None => PeerConnection::connect(&self.peer, &self.images.load(), self.to).await?,
+            Some((opened_in, connection)) if opened_in == epoch => connection,
+            _ => PeerConnection::connect(&self.peer, &self.images.load(), self.to).await?,
         };
         // A cancelled item may have been repeated elsewhere, and must not be sent after that.
         jobs.retain(|(_, reply)| !reply.is_closed());
@@ -149,7 +151,7 @@ impl Link {
         for (reply, result) in replies.into_iter().zip(results) {
             reply.send(result).ok();
         }
-        self.connection = Some(connection);
+        self.connection = Some((epoch, connection));
         Ok(())
     }
 }
