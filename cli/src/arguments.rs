@@ -12,12 +12,12 @@ use indicatif::ProgressBar;
 use crate::Usage;
 use crate::commands::{
     acls, bench, brokers, completions, config, console, consume, context, demo, features, format,
-    groups, lab, metadata, mode, produce, quorum, quotas, servers, status, strays, topics,
-    transactions, up, users,
+    groups, lab, metadata, mode, produce, quorum, quotas, security, servers, status, strays,
+    topics, transactions, up, users,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, confirm, is_person_there};
-use client::{Client, Patience};
+use client::{Client, Credentials, Patience};
 use cluster::{LocalCluster, find_binaries};
 
 const DATA_DEFAULT: &str = "janus-data";
@@ -60,6 +60,10 @@ pub(crate) struct Common {
     /// Connect to a cluster saved with `janus context add`
     #[arg(long, global = true, value_name = "NAME", conflicts_with = "bootstrap")]
     context: Option<String>,
+    /// Java client properties with TLS and SASL settings [default, in order: those of the context
+    /// or the local cluster, JANUS_COMMAND_CONFIG]
+    #[arg(long, global = true, value_name = "FILE")]
+    command_config: Option<PathBuf>,
     /// Cluster secret file, used to authenticate to the controllers of a remote Janus cluster
     #[arg(long, global = true, value_name = "FILE", env = "JANUS_SECRET_FILE")]
     secret_file: Option<PathBuf>,
@@ -118,6 +122,8 @@ enum Command {
     Features(features::FeaturesCommand),
     #[command(subcommand)]
     Strays(strays::Strays),
+    #[command(subcommand)]
+    Security(security::Security),
     Format(format::FormatCommand),
     #[command(subcommand)]
     Context(context::ContextCommand),
@@ -136,6 +142,20 @@ impl Arguments {
     /// Runs the command.
     pub(crate) async fn run(self) -> Result<()> {
         let common = &self.common;
+        match self.command {
+            // These connect to nothing, or choose their credentials themselves.
+            Command::Up(_)
+            | Command::Down(_)
+            | Command::Format(_)
+            | Command::Security(_)
+            | Command::Context(_)
+            | Command::Demo(_)
+            | Command::Bench(_)
+            | Command::Lab(_)
+            | Command::Completions(_)
+            | Command::Man(_) => {}
+            _ => common.install_credentials()?,
+        }
         match self.command {
             Command::Up(it) => it.run(common).await,
             Command::Down(it) => it.run(common).await,
@@ -162,6 +182,7 @@ impl Arguments {
             Command::Metadata(it) => it.run(common).await,
             Command::Features(it) => it.run(common).await,
             Command::Strays(it) => it.run(common).await,
+            Command::Security(it) => it.run(common),
             Command::Format(it) => it.run(common),
             Command::Context(it) => it.run(common),
             Command::Console(it) => it.run(common).await,
@@ -243,6 +264,63 @@ impl Common {
     pub(crate) fn named_secret_file(&self) -> Result<Option<PathBuf>> {
         let path = self.secret_file.as_deref().map(std::path::absolute).transpose();
         path.context("cannot determine the current directory")
+    }
+
+    /// The absolute path given to `--command-config`.
+    pub(crate) fn named_command_config(&self) -> Result<Option<PathBuf>> {
+        let path = self.command_config.as_deref().map(std::path::absolute).transpose();
+        path.context("cannot determine the current directory")
+    }
+
+    /// Whether a flag selects credentials.
+    pub(crate) fn names_credentials(&self) -> bool {
+        self.command_config.is_some()
+            || (self.context.is_some() && self.saved_command_config().is_some())
+    }
+
+    fn saved_command_config(&self) -> Option<PathBuf> {
+        match self.choose() {
+            Ok(Chosen::Context(context)) => context.command_config,
+            // A command that needs a cluster reports the error itself.
+            _ => None,
+        }
+    }
+
+    /// Makes every connection of this process use the credentials of the chosen cluster.
+    pub(crate) fn install_credentials(&self) -> Result<()> {
+        if matches!(self.local(), Ok(Some(_))) {
+            return self.install_local_credentials();
+        }
+        let variable = std::env::var_os("JANUS_COMMAND_CONFIG").filter(|it| !it.is_empty());
+        self.install(self.saved_command_config().or(variable.map(PathBuf::from)))
+    }
+
+    /// The same for the local cluster, which need not exist yet.
+    pub(crate) fn install_local_credentials(&self) -> Result<()> {
+        let cluster = self.cluster()?;
+        let exists = cluster.state_if_any()?.is_some();
+        self.install(cluster.client_properties().filter(|_| exists))
+    }
+
+    /// The same for the lab and the demo, whose clients cannot refresh tokens.
+    pub(crate) fn install_workload_credentials(&self) -> Result<()> {
+        self.install_credentials()?;
+        if Credentials::current().uses_tokens() {
+            let reason = "this command does not support OAUTHBEARER; use SCRAM, PLAIN or a client \
+                          certificate";
+            return Err(Usage::new(reason).into());
+        }
+        Ok(())
+    }
+
+    fn install(&self, default: Option<PathBuf>) -> Result<()> {
+        let Some(path) = self.command_config.clone().or(default) else { return Ok(()) };
+        let installed = Credentials::install(&path).map_err(|it| Usage::new(it.to_string()))?;
+        if !installed.ignored_keys.is_empty() {
+            let (path, keys) = (path.display(), installed.ignored_keys.join(", "));
+            self.output().note(format!("{path}: only security settings apply; ignoring {keys}"));
+        }
+        Ok(())
     }
 
     /// A flag is stronger than the environment, and what is named is stronger than what happens to be there.

@@ -18,6 +18,9 @@ pub(crate) struct Context {
     /// Its controllers tell more to those who know it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_file: Option<PathBuf>,
+    /// Client properties with TLS and SASL settings.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command_config: Option<PathBuf>,
     /// Whether a person must agree before anything is deleted there.
     #[serde(default)]
     pub ask: bool,
@@ -48,14 +51,7 @@ impl Contexts {
 
     /// Replaces the file at once.
     pub(crate) fn write(&self) -> Result<()> {
-        let path = path();
-        let draft = path.with_extension("new");
-        let text = serde_json::to_string_pretty(self)?;
-        let folder = path.parent().map_or(Ok(()), fs::create_dir_all);
-        let written = folder
-            .and_then(|()| fs::write(&draft, text + "\n"))
-            .and_then(|()| fs::rename(&draft, &path));
-        written.with_context(|| format!("cannot write {}", path.display()))
+        cluster::secure::write_private(&path(), &(serde_json::to_string_pretty(self)? + "\n"))
     }
 
     /// One by its name.

@@ -15,6 +15,7 @@ mod arguments;
 mod commands;
 mod contexts;
 mod escapes;
+mod librdkafka;
 mod output;
 
 use std::io::Write;

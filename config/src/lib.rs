@@ -13,6 +13,7 @@
 //! Read `key`, `keys`, `settings`, `loader`, `server`, `topic`, `dynamic`, in this order.
 
 mod authorizer;
+pub mod client_properties;
 mod describe;
 pub mod directory;
 mod dynamic;

@@ -2,6 +2,7 @@
 
 use anyhow::{Context, Result};
 use async_trait::async_trait;
+use cluster::secure::SecurityFiles;
 use cluster::{LocalCluster, Mode, Started, UpOptions, find_binaries};
 use tempfile::TempDir;
 
@@ -23,6 +24,7 @@ pub const KAFKAS_DEFAULTS: [(&str, &str); 7] = [
 pub struct Janus {
     mode: Mode,
     settings: Vec<(String, String)>,
+    security: Option<SecurityFiles>,
     cluster: LocalCluster,
     /// Keeps the ports of the running cluster from other `janus` processes.
     started: Option<Started>,
@@ -36,7 +38,12 @@ impl Janus {
         let defaults = KAFKAS_DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
         let settings = defaults.into_iter().chain(settings.iter().cloned()).collect();
-        Ok(Self { mode, settings, cluster, started: None, _folder: folder })
+        Ok(Self { mode, settings, cluster, started: None, security: None, _folder: folder })
+    }
+
+    /// The same cluster with TLS, SCRAM and an authorizer, if there are files for that.
+    pub fn secured(self, security: Option<SecurityFiles>) -> Self {
+        Self { security, ..self }
     }
 }
 
@@ -57,7 +64,13 @@ impl Cluster for Janus {
 
     async fn launch(&mut self) -> Result<()> {
         let set = self.settings.clone();
-        let options = UpOptions { mode: Some(self.mode), port: Some(0), set, ..Default::default() };
+        let options = UpOptions {
+            mode: Some(self.mode),
+            port: Some(0),
+            set,
+            security: self.security.clone(),
+            ..Default::default()
+        };
         self.started = Some(self.cluster.launch(&options).await?);
         Ok(())
     }

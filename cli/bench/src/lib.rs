@@ -16,6 +16,7 @@ mod janus;
 mod kafka;
 mod scenario;
 
+mod acls;
 mod calibration;
 mod machine;
 
@@ -32,6 +33,7 @@ mod markdown;
 mod report;
 
 pub use self::cluster::{Cluster, Server};
+pub use acls::SECURE_SETTINGS;
 pub use calibration::Calibration;
 pub use janus::{Janus, KAFKAS_DEFAULTS};
 pub use kafka::Kafka;

@@ -17,7 +17,9 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use client::Credentials;
 
+use crate::acls;
 use crate::calibration::Calibration;
 use crate::cluster::Cluster;
 use crate::load::{consumer, producer};
@@ -107,6 +109,9 @@ pub async fn run(
 
     let after = Calibration::take(&temporary)?;
     let mut remarks = Vec::new();
+    if Credentials::current().is_secure() {
+        remarks.push(format!("clients and replication used SASL_SSL, with {} ACLs", acls::COUNT));
+    }
     let moved = before.moved(&after);
     if !moved.is_empty() {
         remarks.push(format!("machine performance changed during the run: {}", moved.join(", ")));
@@ -197,6 +202,9 @@ impl Run<'_> {
             subject.cluster.prepare().await?;
             subject.cluster.launch().await?;
             probe::wait_until_serving(&subject.cluster.bootstrap()?).await?;
+            if Credentials::current().is_secure() {
+                acls::create(&subject.cluster.bootstrap()?).await?;
+            }
             measure::warm_up(subject.cluster, seconds, &self.options.scenarios).await
         };
         warmed.await.with_context(|| format!("warm-up of {name} failed"))?;

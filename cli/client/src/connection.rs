@@ -2,18 +2,25 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use authentication::client::Login;
 use bytes::{Bytes, BytesMut};
-use kafka::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kafka::messages::{
+    ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslHandshakeRequest,
+};
 use kafka::{DecodeError, EncodeError, ErrorCode, Message, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+
+use crate::credentials::{Credentials, now_ms};
 
 /// How the brokers see us in their logs and quotas.
 const CLIENT_ID: &str = "janus";
 /// A broker of another kind may send anything: no answer that we ask for is larger.
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
+/// The first two bytes of a TLS alert.
+const TLS_ALERT: usize = 0x1503;
 
 /// Why a request got no answer.
 #[derive(Debug, thiserror::Error)]
@@ -21,6 +28,9 @@ pub enum ClientError {
     /// Try another broker, or the same one later.
     #[error("no response from {address}: {source}")]
     Unreachable { address: String, source: io::Error },
+    /// TLS or SASL failed. A retry with the same credentials fails again.
+    #[error("cannot authenticate to {address}: {reason}; check --command-config")]
+    Authentication { address: String, reason: String },
     /// This cluster cannot do it.
     #[error("the broker at {address} does not support a compatible version of {message}")]
     Unsupported { address: String, message: &'static str },
@@ -38,11 +48,13 @@ type Result<T> = std::result::Result<T, ClientError>;
 #[derive(Debug)]
 pub struct Connection {
     address: String,
-    stream: TcpStream,
+    stream: tls::Stream,
     timeout: Duration,
     /// API key -> the versions that the broker serves.
     versions: BTreeMap<i16, (i16, i16)>,
     correlation_id: i32,
+    /// When the SASL session must be renewed.
+    reauthenticate_at: Option<Instant>,
 }
 
 impl Connection {
@@ -52,12 +64,27 @@ impl Connection {
         let unreachable = |source| ClientError::Unreachable { address: address.into(), source };
         let stream = within(timeout, TcpStream::connect(address)).await.map_err(unreachable)?;
         stream.set_nodelay(true).map_err(unreachable)?;
+        let stream = match &Credentials::current().tls {
+            None => stream.into(),
+            Some(tls) => {
+                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+                let handshake = Box::pin(tls.connect(host.trim_matches(['[', ']']), stream));
+                within(timeout, handshake).await.map_err(|error| {
+                    let reason = format!("TLS handshake failed: {error}");
+                    match error.kind() {
+                        io::ErrorKind::InvalidData => rejected(address, &reason),
+                        kind => unreachable(io::Error::new(kind, reason)),
+                    }
+                })?
+            }
+        };
         let mut connection = Self {
             address: address.into(),
             stream,
             timeout,
             versions: BTreeMap::new(),
             correlation_id: 0,
+            reauthenticate_at: None,
         };
         let served = connection.negotiate().await?;
         connection.versions = served
@@ -68,11 +95,59 @@ impl Connection {
         if served.supported_features.iter().any(|it| &*it.name == "janus.version") {
             connection.versions.insert(kafka::ApiKey::JanusStrays.code(), (0, 0));
         }
+        connection.authenticate().await?;
         Ok(connection)
     }
 
     /// Sends a request in the newest version that both sides know and waits for its answer.
     pub async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response> {
+        if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) {
+            self.authenticate().await?;
+        }
+        self.send(request).await
+    }
+
+    /// Boxed, so that the login is compiled once instead of once per request type.
+    fn authenticate(&mut self) -> futures::future::BoxFuture<'_, Result<()>> {
+        Box::pin(async {
+            match &Credentials::current().login {
+                Some(login) => self.log_in(login).await,
+                None => Ok(()),
+            }
+        })
+    }
+
+    async fn log_in(&mut self, login: &'static Login) -> Result<()> {
+        let address = self.address.clone();
+        let failed = |reason: &dyn ToString| rejected(&address, &reason.to_string());
+        let started = tokio::task::spawn_blocking(|| login.start(now_ms(), tls::http::fetch)).await;
+        let (mut exchange, first) = started.map_err(|it| failed(&it))?.map_err(|it| failed(&it))?;
+        let mechanism = login.mechanism().name();
+        let handshake = self.send(&SaslHandshakeRequest { mechanism: mechanism.into() }).await?;
+        if handshake.error_code != ErrorCode::None.code() {
+            let enabled: Vec<&str> = handshake.mechanisms.iter().map(|it| &**it).collect();
+            return Err(failed(&format!(
+                "the listener does not accept {mechanism}; its SASL mechanisms are [{}]",
+                enabled.join(", ")
+            )));
+        }
+        let mut next = Some(first);
+        while let Some(bytes) = next {
+            let sent_at = Instant::now();
+            let response = self.send(&SaslAuthenticateRequest { auth_bytes: bytes.into() }).await?;
+            let error = ErrorCode::from(response.error_code);
+            if error != ErrorCode::None {
+                return Err(failed(&response.error_message.as_deref().unwrap_or(error.message())));
+            }
+            let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
+            self.reauthenticate_at =
+                lifetime_ms.and_then(|ms| sent_at.checked_add(Duration::from_millis(ms / 5 * 4)));
+            next = exchange.step(&response.auth_bytes).map_err(|it| failed(&it))?;
+        }
+        Ok(())
+    }
+
+    async fn send<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         let unsupported =
             || ClientError::Unsupported { address: self.address.clone(), message: R::NAME };
         let (min, max) = *self.versions.get(&R::API_KEY).ok_or_else(unsupported)?;
@@ -112,7 +187,12 @@ impl Connection {
 
     async fn round_trip(&mut self, frame: &[u8]) -> io::Result<Bytes> {
         self.stream.write_all(frame).await?;
+        self.stream.flush().await?;
         let length = self.stream.read_u32().await? as usize;
+        if length >> 16 == TLS_ALERT {
+            let reason = "the listener requires TLS; pass client properties with --command-config";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+        }
         if length > RESPONSE_BYTES_MAX {
             let reason = format!(
                 "invalid response size of {length} bytes; check that this is a plaintext Kafka \
@@ -131,6 +211,11 @@ impl Connection {
             ClientError::Malformed { address: self.address.clone(), message, source }
         })
     }
+}
+
+fn rejected(address: &str, reason: &str) -> ClientError {
+    let reason = reason.replace(char::is_control, " ");
+    ClientError::Authentication { address: address.into(), reason }
 }
 
 async fn within<T>(limit: Duration, work: impl Future<Output = io::Result<T>>) -> io::Result<T> {

@@ -19,6 +19,7 @@ mod acls;
 mod configs;
 mod connection;
 mod copies;
+mod credentials;
 mod disks;
 pub mod groups;
 mod keys;
@@ -38,6 +39,7 @@ pub use acls::acl_creation;
 pub use configs::{Change, Resource, nearest_key};
 pub use connection::{ClientError, Connection};
 pub use copies::{Behind, Copies};
+pub use credentials::{Credentials, CredentialsError};
 pub use disks::Disks;
 pub use keys::partition_of_key;
 pub use offsets::{EARLIEST, Isolation, LATEST, Offsets, PartitionName};
@@ -90,7 +92,15 @@ impl Client {
             controller: None,
             patience: Patience::default(),
         };
-        client.metadata(Some(&[])).await?;
+        let metadata = client.metadata(Some(&[])).await;
+        match Credentials::current().login {
+            // A SASL listener responds to ApiVersions, and closes the connection at any other request.
+            None => metadata.context(
+                "cannot fetch metadata (if the listener requires SASL, pass credentials with \
+                 --command-config)",
+            )?,
+            Some(_) => metadata?,
+        };
         Ok(client)
     }
 
@@ -310,18 +320,22 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
 
 /// Opens connections to all at once: a list may name brokers that are gone or paused.
 async fn first_that_answers(addresses: &[String]) -> Result<Connection> {
-    let mut refusals = Vec::new();
+    let (mut failures, mut rejection) = (Vec::new(), None);
     let mut openings: futures::stream::FuturesUnordered<_> =
         addresses.iter().map(|address| Connection::open(address, CALL_TIMEOUT)).collect();
     while let Some(opened) = futures::StreamExt::next(&mut openings).await {
         match opened {
             Ok(connection) => return Ok(connection),
-            Err(refusal) => refusals.push(refusal.to_string()),
+            Err(error @ ClientError::Authentication { .. }) => rejection = Some(error),
+            Err(error) => failures.push(error.to_string()),
         }
+    }
+    if let Some(rejection) = rejection {
+        return Err(rejection.into());
     }
     bail!(
         "no broker is reachable: {}; start a cluster with `janus up --detach`, or specify one \
          with --bootstrap HOST:PORT",
-        refusals.join(", ")
+        failures.join(", ")
     )
 }

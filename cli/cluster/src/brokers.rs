@@ -54,12 +54,12 @@ impl LocalCluster {
             Some(path) => {
                 let text = fs::read_to_string(&path)
                     .with_context(|| format!("cannot read {}", path.display()))?;
-                properties::for_sibling(&text, server, &self.data)
+                properties::for_sibling(&text, server, state.security.is_some(), &self.data)
             }
             None => properties::render(server, &properties::of_server(server, state, &self.data)),
         };
         let path = server.id.properties(&self.data);
-        fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+        crate::secure::write_private(&path, &text)?;
         let cluster_id = ClusterId::parse(&state.cluster_id).map_err(anyhow::Error::msg)?;
         format_server(&path, cluster_id).map(drop)
     }

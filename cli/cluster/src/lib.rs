@@ -40,6 +40,7 @@ mod properties;
 mod ready;
 mod rejected_store;
 mod restart;
+pub mod secure;
 mod start;
 mod state;
 mod status;
@@ -140,6 +141,16 @@ impl LocalCluster {
     pub fn running_servers(&self) -> Result<Vec<ServerId>> {
         let servers = self.state_if_any()?.map(|state| state.servers).unwrap_or_default();
         Ok(servers.iter().filter(|server| server.is_alive()).map(|server| server.id).collect())
+    }
+
+    /// The client properties of the administrator, if the cluster has that file.
+    pub fn client_properties(&self) -> Option<PathBuf> {
+        Some(self.data.join(secure::CLIENT_PROPERTIES)).filter(|path| path.exists())
+    }
+
+    /// Creates the security files for [`UpOptions`], and makes this process the administrator.
+    pub fn create_security_files(&self) -> Result<secure::SecurityFiles> {
+        secure::SecurityFiles::create_local(&self.data.join(secure::DIRECTORY))
     }
 
     /// `HOST:PORT,...` of its brokers.

@@ -17,7 +17,9 @@ pub(super) type Properties = Vec<(String, String)>;
 pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) -> Properties {
     let mut properties = Properties::new();
     let mut set = |key: &str, value: String| properties.push((key.to_owned(), value));
-    own(server, data).into_iter().for_each(|(key, value)| set(key, value));
+    own(server, cluster.security.is_some(), data)
+        .into_iter()
+        .for_each(|(key, value)| set(key, value));
     set("janus.cluster.secret.file", data.join(SECRET_FILE).display().to_string());
     let controllers = || cluster.of_role(Role::Controller);
     set("controller.quorum.bootstrap.servers", endpoints(controllers()));
@@ -40,6 +42,11 @@ pub(super) fn of_server(server: &Server, cluster: &ClusterState, data: &Path) ->
         // Those of the other mode, too: the cluster may switch.
         if used && applies(key, server.id.role) {
             set(key, value);
+        }
+    }
+    for (key, value) in cluster.security.iter().flat_map(|files| files.local_settings()) {
+        if applies(key, server.id.role) {
+            self::set(&mut properties, key, &value);
         }
     }
     properties
@@ -84,12 +91,13 @@ pub(super) fn applies(key: &str, role: Role) -> bool {
     })
 }
 
-fn listeners(server: &Server) -> String {
+pub(super) fn listeners(server: &Server, secure: bool) -> String {
+    let clients = if secure { "CLIENT" } else { "PLAINTEXT" };
     match (server.id.role, server.replication_port) {
         (Role::Broker, Some(replication)) => {
-            format!("PLAINTEXT://127.0.0.1:{},REPLICATION://127.0.0.1:{replication}", server.port)
+            format!("{clients}://127.0.0.1:{},REPLICATION://127.0.0.1:{replication}", server.port)
         }
-        (Role::Broker, None) => format!("PLAINTEXT://127.0.0.1:{}", server.port),
+        (Role::Broker, None) => format!("{clients}://127.0.0.1:{}", server.port),
         _ => format!("CONTROLLER://127.0.0.1:{}", server.port),
     }
 }
@@ -105,21 +113,23 @@ pub(super) fn render(server: &Server, properties: &Properties) -> String {
 }
 
 /// The file of a broker like another one, whose `text` people may have edited.
-pub(super) fn for_sibling(text: &str, server: &Server, data: &Path) -> String {
+pub(super) fn for_sibling(text: &str, server: &Server, secure: bool, data: &Path) -> String {
     let header = format!(
         "# {}, written by `janus brokers add`. Restart the server to apply changes.",
         server.id
     );
     let settings = text.lines().filter(|line| !line.starts_with("# broker "));
     let text = std::iter::once(header.as_str()).chain(settings).collect::<Vec<_>>().join("\n");
-    own(server, data).into_iter().fold(text, |text, (key, value)| set_in_text(&text, key, &value))
+    own(server, secure, data)
+        .into_iter()
+        .fold(text, |text, (key, value)| set_in_text(&text, key, &value))
 }
 
 /// What no other server has.
-fn own(server: &Server, data: &Path) -> Vec<(&'static str, String)> {
+fn own(server: &Server, secure: bool, data: &Path) -> Vec<(&'static str, String)> {
     let mut own = vec![
         ("node.id", server.id.id.to_string()),
-        ("listeners", listeners(server)),
+        ("listeners", listeners(server, secure)),
         ("log.dirs", server.id.folder(data).join("data").display().to_string()),
     ];
     own.extend(server.metrics_endpoint().map(|endpoint| ("janus.metrics.listener", endpoint)));
@@ -199,7 +209,7 @@ mod tests {
             metrics_port: Some(9495),
             process: None,
         };
-        let text = for_sibling(&text, &server, Path::new("/data"));
+        let text = for_sibling(&text, &server, false, Path::new("/data"));
         assert!(text.starts_with("# broker 4, "), "{text}");
         for line in [
             "node.id=4",

@@ -1,9 +1,6 @@
 //! Makes a cluster and starts its servers.
 
 use std::fs;
-use std::io::ErrorKind;
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use config::directory::ClusterId;
@@ -15,6 +12,7 @@ use super::ports::{self, Claims, Sizes};
 use super::process::Process;
 use super::properties::{self, SECRET_FILE, applies};
 use super::ready::Ended;
+use super::secure::{self, SecurityFiles, write_private};
 use super::state::{ClusterState, Mode, Role, ServerId, lock};
 use super::{BROKER_BINARY, CONTROLLER_BINARY, LocalCluster, remove_folder, tail, zookeeper};
 use crate::Usage;
@@ -39,6 +37,8 @@ pub struct UpOptions {
     pub set: Vec<(String, String)>,
     /// Upper bounds for the feature levels of a new cluster.
     pub features: Levels,
+    /// Secures a new cluster with TLS, SCRAM and ACLs.
+    pub security: Option<SecurityFiles>,
 }
 
 /// What [`LocalCluster::up`] did.
@@ -158,6 +158,7 @@ impl LocalCluster {
             ));
         }
         state.foreign_zookeeper = options.zookeeper.clone();
+        state.security = options.security.clone();
         self.write_files(&state, options)?;
         Ok((state, Started { servers: Vec::new(), made: true, notes, claims }))
     }
@@ -166,7 +167,11 @@ impl LocalCluster {
     /// cluster exists once `cluster.json` does.
     fn write_files(&self, state: &ClusterState, options: &UpOptions) -> Result<()> {
         let cluster_id = ClusterId::parse(&state.cluster_id).expect("it was made a moment ago");
-        write_secret(&self.data.join(SECRET_FILE))?;
+        secure::keep(&self.data.join(SECRET_FILE), &secure::random_secret())?;
+        if let Some(files) = &state.security {
+            files.copy(secure::CLIENT_PROPERTIES, &self.data)?;
+            files.copy(secure::LIBRDKAFKA_PROPERTIES, &self.data)?;
+        }
         for server in &state.servers {
             let mut settings = properties::of_server(server, state, &self.data);
             for (key, value) in &options.set {
@@ -183,14 +188,14 @@ impl LocalCluster {
                 continue;
             }
             let path = server.id.properties(&self.data);
-            fs::write(&path, properties::render(server, &settings))
-                .with_context(|| format!("write {}", path.display()))?;
+            write_private(&path, &properties::render(server, &settings))?;
             format_server(&path, cluster_id)?;
             if server.id.role == Role::Controller {
-                config::pinned_features::write(
-                    &load(&path)?.metadata_log_dir(),
-                    &options.features,
-                )?;
+                let directory = load(&path)?.metadata_log_dir();
+                config::pinned_features::write(&directory, &options.features)?;
+                if let Some(files) = &state.security {
+                    files.add_admin(&directory)?;
+                }
             }
         }
         Ok(())
@@ -254,8 +259,7 @@ impl LocalCluster {
                     let path = server.id.properties(&self.data);
                     let text = fs::read_to_string(&path)
                         .with_context(|| format!("read {}", path.display()))?;
-                    fs::write(&path, properties::set_in_text(&text, key, value))
-                        .with_context(|| format!("write {}", path.display()))?;
+                    write_private(&path, &properties::set_in_text(&text, key, value))?;
                     if server.is_alive() {
                         notes.push(format!("{key} applies to {} when it is restarted", server.id));
                     }
@@ -301,18 +305,4 @@ impl LocalCluster {
     pub fn log_tail(&self, id: ServerId) -> String {
         tail::of_log(&id.log(&self.data))
     }
-}
-
-/// 32 random bytes that only this user can read. A secret that is there stays.
-fn write_secret(path: &Path) -> Result<()> {
-    let mut options = fs::File::options();
-    let file = options.write(true).create_new(true).mode(0o600).open(path);
-    let mut file = match file {
-        Ok(file) => file,
-        Err(error) if error.kind() == ErrorKind::AlreadyExists => return Ok(()),
-        Err(error) => return Err(error).context(format!("write {}", path.display())),
-    };
-    let secret = format!("{}{}\n", uuid::Uuid::new_v4().simple(), uuid::Uuid::new_v4().simple());
-    std::io::Write::write_all(&mut file, secret.as_bytes())
-        .with_context(|| format!("write {}", path.display()))
 }

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::POLL_INTERVAL;
 use super::process::Process;
+use super::secure::SecurityFiles;
 
 const FORMAT: u32 = 1;
 const FILE: &str = "cluster.json";
@@ -93,6 +94,9 @@ pub struct ClusterState {
     /// The ensemble that it uses, where that is not its own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub foreign_zookeeper: Option<String>,
+    /// The certificates and passwords of a secured cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecurityFiles>,
     /// A switch to its ensemble is under way.
     #[serde(skip)]
     pub(super) prepares_ensemble: bool,
@@ -111,6 +115,7 @@ impl ClusterState {
             mode,
             servers,
             foreign_zookeeper: None,
+            security: None,
             prepares_ensemble: false,
         }
     }

@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 
 use super::process::{Process, Signal};
 use super::properties::SECRET_FILE;
+use super::secure;
 use super::state::{ClusterState, Role, ServerId, lock};
 use super::target::{Target, Which};
 use super::{LocalCluster, remove_folder, survey, zookeeper};
@@ -98,8 +99,13 @@ impl LocalCluster {
         for server in &state.servers {
             remove_folder(&server.id.folder(&self.data))?;
         }
+        let mut files = Vec::new();
+        if state.security.is_some() {
+            remove_folder(&self.data.join(secure::DIRECTORY))?;
+            files.extend([secure::CLIENT_PROPERTIES, secure::LIBRDKAFKA_PROPERTIES]);
+        }
         // The state goes last: a wipe that was cut off can be done again.
-        for file in [SECRET_FILE, "cluster.json", "cluster.lock"] {
+        for file in files.into_iter().chain([SECRET_FILE, "cluster.json", "cluster.lock"]) {
             let path = self.data.join(file);
             match fs::remove_file(&path) {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {

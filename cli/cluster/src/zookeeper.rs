@@ -9,6 +9,7 @@ use anyhow::{Context, Result, bail};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::secure::ZOOKEEPER_JAAS;
 use super::state::{ClusterState, Role, Server, ServerId, zookeeper_ports};
 use super::status::{ZooKeeperServerStatus, ZooKeeperStatus};
 
@@ -54,6 +55,10 @@ pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>
         );
     }
     let mut arguments: Vec<String> = JVM.iter().map(ToString::to_string).collect();
+    let jaas = id.folder(data).join(ZOOKEEPER_JAAS);
+    if jaas.exists() {
+        arguments.push(format!("-Djava.security.auth.login.config={}", jaas.display()));
+    }
     arguments.push("-cp".into());
     arguments.push(format!("{JAR}:{LOGGING}"));
     arguments.push("org.apache.zookeeper.server.quorum.QuorumPeerMain".into());
@@ -66,6 +71,9 @@ pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) 
     let directory = server.id.folder(data).join("data");
     fs::create_dir_all(&directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
+    if let Some(files) = &cluster.security {
+        files.copy(ZOOKEEPER_JAAS, &server.id.folder(data))?;
+    }
     let myid = directory.join("myid");
     fs::write(&myid, server.id.id.to_string())
         .with_context(|| format!("cannot write {}", myid.display()))?;
@@ -92,6 +100,9 @@ fn configuration(server: &Server, cluster: &ClusterState, directory: &Path) -> S
     set("admin.enableServer", &false);
     set("4lw.commands.whitelist", &"srvr,ruok,mntr,stat");
     set("autopurge.purgeInterval", &1);
+    if cluster.security.is_some() {
+        set("authProvider.1", &"org.apache.zookeeper.server.auth.SASLAuthenticationProvider");
+    }
     for other in cluster.of_role(Role::ZooKeeper) {
         let [_, peers, election] = zookeeper_ports(other.port);
         let addresses = format!("127.0.0.1:{peers}:{election}");

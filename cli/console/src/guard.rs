@@ -1,6 +1,6 @@
 //! Which requests are answered: those of the page itself, never those of a foreign page in the same browser.
 //!
-//! On this machine everybody may look. From elsewhere one needs the token that the command printed.
+//! Remote visitors, and all visitors of a secured cluster, need the token that the command printed.
 
 /// What a request says of itself.
 #[derive(Clone, Copy, Debug, Default)]

@@ -104,7 +104,8 @@ pub struct Address {
 }
 
 impl Address {
-    /// Takes a port, 0 for any. An address that others can reach gets a token.
+    /// Takes a port, 0 for any. Visitors need a token if other hosts can reach the address, or if the
+    /// console has credentials, which other local users must not borrow.
     pub async fn bind(ip: IpAddr, port: u16) -> Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(ip, port)).await.with_context(|| {
             format!(
@@ -113,7 +114,8 @@ impl Address {
             )
         })?;
         let port = listener.local_addr().context("cannot determine the listening port")?.port();
-        let token = (!ip.is_loopback()).then(|| uuid::Uuid::new_v4().simple().to_string());
+        let needs_token = !ip.is_loopback() || client::Credentials::current().is_secure();
+        let token = needs_token.then(|| uuid::Uuid::new_v4().simple().to_string());
         let url = match &token {
             None => format!("http://localhost:{port}/"),
             Some(token) => format!("http://{}:{port}/?token={token}", name_of(ip)),

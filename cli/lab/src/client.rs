@@ -51,6 +51,7 @@ pub fn prompt_settings(session_timeout_ms: u32) -> Settings {
 pub fn config(bootstrap: &str, settings: &Settings) -> ClientConfig {
     let mut config = ClientConfig::new();
     config.set("bootstrap.servers", bootstrap);
+    config.extend(client::Credentials::current().librdkafka());
     for (key, value) in settings {
         config.set(key, value);
     }

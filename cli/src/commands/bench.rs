@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::Usage;
 use crate::arguments::{Common, key_value};
+use crate::commands::temporary_security::TemporarySecurity;
 use crate::commands::up::{Interrupts, check_setting};
 use crate::output::{Format, Table, print};
 use cluster::{KafkaOptions, KafkaRelease, Mode};
@@ -64,6 +65,8 @@ pub(crate) struct Run {
     /// Run one short round to test the harness, without checking performance targets
     #[arg(long)]
     quick: bool,
+    #[command(flatten)]
+    security: TemporarySecurity,
     /// Configuration override for both clusters (repeatable)
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
@@ -163,7 +166,7 @@ impl Scale {
 }
 
 impl Run {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(mut self, common: &Common) -> Result<()> {
         let output = common.output();
         for (key, value) in &self.set {
             check_setting(key, value)?;
@@ -173,7 +176,11 @@ impl Run {
             Mode::ZooKeeper => Peer::Kafka39,
         });
         let options = self.options(peer)?;
-        let mut janus = Janus::new(self.mode, &self.set)?;
+        self.security.create()?;
+        if self.security.files().is_some() {
+            self.set.extend(bench::SECURE_SETTINGS.map(|(key, value)| (key.into(), value.into())));
+        }
+        let mut janus = Janus::new(self.mode, &self.set)?.secured(self.security.files());
         let mut peer = self.peer(peer)?;
         let mut interrupts = Interrupts::new()?;
         let tell = |text: &str| output.note(text);
@@ -235,6 +242,8 @@ impl Run {
             janus_warm_up_s,
             quick: self.quick,
             marks: match (self.mode, peer) {
+                // The targets are those of plaintext clusters.
+                _ if self.security.secure => Marks::None,
                 (Mode::Raft, Peer::Kafka43) => Marks::Kafka,
                 (Mode::ZooKeeper, Peer::Raft) => Marks::Modes,
                 _ => Marks::None,
@@ -246,6 +255,7 @@ impl Run {
         let kafka = |release| -> Result<Option<Box<dyn Cluster>>> {
             let mut options = KafkaOptions::new(release);
             options.settings = self.set.clone();
+            options.security = self.security.files();
             if let Some(home) = &self.kafka_home {
                 options.home = home.clone();
             }
@@ -263,7 +273,7 @@ impl Run {
                 ))
                 .into());
             }
-            Ok(Some(Box::new(Janus::new(mode, &self.set)?)))
+            Ok(Some(Box::new(Janus::new(mode, &self.set)?.secured(self.security.files()))))
         };
         match peer {
             Peer::Kafka43 => kafka(KafkaRelease::Kafka43),

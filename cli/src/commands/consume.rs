@@ -21,8 +21,10 @@ use serde_json::{Map, Value, json};
 
 use crate::arguments::Common;
 use crate::commands::up::Interrupts;
+use crate::librdkafka::Tokens;
 use crate::output::{Format, Output};
 use crate::{Usage, escapes};
+use client::Credentials;
 use client::words::plural;
 use client::{Client, EARLIEST, Isolation, LATEST, PartitionName, Position, Work, check};
 
@@ -230,10 +232,10 @@ impl Consume {
         }
     }
 
-    fn consumer(&self, bootstrap: &str) -> Result<StreamConsumer> {
+    fn consumer(&self, bootstrap: &str) -> Result<StreamConsumer<Tokens>> {
         let alone = format!("janus-{}", uuid::Uuid::new_v4());
         let reset = if self.from_beginning { "earliest" } else { "latest" };
-        ClientConfig::new()
+        ClientConfig::from_iter(Credentials::current().librdkafka())
             .set("bootstrap.servers", bootstrap)
             .set("client.id", "janus")
             .set("group.id", self.group.as_ref().unwrap_or(&alone))
@@ -245,14 +247,14 @@ impl Consume {
             .set("enable.partition.eof", self.until_end.to_string())
             .set("fetch.wait.max.ms", "100")
             .set_log_level(RDKafkaLogLevel::Critical)
-            .create()
+            .create_with_context(Tokens)
             .context("cannot create the consumer")
     }
 
     /// Prints until enough is read, or the end is reached. `read` counts the records.
     async fn print(
         &self,
-        consumer: &StreamConsumer,
+        consumer: &StreamConsumer<Tokens>,
         read: &AtomicU64,
         output: Output,
     ) -> Result<()> {

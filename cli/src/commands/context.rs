@@ -18,7 +18,7 @@ pub(crate) enum ContextCommand {
     Remove(Remove),
 }
 
-/// Save --bootstrap and, if given, --secret-file as a named context
+/// Save --bootstrap and, if given, --command-config and --secret-file as a named context
 #[derive(Debug, Args)]
 #[command(
     after_help = "Example:\n  janus context add shop --bootstrap kafka1:9092,kafka2:9092 --ask"
@@ -64,7 +64,10 @@ impl ContextCommand {
                     );
                 };
                 let secret_file = common.named_secret_file()?;
-                let context = Context { bootstrap, secret_file, ask };
+                let command_config = common.named_command_config()?;
+                // Rejects an unusable file before it is saved.
+                common.install_credentials()?;
+                let context = Context { bootstrap, secret_file, command_config, ask };
                 contexts.contexts.insert(name.clone(), context);
                 (name, "saved")
             }
@@ -93,6 +96,7 @@ fn list(contexts: &Contexts, common: &Common) -> Result<()> {
             "name": name,
             "bootstrap": context.bootstrap,
             "secret_file": context.secret_file,
+            "command_config": context.command_config,
             "ask": context.ask,
             "used": is_used(name),
         })

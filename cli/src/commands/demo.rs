@@ -60,6 +60,9 @@ pub(crate) struct Demo {
     /// running after verification until you press Ctrl-C
     #[arg(long)]
     page: bool,
+    /// Use TLS, SCRAM and ACLs in the cluster that the demo creates
+    #[arg(long, conflicts_with_all = ["bootstrap", "context", "command_config"])]
+    secure: bool,
 }
 
 impl Demo {
@@ -73,12 +76,13 @@ impl Demo {
             None => None,
         };
         let mut interrupts = Interrupts::new()?;
-        // The address is printed first. A visitor who comes before the cluster runs waits a moment.
-        let address = match self.page {
-            true => Some(announce(&output).await?),
-            false => None,
+        let announced = async || match self.page {
+            true => announce(&output).await.map(Some),
+            false => Ok(None),
         };
-        if common.names_bootstrap() {
+        if common.names_bootstrap() && !self.secure {
+            common.install_workload_credentials()?;
+            let address = announced().await?;
             let bootstrap = common.bootstrap()?;
             let page = address.map(|it| Page::open(it, &bootstrap, None));
             // Fails now, and clearly, where nobody answers.
@@ -99,7 +103,10 @@ impl Demo {
         }
         // All members of the shop's groups join at once: a rebalance need not wait for more.
         let set = vec![("group.initial.rebalance.delay.ms".to_owned(), "0".to_owned())];
-        let up = UpOptions { mode: self.mode, set, ..UpOptions::default() };
+        let security = self.secure.then(|| cluster.create_security_files()).transpose()?;
+        // The address is printed before the cluster starts. An early visitor waits a moment.
+        let address = announced().await?;
+        let up = UpOptions { mode: self.mode, set, security, ..UpOptions::default() };
         let shop = async {
             let progress = output.progress("starting three controllers and three brokers");
             let started = tokio::select! {

@@ -16,6 +16,7 @@ use lab::system::{ApacheKafka, Described, Janus, System};
 use serde::Serialize;
 
 use crate::arguments::Common;
+use crate::commands::temporary_security::TemporarySecurity;
 use crate::commands::up::{Interrupts, explain_setting};
 use crate::output::{Format, Output, Table, confirm, print};
 use crate::{Unknown, Usage};
@@ -95,6 +96,8 @@ pub(crate) struct Run {
     /// Inject faults into existing clusters without asking for confirmation
     #[arg(long)]
     yes: bool,
+    #[command(flatten)]
+    security: TemporarySecurity,
 }
 
 /// Verify saved client histories
@@ -227,7 +230,8 @@ fn read(name_or_file: &str) -> Result<(Experiment, String)> {
 }
 
 impl Run {
-    async fn run(self, common: &Common) -> Result<()> {
+    async fn run(mut self, common: &Common) -> Result<()> {
+        self.choose_credentials(common)?;
         let output = common.output();
         match self.experiment.as_str() {
             "suite" => return self.suite(&output).await,
@@ -242,13 +246,30 @@ impl Run {
         show(&report, &output)
     }
 
+    /// All clusters of a run share one identity: a generated one, or the one that the operator names.
+    fn choose_credentials(&mut self, common: &Common) -> Result<()> {
+        let described = self.beside.iter().filter(|name| release(name).is_none()).count();
+        let creates = self.mode != Some(Modes::None) || described < self.beside.len();
+        if (creates && common.names_credentials()) || (self.security.secure && described > 0) {
+            let reason = "--secure applies only to clusters that the lab creates, and \
+                          --command-config and --context only to described ones (--mode none \
+                          --beside FILE); run them separately and use `janus lab compare`";
+            return Err(Usage::new(reason).into());
+        }
+        if common.names_credentials() {
+            common.install_workload_credentials()?;
+        }
+        self.security.create()
+    }
+
     fn plan(
         &self,
-        experiment: Experiment,
+        mut experiment: Experiment,
         text: &str,
         modes: Modes,
         folder: &Path,
     ) -> Result<Plan> {
+        experiment.cluster.security = self.security.files();
         let options = RunOptions {
             experiment: experiment.name.clone(),
             seed: experiment.seed,
@@ -302,14 +323,17 @@ impl Run {
     }
 }
 
-/// A cluster of another kind. One that runs anyway may be needed by somebody: that is asked first.
-fn other(name: &str, experiment: &Experiment, yes: bool) -> Result<Arc<dyn System>> {
-    let release = match name {
+fn release(name: &str) -> Option<KafkaRelease> {
+    match name {
         "kafka-4.3" => Some(KafkaRelease::Kafka43),
         "kafka-3.9" => Some(KafkaRelease::Kafka39),
         _ => None,
-    };
-    if let Some(release) = release {
+    }
+}
+
+/// A cluster of another kind. One that runs anyway may be needed by somebody: that is asked first.
+fn other(name: &str, experiment: &Experiment, yes: bool) -> Result<Arc<dyn System>> {
+    if let Some(release) = release(name) {
         return Ok(Arc::new(ApacheKafka::new(release, experiment)?));
     }
     let described =

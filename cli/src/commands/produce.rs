@@ -16,6 +16,7 @@ use clap::builder::NonEmptyStringValueParser;
 use futures::future::OptionFuture;
 use rdkafka::ClientConfig;
 use rdkafka::client::ClientContext;
+use rdkafka::client::OAuthToken;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
@@ -26,6 +27,8 @@ use crate::Usage;
 use crate::arguments::{Common, key_value};
 use crate::commands::up::Interrupts;
 use crate::escapes::unescape;
+use crate::librdkafka::Tokens;
+use client::Credentials;
 use client::Work;
 use client::words::plural;
 
@@ -93,7 +96,16 @@ impl Counts {
 #[derive(Clone, Debug, Default)]
 struct Deliveries(Arc<Counts>);
 
-impl ClientContext for Deliveries {}
+impl ClientContext for Deliveries {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn generate_oauth_token(
+        &self,
+        config: Option<&str>,
+    ) -> Result<OAuthToken, Box<dyn std::error::Error>> {
+        Tokens.generate_oauth_token(config)
+    }
+}
 
 impl ProducerContext for Deliveries {
     type DeliveryOpaque = ();
@@ -180,7 +192,7 @@ impl Produce {
         limit: Duration,
     ) -> Result<()> {
         let limit = limit + GRACE;
-        let mut config = ClientConfig::new();
+        let mut config = ClientConfig::from_iter(Credentials::current().librdkafka());
         config
             .set("bootstrap.servers", bootstrap)
             .set("client.id", "janus")

@@ -12,6 +12,7 @@ use crate::arguments::{Common, key_value};
 use crate::commands::console::show_beside;
 use crate::commands::features::PinnedFeatures;
 use crate::output::{Output, confirm};
+use cluster::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
 use cluster::{BASE_MAX, LocalCluster, Mode, ServerId, Stopped, UpOptions};
 
 /// Create a local cluster, or start an existing one
@@ -42,6 +43,9 @@ pub(crate) struct Up {
     set: Vec<(String, String)>,
     #[command(flatten)]
     features: PinnedFeatures,
+    /// Create the cluster with TLS, SCRAM and ACLs, and write client properties for its administrator
+    #[arg(long)]
+    secure: bool,
     /// Run in the background and return when the cluster is ready
     #[arg(long)]
     detach: bool,
@@ -69,6 +73,7 @@ impl Up {
             check_setting(key, value)?;
         }
         let (detach, console) = (self.detach, self.console);
+        let cluster = common.cluster_to_start()?;
         let options = UpOptions {
             mode: self.mode,
             brokers: self.brokers,
@@ -78,8 +83,8 @@ impl Up {
             port: self.port,
             set: self.set,
             features: self.features.levels()?,
+            security: security(self.secure, &cluster, common)?,
         };
-        let cluster = common.cluster_to_start()?;
         let running = cluster.running_servers()?;
         // From here on Ctrl-C must not end this process before its servers.
         let mut interrupts = Interrupts::new()?;
@@ -111,6 +116,23 @@ impl Up {
     }
 }
 
+/// Installs the credentials of the cluster. Returns the security files if it is new and secured.
+fn security(
+    secure: bool,
+    cluster: &LocalCluster,
+    common: &Common,
+) -> Result<Option<SecurityFiles>> {
+    match cluster.state_if_any()? {
+        None if secure => cluster.create_security_files().map(Some),
+        Some(state) if secure && state.security.is_none() => Err(Usage::new(format!(
+            "the cluster in {} was created without --secure; choose another --data",
+            cluster.data().display()
+        ))
+        .into()),
+        _ => common.install_local_credentials().map(|()| None),
+    }
+}
+
 /// Starts the cluster and says where it is.
 async fn start(cluster: &LocalCluster, options: &UpOptions, output: &Output) -> Result<()> {
     let begin = Instant::now();
@@ -123,6 +145,14 @@ async fn start(cluster: &LocalCluster, options: &UpOptions, output: &Output) -> 
     cluster.wait_until_started(&mut started).await?;
     progress.finish_and_clear();
     let state = cluster.state()?;
+    if let Some(java) = cluster.client_properties().filter(|_| state.security.is_some()) {
+        let librdkafka = java.with_file_name(LIBRDKAFKA_PROPERTIES);
+        output.note(format!(
+            "client settings: {} (Java), {}",
+            java.display(),
+            librdkafka.display()
+        ));
+    }
     let ready_ms = begin.elapsed().as_millis() as u64;
     let document = json!({
         "cluster_id": state.cluster_id,
@@ -132,6 +162,7 @@ async fn start(cluster: &LocalCluster, options: &UpOptions, output: &Output) -> 
         "created": started.made,
         "started": started.servers.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "ready_ms": ready_ms,
+        "client_properties": cluster.client_properties(),
     });
     Ok(output.say(&document, || match started.servers.len() {
         0 => format!("the cluster is already running: {}", state.bootstrap()),

@@ -10,6 +10,7 @@
 //! `janus-server` is the entry point, `kafka-tools` answers to the names of all tools.
 
 pub mod plan;
+pub mod secrets;
 pub mod supervisor;
 pub mod tools;
 pub mod volume;

@@ -13,6 +13,7 @@ mod endpoint;
 mod error;
 mod handshakes;
 pub mod http;
+pub mod issue;
 mod stores;
 mod stream;
 mod verify;

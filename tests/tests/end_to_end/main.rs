@@ -34,6 +34,7 @@ mod recovery;
 mod restarts;
 mod rolling_upgrade;
 mod runbooks;
+mod secured_tools;
 mod shipped;
 mod shop;
 mod storage;

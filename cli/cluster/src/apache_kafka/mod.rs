@@ -19,9 +19,10 @@ use anyhow::{Context, Result, bail};
 use crate::disk::BadDisk;
 use crate::ports::{self, Claims, Sizes};
 use crate::process::{Process, Signal};
+use crate::secure::{SecurityFiles, scram_argument, write_private};
 use crate::state::{Role, Server, ServerId, endpoints};
 use crate::{ready, stop, tail, zookeeper};
-use client::Connection;
+use client::{ClientError, Connection};
 
 mod java;
 mod properties;
@@ -63,6 +64,8 @@ pub struct KafkaOptions {
     pub disk_faults: Option<PathBuf>,
     /// Words before `java`, such as `ip netns exec NAME`. They must end in the same process.
     pub launcher: Vec<String>,
+    /// Secures the cluster like `janus up --secure`. KRaft only.
+    pub security: Option<SecurityFiles>,
 }
 
 /// A cluster of Apache Kafka. All its processes are killed when it is dropped; its folder stays.
@@ -109,6 +112,7 @@ impl KafkaOptions {
             small: false,
             disk_faults: None,
             launcher: Vec::new(),
+            security: None,
         }
     }
 
@@ -135,6 +139,9 @@ impl KafkaCluster {
         let version = options.version()?;
         let (controllers, zookeepers) = match options.release {
             KafkaRelease::Kafka43 => (options.coordinators, 0),
+            KafkaRelease::Kafka39 if options.security.is_some() => {
+                bail!("--secure supports only Apache Kafka 4.3 as a peer")
+            }
             KafkaRelease::Kafka39 => (0, options.coordinators),
         };
         let sizes = Sizes { brokers: options.brokers, controllers, zookeepers };
@@ -278,7 +285,7 @@ impl KafkaCluster {
         let folder = server.id.folder(&self.folder);
         let data = folder.join("data");
         fs::create_dir_all(&data).with_context(|| format!("cannot create {}", data.display()))?;
-        let settings = properties::of_server(server, self);
+        let settings = properties::of_server(server, self)?;
         let settings = settings.iter().map(|(key, value)| format!("{key}={value}\n")).collect();
         let mut files = vec![(server.id.properties(&self.folder), settings)];
         files.extend(java::LOGGING.map(|(_, name, text)| (folder.join(name), text.to_owned())));
@@ -286,7 +293,7 @@ impl KafkaCluster {
             files.push((data.join("myid"), format!("{}\n", server.id.id)));
         }
         for (path, text) in files {
-            fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))?;
+            write_private(&path, &text)?;
         }
         Ok(())
     }
@@ -297,7 +304,15 @@ impl KafkaCluster {
         let formats = self.servers.iter().map(|server| {
             let line = java::format(&self.options, server.id, &self.folder, &cluster_id);
             async move {
-                let (program, arguments) = line;
+                let (program, mut arguments) = line;
+                if let Some(files) = &self.options.security {
+                    for user in ["admin", "broker"] {
+                        arguments.extend([
+                            "--add-scram".into(),
+                            scram_argument(user, &files.admin_password()?),
+                        ]);
+                    }
+                }
                 let mut process = tokio::process::Command::new(&program);
                 let output = process.args(arguments).kill_on_drop(true).output().await;
                 let output =
@@ -338,7 +353,11 @@ async fn serves(server: &Server, brokers: &[i32]) -> bool {
     let endpoint = server.endpoint();
     match server.id.role {
         Role::ZooKeeper => zookeeper::part(&endpoint).await.is_some(),
-        Role::Controller => Connection::open(&endpoint, ANSWER_TIMEOUT).await.is_ok(),
+        // A secured controller has no SASL: rejecting the login shows that it serves.
+        Role::Controller => matches!(
+            Connection::open(&endpoint, ANSWER_TIMEOUT).await,
+            Ok(_) | Err(ClientError::Authentication { .. })
+        ),
         Role::Broker => match Connection::open(&endpoint, ANSWER_TIMEOUT).await {
             Ok(mut connection) => ready::knows(&mut connection, brokers).await.unwrap_or(false),
             Err(_) => false,

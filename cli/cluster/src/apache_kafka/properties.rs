@@ -1,14 +1,17 @@
 //! What each server of Apache Kafka reads: where it listens and whom it belongs to, and nothing that has a
 //! default.
 
+use anyhow::Result;
+
 use super::{KafkaCluster, KafkaRelease};
+use crate::secure::{MECHANISM, SecurityFiles, scram_login};
 use crate::state::{Role, Server, zookeeper_ports};
 
 /// The settings of a server, in the order in which they are written.
-pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Vec<(String, String)> {
+pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Result<Vec<(String, String)>> {
     let data = server.id.folder(&cluster.folder).join("data").display().to_string();
     let mut settings: Vec<(&str, String)> = match (server.id.role, cluster.options.release) {
-        (Role::ZooKeeper, _) => return of_zookeeper(server, cluster, data),
+        (Role::ZooKeeper, _) => return Ok(of_zookeeper(server, cluster, data)),
         (_, KafkaRelease::Kafka39) => vec![
             ("broker.id", server.id.id.to_string()),
             ("zookeeper.connect", cluster.zookeeper_connect()),
@@ -20,22 +23,35 @@ pub(super) fn of_server(server: &Server, cluster: &KafkaCluster) -> Vec<(String,
             ("controller.quorum.voters", voters(cluster)),
         ],
     };
-    let listeners = match server.replication_port {
-        // Brokers have a listener for each other, as those of Janus do.
-        Some(port) => {
-            settings.push(("inter.broker.listener.name", "REPLICATION".into()));
-            format!("PLAINTEXT://{},REPLICATION://127.0.0.1:{port}", server.endpoint())
-        }
-        None => format!("CONTROLLER://{}", server.endpoint()),
-    };
+    if server.replication_port.is_some() {
+        settings.push(("inter.broker.listener.name", "REPLICATION".into()));
+    }
+    let listeners = crate::properties::listeners(server, cluster.options.security.is_some());
     let map = "PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT,CONTROLLER:PLAINTEXT";
     settings.extend([
         ("listeners", listeners),
         ("listener.security.protocol.map", map.into()),
         ("log.dirs", data),
     ]);
+    if let Some(files) = &cluster.options.security {
+        settings.extend(security(files)?);
+    }
     let settings = settings.into_iter().map(|(key, value)| (key.to_owned(), value));
-    settings.chain(cluster.options.settings.iter().cloned()).collect()
+    Ok(settings.chain(cluster.options.settings.iter().cloned()).collect())
+}
+
+/// Janus's settings, and a login for the brokers, which have no cluster secret. The last value of a key applies.
+fn security(files: &SecurityFiles) -> Result<Vec<(&'static str, String)>> {
+    let login = scram_login("broker", &files.admin_password()?);
+    let mut settings = files.local_settings();
+    settings.extend([
+        ("sasl.enabled.mechanisms", MECHANISM.name().into()),
+        ("sasl.mechanism.inter.broker.protocol", MECHANISM.name().into()),
+        ("listener.name.client.scram-sha-512.sasl.jaas.config", login.clone()),
+        ("listener.name.replication.scram-sha-512.sasl.jaas.config", login),
+        ("super.users", "User:admin;User:broker;User:CN=localhost".into()),
+    ]);
+    Ok(settings)
 }
 
 fn voters(cluster: &KafkaCluster) -> String {

@@ -98,6 +98,9 @@ pub struct Cluster {
     pub controllers: u32,
     /// Settings of Janus's servers beside those of `janus up`.
     pub set: std::collections::BTreeMap<String, String>,
+    /// Set by `janus lab run --secure`.
+    #[serde(skip)]
+    pub security: Option<cluster::secure::SecurityFiles>,
 }
 
 /// What clients do. Producers are idempotent, wait for all replicas, and keep to their schedule.
@@ -141,7 +144,7 @@ pub struct Limits {
 
 impl Default for Cluster {
     fn default() -> Self {
-        Self { brokers: 3, controllers: 3, set: Default::default() }
+        Self { brokers: 3, controllers: 3, set: Default::default(), security: None }
     }
 }
 

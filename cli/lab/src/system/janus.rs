@@ -54,6 +54,7 @@ impl Janus {
             zookeepers: (mode == Mode::ZooKeeper).then_some(controllers),
             zookeeper: None,
             features: Default::default(),
+            security: experiment.cluster.security.clone(),
             port: Some(0),
             // What the experiment says comes last and counts.
             set: timeouts.chain(set).collect(),

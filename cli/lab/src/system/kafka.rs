@@ -63,6 +63,7 @@ impl ApacheKafka {
         if experiment.needs_bad_disks() {
             options.disk_faults = Some(find_disk_faults(&find_binaries()?)?);
         }
+        options.security = experiment.cluster.security.clone();
         options.brokers = experiment.cluster.brokers as i32;
         options.coordinators = experiment.cluster.controllers as i32;
         options.settings =

@@ -13,7 +13,7 @@ use std::process::{Command, ExitCode};
 use anyhow::{Context, Result, anyhow};
 use config::{Role, Settings};
 use container::plan::{Facts, Plan, Program, Trust, plan};
-use container::{supervisor, volume};
+use container::{secrets, supervisor, volume};
 use uuid::Uuid;
 
 /// Where people mount a `server.properties` in Kafka's images, and the empty one of ours.
@@ -56,7 +56,7 @@ fn main() -> ExitCode {
 fn serve(role: Option<Role>) -> Result<u8> {
     let file = FILES.into_iter().find(|file| Path::new(file).is_file());
     let file = file.context("server.properties not found")?;
-    let variables: Vec<(String, String)> = config::environment().collect();
+    let variables = secrets::translate(config::environment(), Path::new(secrets::DIRECTORY))?;
     let variable = |name: &str| {
         let found = variables.iter().find(|(variable, _)| variable == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
@@ -91,6 +91,11 @@ fn serve(role: Option<Role>) -> Result<u8> {
     }
     for command in &mut commands {
         eprintln!("janus-server: {command:?}");
+        // After the line above, which would print the passwords.
+        for (name, _) in config::environment() {
+            command.env_remove(name);
+        }
+        command.envs(variables.iter().cloned());
     }
     match <[Command; 2]>::try_from(commands) {
         Ok([controller, broker]) => tokio::runtime::Builder::new_current_thread()

@@ -2,14 +2,14 @@
 
 use std::io::{Read, Write};
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use clap::Parser;
-use client::Client;
+use client::{Client, Credentials};
 use container::tools::{Answer, Step, steps};
 use kafka::ApiKey;
 use kafka::messages::ApiVersionsRequest;
@@ -18,6 +18,22 @@ use serde_json::Value;
 
 /// How often a cluster is asked whether it is ready.
 const READY_INTERVAL: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Parser)]
+struct Query {
+    #[command(subcommand)]
+    direct: Direct,
+    /// Client properties with TLS and SASL settings
+    #[arg(
+        short,
+        long,
+        alias = "config",
+        global = true,
+        value_name = "FILE",
+        env = "JANUS_COMMAND_CONFIG"
+    )]
+    command_config: Option<PathBuf>,
+}
 
 /// Kafka tools that have no `janus` equivalent and query the cluster directly.
 #[derive(Debug, Parser)]
@@ -69,8 +85,8 @@ fn main() -> ExitCode {
         Some(Ok(steps)) => steps.into_iter().try_for_each(run),
         Some(Err(error)) => return usage(&error),
         None if ["kafka-broker-api-versions", "kafka-cluster", "cub"].contains(&&*tool) => {
-            match Direct::try_parse_from([String::new()].into_iter().chain(arguments)) {
-                Ok(direct) => ask(direct),
+            match Query::try_parse_from([String::new()].into_iter().chain(arguments)) {
+                Ok(query) => ask(query),
                 Err(error) => return usage(&error),
             }
         }
@@ -163,7 +179,10 @@ fn until_idle(mut janus: Command, idle: Duration) -> Result<()> {
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn ask(direct: Direct) -> Result<()> {
+async fn ask(Query { direct, command_config }: Query) -> Result<()> {
+    if let Some(path) = command_config {
+        Credentials::install(&path)?;
+    }
     match direct {
         Direct::KafkaBrokerApiVersions { bootstrap_server } => {
             let mut client = Client::connect(&bootstrap_server).await?;

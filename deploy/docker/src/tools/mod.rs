@@ -42,6 +42,9 @@ struct Cluster {
     /// Bootstrap servers to connect to
     #[arg(long, value_name = "HOST:PORT,...", alias = "broker-list")]
     bootstrap_server: String,
+    /// Client properties with TLS and SASL settings
+    #[arg(long, value_name = "FILE", aliases = ["producer.config", "consumer.config"])]
+    command_config: Option<String>,
 }
 
 /// The tools that are translated, without the `.sh` that most images add.
@@ -88,7 +91,8 @@ impl Cluster {
     /// A command whose output nobody translates.
     fn step(&self, arguments: &[&str], answer: Answer) -> Step {
         let common = ["--bootstrap", &self.bootstrap_server];
-        let all = common.into_iter().chain(arguments.iter().copied());
+        let credentials = self.command_config.iter().flat_map(|file| ["--command-config", file]);
+        let all = common.into_iter().chain(credentials).chain(arguments.iter().copied());
         Step { arguments: all.map(str::to_owned).collect(), answer, only_with: None }
     }
 
@@ -153,6 +157,17 @@ mod tests {
     pub(super) fn refusal(line: &str) -> String {
         let words: Vec<String> = line.split(' ').map(str::to_owned).collect();
         steps(&words[0], &words).unwrap().unwrap_err().to_string()
+    }
+
+    #[test]
+    fn credentials_are_passed_on() {
+        for tool in [
+            "kafka-topics --list --command-config",
+            "kafka-console-producer --topic t --producer.config",
+        ] {
+            let (commands, _) = translate(&format!("{tool} c --bootstrap-server b:1"), Value::Null);
+            assert!(commands[0].starts_with("--bootstrap b:1 --command-config c "), "{commands:?}");
+        }
     }
 
     #[test]

@@ -1,0 +1,47 @@
+//! The ACLs of a secured benchmark.
+
+use anyhow::Result;
+use client::{Client, check};
+use kafka::messages::CreateAclsRequest;
+use kafka::messages::create_acls::AclCreation;
+
+/// How many ACLs each cluster has.
+pub(crate) const COUNT: usize = 10_000;
+const PER_REQUEST: usize = 1_000;
+
+/// Only the servers are super users, so the load is checked against the ACLs. No ACL names the cluster resource,
+/// which lets the benchmark create them.
+pub const SECURE_SETTINGS: [(&str, &str); 2] =
+    [("super.users", "User:broker;User:CN=localhost"), ("allow.everyone.if.no.acl.found", "true")];
+
+// Codes of the Kafka protocol.
+const TOPIC: i8 = 2;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+const ALL: i8 = 2;
+const ALLOW: i8 = 3;
+
+/// Allows the benchmark every topic, and gives other users literal and prefixed topic ACLs.
+pub(crate) async fn create(bootstrap: &str) -> Result<()> {
+    let acl = |user: &str, topic: &str, pattern| AclCreation {
+        resource_type: TOPIC,
+        resource_name: topic.into(),
+        resource_pattern_type: pattern,
+        principal: format!("User:{user}").into(),
+        host: "*".into(),
+        operation: ALL,
+        permission_type: ALLOW,
+    };
+    let mut acls = vec![acl("admin", "*", LITERAL)];
+    acls.extend((1..COUNT).map(|n| {
+        acl(&format!("app-{}", n % 100), &format!("team-{n}"), [LITERAL, PREFIXED][n % 2])
+    }));
+    let mut client = Client::connect(bootstrap).await?;
+    for creations in acls.chunks(PER_REQUEST) {
+        let request = CreateAclsRequest { creations: creations.to_vec() };
+        for result in client.call_controller(&request).await?.results {
+            check("cannot create ACLs", result.error_code, result.error_message.as_deref())?;
+        }
+    }
+    Ok(())
+}

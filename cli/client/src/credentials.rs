@@ -1,0 +1,184 @@
+//! The TLS and SASL settings with which a tool connects.
+//!
+//! A process has one identity. It is installed once, and the admin client, librdkafka and gRPC all read it from here,
+//! so no connection can be opened without it by accident.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
+
+use authentication::client::{Login, Token};
+
+static INSTALLED: OnceLock<Credentials> = OnceLock::new();
+static NONE: Credentials = Credentials { tls: None, login: None, ignored_keys: Vec::new() };
+
+const PROTOCOL: &str = "security.protocol";
+/// Keys of librdkafka, with their equivalents in Java.
+const LIBRDKAFKA_KEYS: [(&str, &str); 4] = [
+    ("ssl.ca.location", "ssl.truststore.location"),
+    ("ssl.certificate.location", "ssl.keystore.location"),
+    ("ssl.key.location", "ssl.keystore.location"),
+    ("sasl.mechanisms", "sasl.mechanism"),
+];
+
+/// A client properties file that cannot be used.
+#[derive(Debug, thiserror::Error)]
+#[error("{}: {reason}", .path.display())]
+pub struct CredentialsError {
+    path: PathBuf,
+    reason: Box<Reason>,
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Reason {
+    #[error(transparent)]
+    File(#[from] config::client_properties::Error),
+    #[error("invalid {PROTOCOL}; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")]
+    InvalidProtocol,
+    #[error("ssl.* and sasl.* settings need {PROTOCOL}; set it to SSL, SASL_PLAINTEXT or SASL_SSL")]
+    MissingProtocol,
+    #[error("{0} is a librdkafka setting; use the properties of the Java client, here {1}")]
+    Librdkafka(&'static str, &'static str),
+    #[error(transparent)]
+    Tls(#[from] tls::Error),
+    #[error(transparent)]
+    Sasl(#[from] authentication::ConfigError),
+    #[error("this command already uses other credentials")]
+    AlreadyInstalled,
+}
+
+/// How to encrypt and authenticate connections.
+#[derive(Debug)]
+pub struct Credentials {
+    pub tls: Option<tls::Connector>,
+    pub(crate) login: Option<Login>,
+    /// Keys in the file that are not about security.
+    pub ignored_keys: Vec<String>,
+}
+
+impl Credentials {
+    /// Makes a Java client properties file the identity of this process.
+    pub fn install(path: &Path) -> Result<&'static Self, CredentialsError> {
+        let install = || {
+            let credentials = Self::new(&config::client_properties::read(path)?)?;
+            INSTALLED.set(credentials).map_err(|_| Reason::AlreadyInstalled)
+        };
+        install()
+            .map_err(|reason| CredentialsError { path: path.into(), reason: reason.into() })?;
+        Ok(Self::current())
+    }
+
+    /// The identity of this process: plaintext and anonymous until one is installed.
+    pub fn current() -> &'static Self {
+        INSTALLED.get().unwrap_or(&NONE)
+    }
+
+    fn new(properties: &BTreeMap<String, String>) -> Result<Self, Reason> {
+        let is_security = |key: &str| key.starts_with("ssl.") || key.starts_with("sasl.");
+        if let Some((key, java)) = LIBRDKAFKA_KEYS.iter().find(|it| properties.contains_key(it.0)) {
+            return Err(Reason::Librdkafka(key, java));
+        }
+        let (tls, sasl) = match properties.get(PROTOCOL).map(|it| it.to_uppercase()).as_deref() {
+            None if properties.keys().any(|key| is_security(key)) => {
+                return Err(Reason::MissingProtocol);
+            }
+            None | Some("PLAINTEXT") => (false, false),
+            Some("SSL") => (true, false),
+            Some("SASL_PLAINTEXT") => (false, true),
+            Some("SASL_SSL") => (true, true),
+            Some(_) => return Err(Reason::InvalidProtocol),
+        };
+        // A key that looks unlike Kafka's may be the rest of a wrapped password.
+        let is_key = |key: &str| key.bytes().all(|it| it.is_ascii_lowercase() || it == b'.');
+        let ignored = properties.keys().filter(|key| !is_security(key) && *key != PROTOCOL);
+        Ok(Self {
+            tls: tls.then(|| tls::Connector::new(properties)).transpose()?,
+            login: sasl.then(|| Login::from_properties(properties)).transpose()?,
+            ignored_keys: ignored.filter(|key| is_key(key)).cloned().collect(),
+        })
+    }
+
+    /// Whether connections use TLS or SASL.
+    pub fn is_secure(&self) -> bool {
+        self.tls.is_some() || self.login.is_some()
+    }
+
+    /// Whether librdkafka needs a callback that calls [`Self::token`].
+    pub fn uses_tokens(&self) -> bool {
+        self.login.as_ref().is_some_and(|login| login.password().is_none())
+    }
+
+    /// The OAUTHBEARER token. Blocks while a new one is fetched.
+    pub fn token(&self) -> Option<Result<Token, authentication::Error>> {
+        Some(self.login.as_ref()?.token(now_ms(), tls::http::fetch))
+    }
+
+    /// The value of `security.protocol`.
+    pub fn protocol(&self) -> &'static str {
+        match (&self.tls, &self.login) {
+            (None, None) => "PLAINTEXT",
+            (Some(_), None) => "SSL",
+            (None, Some(_)) => "SASL_PLAINTEXT",
+            (Some(_), Some(_)) => "SASL_SSL",
+        }
+    }
+
+    /// The same identity as librdkafka settings, which contain secrets. librdkafka reads no JKS, so stores become PEM.
+    pub fn librdkafka(&self) -> Vec<(String, String)> {
+        let mut settings = vec![(PROTOCOL, self.protocol().to_owned())];
+        if let Some(pem) = self.tls.as_ref().map(tls::Connector::pem) {
+            let algorithm = if pem.verify_hostname { "https" } else { "none" };
+            settings.push(("ssl.endpoint.identification.algorithm", algorithm.into()));
+            settings.extend(pem.trusted.map(|trusted| ("ssl.ca.pem", trusted)));
+            if let Some((chain, key)) = pem.identity {
+                settings.extend([("ssl.certificate.pem", chain), ("ssl.key.pem", key)]);
+            }
+        }
+        if let Some(login) = &self.login {
+            settings.push(("sasl.mechanism", login.mechanism().name().into()));
+            if let Some((user, password)) = login.password() {
+                settings.push(("sasl.username", user.into()));
+                settings.push(("sasl.password", password.into()));
+            }
+        }
+        settings.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+}
+
+pub(crate) fn now_ms() -> i64 {
+    jiff::Timestamp::now().as_millisecond()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn load(pairs: &[(&str, &str)]) -> Result<Credentials, Reason> {
+        Credentials::new(&pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect())
+    }
+
+    #[test]
+    fn security_settings_never_fall_back_to_plaintext() {
+        let trust = ("ssl.truststore.location", "ca.pem");
+        assert!(matches!(load(&[trust]), Err(Reason::MissingProtocol)));
+        assert!(matches!(load(&[(PROTOCOL, "TLS")]), Err(Reason::InvalidProtocol)));
+        let librdkafka = [(PROTOCOL, "ssl"), ("ssl.ca.location", "ca.pem")];
+        assert!(matches!(load(&librdkafka), Err(Reason::Librdkafka(..))));
+    }
+
+    #[test]
+    fn a_jaas_login_is_translated_for_librdkafka_and_hidden_from_debug_output() {
+        let jaas = "org.apache.kafka.common.security.plain.PlainLoginModule required \
+                    username=\"app\" password=\"s3 cret\";";
+        let credentials = load(&[
+            (PROTOCOL, "sasl_plaintext"),
+            ("sasl.mechanism", "PLAIN"),
+            ("sasl.jaas.config", jaas),
+            ("linger.ms", "5"),
+        ])
+        .unwrap();
+        assert!(credentials.librdkafka().contains(&("sasl.password".into(), "s3 cret".into())));
+        assert_eq!(credentials.ignored_keys, ["linger.ms"]);
+        assert!(!format!("{credentials:?}").contains("s3 cret"));
+    }
+}

@@ -1,0 +1,293 @@
+//! The files that secure a cluster: a CA, certificates, an administrator, and the settings that use them.
+
+use std::fs::{self, DirBuilder};
+use std::net::IpAddr;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result};
+use client::Credentials;
+use security::{ScramCredential, ScramMechanism};
+use serde::{Deserialize, Serialize};
+use tls::issue::Authority;
+use uuid::Uuid;
+
+use crate::Usage;
+
+pub const CLIENT_PROPERTIES: &str = "client.properties";
+pub const LIBRDKAFKA_PROPERTIES: &str = "librdkafka.properties";
+/// Where `janus up --secure` keeps these files, inside the cluster's directory.
+pub(crate) const DIRECTORY: &str = "security";
+pub(crate) const MECHANISM: ScramMechanism = ScramMechanism::Sha512;
+pub(crate) const ZOOKEEPER_JAAS: &str = "zookeeper-jaas.conf";
+
+const LOCALHOST: &str = "localhost";
+const LOCAL_DAYS: u32 = 3650;
+const SCRAM_ITERATIONS: u32 = 4096;
+const DIGEST_MODULE: &str = "org.apache.zookeeper.server.auth.DigestLoginModule";
+
+/// What [`SecurityFiles::create`] issues certificates for.
+#[derive(Debug)]
+pub struct Certificates<'a> {
+    pub hosts: &'a [String],
+    /// Where each host will keep its files. `None`: where they are created.
+    pub install_directory: Option<&'a Path>,
+    pub days: u32,
+    /// Replace the certificates that exist.
+    pub renew: bool,
+}
+
+/// A directory of security files.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct SecurityFiles(PathBuf);
+
+impl SecurityFiles {
+    /// Creates the files that are missing. The CA, passwords and edited settings are never replaced.
+    pub fn create(directory: &Path, wanted: &Certificates<'_>) -> Result<Self> {
+        wanted.hosts.iter().try_for_each(|host| check_host(host))?;
+        let files = Self(std::path::absolute(directory).context("invalid output directory")?);
+        let authority = files.authority()?;
+        let issue = |path: PathBuf, name: &str, hosts: &[&str]| -> Result<()> {
+            if wanted.renew || !path.exists() {
+                let pem = authority.issue(name, hosts, wanted.days).with_context(|| {
+                    format!("cannot sign with ca.pem and ca-key.pem in {}", directory.display())
+                })?;
+                write_private(&path, &pem)?;
+            }
+            Ok(())
+        };
+        issue(files.path("admin.pem"), "admin", &[])?;
+        files.write_client_files()?;
+        let secret = keep(&files.path("secret"), &random_secret())?;
+        let password = keep(&files.path("zookeeper.password"), &random_secret())?;
+        let jaas = |section: &str, user: &str| {
+            format!("{section} {{\n  {DIGEST_MODULE} required {user}=\"{password}\";\n}};\n")
+        };
+        keep(&files.path(ZOOKEEPER_JAAS), &jaas("Server", "user_janus"))?;
+        for host in wanted.hosts {
+            let own = files.host_directory(host);
+            let loopback: &[&str] = if host == LOCALHOST { &["127.0.0.1", "::1"] } else { &[] };
+            issue(own.join("server.pem"), host, &[&[host.as_str()], loopback].concat())?;
+            keep(&own.join("ca.pem"), &authority.certificate)?;
+            keep(&own.join("secret"), &secret)?;
+            keep(&own.join("jaas.conf"), &jaas("Client", "username=\"janus\" password"))?;
+            let installed = wanted.install_directory.unwrap_or(&own);
+            let mut settings = server_settings(installed);
+            settings.push(("janus.cluster.secret.file", escape(&installed.join("secret"))));
+            keep(&own.join("security.properties"), &render(&settings))?;
+        }
+        Ok(files)
+    }
+
+    /// Creates the files for clusters on this machine, and makes this process their administrator.
+    pub fn create_local(directory: &Path) -> Result<Self> {
+        let hosts = &[LOCALHOST.to_owned()];
+        let wanted =
+            Certificates { hosts, install_directory: None, days: LOCAL_DAYS, renew: false };
+        let files = Self::create(directory, &wanted)?;
+        Credentials::install(&files.path(CLIENT_PROPERTIES))?;
+        Ok(files)
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.join(name)
+    }
+
+    /// The directory with everything that the servers on `host` need.
+    pub fn host_directory(&self, host: &str) -> PathBuf {
+        self.path("hosts").join(host)
+    }
+
+    /// The settings of a server on this machine.
+    pub(crate) fn local_settings(&self) -> Vec<(&'static str, String)> {
+        server_settings(&self.host_directory(LOCALHOST))
+    }
+
+    pub(crate) fn copy(&self, name: &str, directory: &Path) -> Result<()> {
+        write_private(&directory.join(name), &read(&self.path(name))?)
+    }
+
+    pub(crate) fn admin_password(&self) -> Result<String> {
+        keep(&self.path("admin.password"), &random_secret())
+    }
+
+    /// Makes the controller with this metadata directory create the administrator.
+    pub(crate) fn add_admin(&self, directory: &Path) -> Result<()> {
+        use authentication::scram::{random_salt, salted_password};
+        let (password, salt) = (self.admin_password()?, random_salt());
+        let salted = salted_password(MECHANISM, password.as_bytes(), &salt, SCRAM_ITERATIONS);
+        let admin =
+            ScramCredential::from_salted_password(MECHANISM, &salted, salt, SCRAM_ITERATIONS);
+        Ok(config::initial_users::write(directory, &[("admin".into(), MECHANISM, admin)])?)
+    }
+
+    fn authority(&self) -> Result<Authority> {
+        let (certificate, key) = (self.path("ca.pem"), self.path("ca-key.pem"));
+        // A new CA would not match what the old one has issued.
+        if [&certificate, &key, &self.path("admin.pem")].iter().all(|path| !path.exists()) {
+            let name = format!("Janus CA {}", Uuid::new_v4().simple());
+            let authority = Authority::generate(&name).context("cannot create a CA")?;
+            write_private(&key, &authority.key)?;
+            write_private(&certificate, &authority.certificate)?;
+        }
+        let read = |path| read(path).context("the CA is incomplete; restore the missing file");
+        Ok(Authority { certificate: read(&certificate)?, key: read(&key)? })
+    }
+
+    fn write_client_files(&self) -> Result<()> {
+        let password = self.admin_password()?;
+        let common =
+            [("security.protocol", "SASL_SSL".into()), ("sasl.mechanism", MECHANISM.name().into())];
+        let login = [("sasl.jaas.config", scram_login("admin", &password))];
+        let java = [&common[..], &login, &stores(&self.0, "admin.pem")].concat();
+        keep(&self.path(CLIENT_PROPERTIES), &render(&java))?;
+        let librdkafka = [
+            ("sasl.username", "admin".into()),
+            ("sasl.password", password),
+            ("ssl.ca.location", self.path("ca.pem").display().to_string()),
+        ];
+        keep(&self.path(LIBRDKAFKA_PROPERTIES), &render(&[&common[..], &librdkafka].concat()))?;
+        Ok(())
+    }
+}
+
+/// The value of `--add-scram`.
+pub(crate) fn scram_argument(user: &str, password: &str) -> String {
+    format!("{}=[name={user},password={password}]", MECHANISM.name())
+}
+
+/// The value of `sasl.jaas.config`.
+pub(crate) fn scram_login(user: &str, password: &str) -> String {
+    format!(
+        "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{user}\" \
+         password=\"{password}\";"
+    )
+}
+
+/// Settings for brokers and controllers, in both modes. They contain no password.
+fn server_settings(directory: &Path) -> Vec<(&'static str, String)> {
+    let fixed = [
+        ("listener.security.protocol.map", "CLIENT:SASL_SSL,REPLICATION:SASL_SSL,CONTROLLER:SSL"),
+        ("inter.broker.listener.name", "REPLICATION"),
+        ("sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256"),
+        ("ssl.client.auth", "required"),
+        ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+        ("super.users", "User:admin"),
+        ("zookeeper.set.acl", "true"),
+    ];
+    let mut settings = Vec::from(fixed.map(|(key, value)| (key, value.to_owned())));
+    settings.extend(stores(directory, "server.pem"));
+    settings.push(("janus.jaas.file", escape(&directory.join("jaas.conf"))));
+    settings
+}
+
+fn stores(directory: &Path, key_store: &str) -> [(&'static str, String); 4] {
+    [
+        ("ssl.truststore.type", "PEM".into()),
+        ("ssl.truststore.location", escape(&directory.join("ca.pem"))),
+        ("ssl.keystore.type", "PEM".into()),
+        ("ssl.keystore.location", escape(&directory.join(key_store))),
+    ]
+}
+
+/// A path as the value of a property. Java reads properties as Latin-1.
+fn escape(path: &Path) -> String {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte @ b' '..=b'~') if byte != b'\\' => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    path.to_string_lossy().encode_utf16().map(escape).collect()
+}
+
+fn render(settings: &[(&str, String)]) -> String {
+    settings.iter().flat_map(|(key, value)| [*key, "=", value, "\n"]).collect()
+}
+
+fn check_host(host: &str) -> Result<(), Usage> {
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))
+    };
+    if host.parse::<IpAddr>().is_ok() || host.split('.').all(is_label) {
+        return Ok(());
+    }
+    Err(Usage::new(format!("invalid host {host:?}; use a host name or IP address without a port")))
+}
+
+pub(crate) fn random_secret() -> String {
+    format!("{}{}\n", Uuid::new_v4().simple(), Uuid::new_v4().simple())
+}
+
+/// Returns the trimmed content of a private file, which is created from `initial` if it is missing.
+pub(crate) fn keep(path: &Path, initial: &str) -> Result<String> {
+    if !path.exists() {
+        write_private(path, initial)?;
+    }
+    Ok(read(path)?.trim().to_owned())
+}
+
+fn read(path: &Path) -> Result<String> {
+    fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// Writes a file that only this user can read, and creates its directory.
+pub fn write_private(path: &Path, text: &str) -> Result<()> {
+    let write = || -> std::io::Result<()> {
+        let directory = path.parent().unwrap_or(Path::new("."));
+        DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+        config::private_file::write(path, text.as_bytes())
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn create(directory: &Path, host: &str, renew: bool) -> Result<SecurityFiles> {
+        let hosts = &[host.to_owned()];
+        SecurityFiles::create(
+            directory,
+            &Certificates { hosts, install_directory: None, days: 1, renew },
+        )
+    }
+
+    #[test]
+    fn a_second_run_adds_hosts_and_only_renewal_replaces_certificates() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = create(directory.path(), "a", false).unwrap();
+        let names = ["hosts/a/server.pem", "ca.pem", "ca-key.pem", "secret", CLIENT_PROPERTIES];
+        let contents = || names.map(|name| read(&files.path(name)).unwrap());
+        let before = contents();
+        create(directory.path(), "a", false).unwrap();
+        create(directory.path(), "::1", false).unwrap();
+        assert_eq!(contents(), before);
+        assert_eq!(read(&files.path("hosts/::1/secret")).unwrap(), before[3].trim());
+        create(directory.path(), "a", true).unwrap();
+        assert_ne!(contents()[0], before[0]);
+        assert_eq!(contents()[1..], before[1..]);
+
+        fs::remove_file(files.path("ca-key.pem")).unwrap();
+        let error = create(directory.path(), "b", false).unwrap_err();
+        assert!(format!("{error:#}").contains("ca-key.pem"), "{error:#}");
+        assert_eq!(read(&files.path("ca.pem")).unwrap(), before[1]);
+    }
+
+    #[test]
+    fn an_invalid_host_writes_nothing() {
+        let directory = tempfile::tempdir().unwrap();
+        for host in ["", "..", "a/b", "a:9092", "a b"] {
+            assert!(create(directory.path(), host, false).unwrap_err().is::<Usage>(), "{host}");
+        }
+        assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn any_directory_name_survives_the_properties_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let files = create(&directory.path().join("caf\u{e9} \\n=#"), "a", false).unwrap();
+        let properties = config::client_properties::read(&files.path(CLIENT_PROPERTIES)).unwrap();
+        assert_eq!(Path::new(&properties["ssl.truststore.location"]), files.path("ca.pem"));
+    }
+}

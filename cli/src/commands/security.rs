@@ -1,0 +1,71 @@
+//! `janus security`: creates what a secured cluster needs.
+
+use std::path::PathBuf;
+
+use anyhow::Result;
+use clap::{Args, Subcommand};
+use cluster::secure::{CLIENT_PROPERTIES, Certificates, LIBRDKAFKA_PROPERTIES, SecurityFiles};
+use serde_json::json;
+
+use crate::arguments::Common;
+
+/// Set up TLS, SASL and ACLs
+#[derive(Debug, Subcommand)]
+pub(crate) enum Security {
+    Init(Init),
+}
+
+/// Create a CA, certificates, an administrator, and server settings that deny by default
+///
+/// Files that exist are kept, so a second run adds hosts.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  janus security init --hosts node1,node2,node3\n  \
+    janus security init --hosts node1,node2,node3 --renew")]
+pub(crate) struct Init {
+    /// Output directory
+    #[arg(long, value_name = "DIR", default_value = "janus-security")]
+    out: PathBuf,
+    /// Host names or IP addresses that the servers advertise
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',', default_value = "localhost")]
+    hosts: Vec<String>,
+    /// Directory to which you will copy each host's files [default: they stay in the output directory]
+    #[arg(long, value_name = "DIR")]
+    install_dir: Option<PathBuf>,
+    /// Validity of the certificates
+    #[arg(long, default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3650))]
+    days: u32,
+    /// Replace the certificates of these hosts and of the administrator
+    #[arg(long)]
+    renew: bool,
+}
+
+impl Security {
+    pub(crate) fn run(self, common: &Common) -> Result<()> {
+        let Self::Init(Init { out, hosts, install_dir, days, renew }) = self;
+        let hosts: Vec<String> = hosts.iter().map(|host| host.trim().to_owned()).collect();
+        let install_directory = install_dir.as_deref();
+        let wanted = Certificates { hosts: &hosts, install_directory, days, renew };
+        let files = SecurityFiles::create(&out, &wanted)?;
+        let path = |name| files.path(name).display().to_string();
+        let (java, librdkafka) = (path(CLIENT_PROPERTIES), path(LIBRDKAFKA_PROPERTIES));
+        let directory = |host: &str| files.host_directory(host).display().to_string();
+        let per_host = hosts.iter().map(|it| json!({ "host": it, "directory": directory(it) }));
+        let document = json!({
+            "ca": path("ca.pem"),
+            "client_properties": java,
+            "librdkafka_properties": librdkafka,
+            "hosts": per_host.collect::<Vec<_>>(),
+        });
+        Ok(common.output().say(&document, || {
+            format!(
+                "Servers:     append {}/security.properties to server.properties;\n             \
+                 name the listeners CLIENT, REPLICATION and CONTROLLER\n\
+                 Controllers: janus format ... --add-scram 'SCRAM-SHA-512=[name=admin,passwordfile={}]'\n\
+                 janus, Java: --command-config {java}\n\
+                 librdkafka:  {librdkafka}",
+                directory("HOST"),
+                path("admin.password"),
+            )
+        })?)
+    }
+}

@@ -1,0 +1,26 @@
+//! The OAUTHBEARER callback of `janus produce` and `janus consume`.
+
+use std::error::Error;
+
+use client::Credentials;
+use rdkafka::ClientContext;
+use rdkafka::client::OAuthToken;
+use rdkafka::consumer::ConsumerContext;
+
+/// Gives librdkafka the tokens of this process.
+pub(crate) struct Tokens;
+
+impl ClientContext for Tokens {
+    const ENABLE_REFRESH_OAUTH_TOKEN: bool = true;
+
+    fn generate_oauth_token(&self, _: Option<&str>) -> Result<OAuthToken, Box<dyn Error>> {
+        let token = Credentials::current().token().ok_or("SASL is not configured")??;
+        Ok(OAuthToken {
+            token: token.value,
+            principal_name: token.subject,
+            lifetime_ms: token.expires_ms,
+        })
+    }
+}
+
+impl ConsumerContext for Tokens {}

@@ -1,0 +1,91 @@
+//! `janus up --secure`, and the project's own tools on a secured cluster.
+
+use std::fs;
+
+use serde_json::Value;
+use tests::{Cluster, Mode, Program, http, janus, with_cluster, with_cluster_in};
+
+/// A command that knows only the address of the cluster.
+fn remote(cluster: &Cluster, words: &str) -> Program {
+    janus(&format!("--bootstrap {} {words}", cluster.bootstrap))
+}
+
+fn read(cluster: &Cluster, name: &str) -> String {
+    fs::read_to_string(cluster.data().join(name)).unwrap().trim().to_owned()
+}
+
+/// No password or secret is in a log, or in a file that other users can read.
+fn assert_secrets_are_private(cluster: &Cluster) {
+    for name in ["security/admin.password", "security/zookeeper.password", "secret"] {
+        let found = Program::new("find")
+            .argument(cluster.data())
+            .words("-type f ( -perm /044 -o -name server.log ) -exec grep -lF")
+            .argument(read(cluster, name))
+            .words("{} +")
+            .run();
+        assert_eq!(found.stdout, "", "{name}");
+    }
+}
+
+#[test]
+fn a_secured_cluster_keeps_its_administrator_through_a_switch_and_a_restart() {
+    with_cluster(&["--secure"], |cluster| {
+        cluster.janus("topics create orders --partitions 1").success();
+        cluster.janus("produce orders").input("one\n").success();
+        let other = if cluster.mode == Mode::Raft { "zookeeper" } else { "raft" };
+        cluster.janus(&format!("mode switch --to {other}")).success();
+        cluster.janus("down").success();
+        cluster.janus("up --detach").success();
+        cluster.janus("brokers add").success();
+        let settings = cluster.data().join("librdkafka.properties");
+        cluster.kcat("-P -t orders -F").argument(settings).input("two\n").success();
+        let records = cluster.janus("consume orders --from-beginning --max 2").success();
+        assert_eq!(records, "one\ntwo\n");
+        cluster.wait_until_in_sync();
+        assert_secrets_are_private(cluster);
+    });
+}
+
+#[test]
+fn remote_tools_need_credentials_and_explain_failures() {
+    with_cluster_in(Mode::Raft, &["--secure"], |cluster| {
+        cluster.janus("topics create orders").success();
+        let admin = cluster.data().join("client.properties");
+        let listed = cluster.kafka_tool("kafka-topics", "--list --command-config").argument(&admin);
+        assert!(listed.success().contains("orders"));
+
+        let error = remote(cluster, "topics list").run().failure(1);
+        assert!(error.contains("--command-config"), "{error}");
+        let wrong = cluster.folder().join("wrong.properties");
+        let password = read(cluster, "security/admin.password");
+        fs::write(&wrong, read(cluster, "client.properties").replace(&password, "wrong")).unwrap();
+        let error =
+            remote(cluster, "topics list --command-config").argument(wrong).run().failure(1);
+        assert!(error.contains("cannot authenticate"), "{error}");
+
+        let home = cluster.folder().to_str().unwrap();
+        let with_contexts = |program: Program| program.variable("XDG_CONFIG_HOME", home);
+        let add = remote(cluster, "context add shop --command-config").argument(&admin);
+        with_contexts(add.words("--secret-file").argument(cluster.data().join("secret"))).success();
+        let status = with_contexts(janus("--context shop status -o json")).run();
+        assert_eq!(serde_json::from_str::<Value>(&status.stdout).unwrap()["mode"], "raft");
+
+        let mut console = with_contexts(janus("--context shop console --port 0")).start();
+        let url = console.wait_for("the URL", |line| line.contains("?token="));
+        let (address, query) = url.trim_start_matches("http://").split_once('/').unwrap();
+        assert!(http(address, "GET", "/", &[], "").1.contains("invalid access token"));
+        assert!(http(address, "GET", &format!("/{query}"), &[], "").0 < 400);
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_the_lab_and_the_demo_run_on_secured_clusters() {
+    let directory = tempfile::tempdir().unwrap();
+    let lab =
+        janus("lab run leader-kill --secure --mode both --beside kafka-4.3 --repeats 1 --out");
+    for program in [lab.argument(directory.path().join("run")), janus("demo --secure")] {
+        let report = program.words("-o json").limit(std::time::Duration::from_secs(400)).success();
+        assert_eq!(serde_json::from_str::<Value>(&report).unwrap()["verdict"], "pass");
+    }
+}
