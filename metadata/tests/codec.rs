@@ -9,19 +9,23 @@ use std::fmt::Write;
 
 use metadata::codec::{self, DecodeError, FORMAT_VERSION};
 use metadata::control::{
-    AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, Election, RegisterBroker,
-    TopicSelector, UpdateFeatures,
+    AlterClientQuota, AlterConfigs, AlterPartition, ConfigOperation, CreateTopic, Election,
+    RegisterBroker, TopicSelector, UpdateFeatures,
 };
 use metadata::features::{INITIAL, LATEST, Level};
 use metadata::recovery::{RestoreTopic, Step};
 use metadata::{
-    BATCH_BYTES_MAX, Broker, Cluster, ClusterImage, Command, Config, ConfigResource, ControlError,
-    Controller, ControllerEpoch, Feature, FeatureLevels, Lineage, Listener, Mode, Outcome,
-    Partition, Position, ProducerIds, Record, Store, TermStart, Tombstone, TombstoneCause, Topic,
-    TopicPartition, Uuid, switch::Founder,
+    BATCH_BYTES_MAX, Broker, ClientQuota, Cluster, ClusterImage, Command, Config, ConfigResource,
+    ControlError, Controller, ControllerEpoch, Feature, FeatureLevels, Lineage, Listener, Mode,
+    Outcome, Partition, Position, ProducerIds, Record, ResourceAcls, Store, TermStart, Tombstone,
+    TombstoneCause, Topic, TopicPartition, UserCredential, Uuid, switch::Founder,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
+use security::{
+    AclBinding, AclEntry, Operation, PatternType, Permission, Principal, QuotaEntity, QuotaKey,
+    Rate, ResourcePattern, ResourceType, ScramCredential, ScramMechanism,
+};
 
 #[test]
 fn golden_bytes() {
@@ -257,6 +261,42 @@ fn controller() -> Controller {
     }
 }
 
+/// Uses every variant of every enum in an ACL.
+fn acls() -> Vec<AclBinding> {
+    let acl = |(index, &operation): (usize, &Operation)| AclBinding {
+        pattern: ResourcePattern::new(
+            ResourceType::ALL[index % 6],
+            [PatternType::Literal, PatternType::Prefixed][index % 2],
+            ResourceType::ALL[index % 6].name(),
+        ),
+        entry: AclEntry {
+            principal: Principal::user(operation.name()),
+            host: "*".into(),
+            operation,
+            permission: [Permission::Allow, Permission::Deny][index % 2],
+        },
+    };
+    Operation::ALL.iter().enumerate().map(acl).collect()
+}
+
+fn credential(mechanism: ScramMechanism) -> UserCredential {
+    let credential = ScramCredential {
+        salt: vec![1],
+        stored_key: vec![2],
+        server_key: vec![3],
+        iterations: 4096,
+    };
+    UserCredential { user: "u".into(), mechanism, credential: Some(credential.into()) }
+}
+
+fn quota(entity: QuotaEntity) -> Record {
+    let values = QuotaKey::ALL
+        .into_iter()
+        .zip([1.0, 2e7, 0.1, 4.5, 5.0].map(|it| Rate::new(it).unwrap()))
+        .collect();
+    Record::ClientQuota(ClientQuota { entity, values })
+}
+
 /// One of each, in the order of the enum.
 fn sample_records() -> Vec<Record> {
     let config = |resource| {
@@ -323,6 +363,20 @@ fn sample_records() -> Vec<Record> {
         tombstone(2, TombstoneCause::Reassigned { partition: 1, broker: 2, leader_epoch: 3 }),
         tombstone(3, TombstoneCause::UncleanElection { partition: 1, leader_epoch: 3 }),
         Record::TombstoneRemoved(300),
+        Record::FeatureLevels(FeatureLevels::at(3)),
+        Record::Acls(ResourceAcls {
+            pattern: acls().remove(0).pattern,
+            entries: acls().into_iter().take(2).map(|it| it.entry).collect(),
+        }),
+        Record::UserCredential(credential(ScramMechanism::Sha256)),
+        Record::UserCredential(UserCredential {
+            credential: None,
+            ..credential(ScramMechanism::Sha512)
+        }),
+        quota(QuotaEntity::User(Some("u".into()))),
+        quota(QuotaEntity::UserClient(None, Some("c".into()))),
+        quota(QuotaEntity::Client(None)),
+        quota(QuotaEntity::Ip(Some("::1".into()))),
     ]
 }
 
@@ -419,6 +473,18 @@ fn sample_commands() -> Vec<Command> {
             broker: 3,
             log_epoch: 4,
         },
+        Command::CreateAcls(acls()),
+        Command::DeleteAcls(acls()[..1].to_vec()),
+        Command::AlterUserCredential(credential(ScramMechanism::Sha512)),
+        Command::AlterClientQuota(AlterClientQuota {
+            entity: QuotaEntity::User(None),
+            changes: [
+                (QuotaKey::ProducerByteRate, None),
+                (QuotaKey::RequestPercentage, Rate::new(0.5).ok()),
+            ]
+            .into(),
+            validate_only: true,
+        }),
     ]
 }
 
@@ -448,5 +514,7 @@ fn sample_errors() -> Vec<ControlError> {
         ControlError::UnsupportedVersion(why()),
         ControlError::NoReassignmentInProgress(why()),
         ControlError::InvalidFeatureUpdate(why()),
+        ControlError::AuthorizationFailed(ResourceType::Group),
+        ControlError::ThrottlingQuotaExceeded,
     ]
 }

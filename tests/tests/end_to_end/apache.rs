@@ -28,7 +28,7 @@ const SMALL: [(&str, &str); 5] = [
     ("log.cleaner.dedupe.buffer.size", "33554432"),
 ];
 
-fn small(release: KafkaRelease) -> KafkaOptions {
+pub(crate) fn small(release: KafkaRelease) -> KafkaOptions {
     let mut options = KafkaOptions::new(release);
     options.small = true;
     options.settings = SMALL.map(|(key, value)| (key.to_owned(), value.to_owned())).into();

@@ -1,5 +1,6 @@
 //! Real servers and real clients, in every mode. `JANUS_BIN_DIR` names the binaries under test.
 
+mod access;
 mod answers;
 mod apache;
 mod batches;

@@ -15,11 +15,14 @@ use super::assembly::{Assembled, Assembly};
 use super::json::ReadError;
 use super::plan::{CHANGES_BYTES_MAX, Change, Limits, misfit, plan};
 use super::signs::{self, Lock};
-use super::{BASE, CONTROLLER, DIRECTORIES, SINGLE, Znode, decode_name, encode_name};
+use super::{BASE, CONTROLLER, DIRECTORIES, SINGLE, Znode, access, decode_name, encode_name};
 
 #[allow(dead_code)]
 #[path = "../../../tests/support/mod.rs"]
 mod records;
+
+#[path = "../../../tests/support/access.rs"]
+mod access_records;
 
 const WIDE: Limits<'static> = Limits { chroot: "", bytes_max: CHANGES_BYTES_MAX };
 /// So little that batches are cut, and enough for every single entity.
@@ -82,6 +85,15 @@ impl Tree {
         znodes.into_iter().for_each(|znode| add(&mut assembly, znode));
         let states: Vec<Znode> = assembly.states().collect();
         states.into_iter().for_each(|znode| add(&mut assembly, znode));
+        let mut directories =
+            if assembly.level() >= 3 { access::directories() } else { Vec::new() };
+        while let Some(directory) = directories.pop() {
+            for name in self.children(&directory) {
+                let znode = access::znode(&format!("{directory}/{name}")).unwrap();
+                directories.extend(access::subdirectory(&znode));
+                add(&mut assembly, znode);
+            }
+        }
         assembly.finish()
     }
 
@@ -113,6 +125,21 @@ fn record() -> impl Strategy<Value = Record> {
 }
 
 proptest! {
+    #[test]
+    fn acls_credentials_and_quotas_are_read_back(batches in vec(vec(access_records::record(), 0..8), 0..8)) {
+        let (mut tree, mut image) = (Tree::new(), ClusterImage::default());
+        let level = vec![Record::FeatureLevels(FeatureLevels::at(3))];
+        let removal = ClusterImage::from_records(batches.iter().flatten()).delta(&image);
+        let mut sizes = Vec::new();
+        for batch in [level].into_iter().chain(batches).chain([removal]) {
+            tree.write(&plan(&image, &batch, TERM, WIDE).unwrap()[0].changes);
+            batch.iter().for_each(|record| image.apply(record));
+            prop_assert_eq!(tree.image(), image.clone());
+            sizes.push(tree.0.len());
+        }
+        prop_assert_eq!(sizes.first(), sizes.last(), "a znode was left behind");
+    }
+
     #[test]
     fn what_is_written_is_read(batches in vec(vec(record(), 0..12), 0..8)) {
         let (mut tree, mut image) = (Tree::new(), ClusterImage::default());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use metadata::{ControllerEpoch, MetadataStore, Record, Uuid};
+use metadata::{CommitError, ControllerEpoch, FeatureLevels, MetadataStore, Record, Uuid};
 use metadata_zookeeper::{OpenError, ZooKeeperConfig, check, contents};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
@@ -69,6 +69,45 @@ async fn unsupported_metadata_is_rejected_by_name_unless_it_is_ignored() {
         config.ignored_metadata = vec![kind.into()];
         Controller::start(config).await.leads(ANY).await;
     }
+}
+
+const DENIAL: &str = r#"{"version":1,"acls":[{"principal":"User:a","permissionType":"Deny","operation":"Read","host":"*"}]}"#;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inherited_acls_are_in_the_first_image_and_an_unreadable_one_stops_the_load() {
+    for (data, expected) in [(DENIAL, Some((3, 1))), (&DENIAL.replace("Read", "Peek"), None)] {
+        let (config, _) = tree("/kafka-acl/Topic/orders", data, &PERSISTENT).await;
+        let controller =
+            Controller::start(ZooKeeperConfig { adopted_metadata: vec!["acls"], ..config }).await;
+        controller.leads(ANY).await;
+        for _ in 0..2 {
+            let loaded = controller.store.load().await.ok();
+            assert_eq!(loaded.map(|(_, it)| (it.level(), it.acls.iter().count())), expected);
+            assert_eq!(controller.store.conflict().is_none(), expected.is_some());
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ignored_acls_take_effect_with_level_3() {
+    let path = "/kafka-acl/Topic/orders";
+    let (config, client) = tree(path, "corrupt", &PERSISTENT).await;
+    let controller =
+        Controller::start(ZooKeeperConfig { ignored_metadata: vec!["acls".into()], ..config })
+            .await;
+    let epoch = controller.leads(ANY).await;
+    let finalize = [Record::FeatureLevels(FeatureLevels::at(3))];
+    assert!(
+        matches!(controller.store.commit(epoch, &finalize).await, Err(CommitError::Refused(it)) if it.contains(path))
+    );
+    client.set_data(path, DENIAL.as_bytes(), None).await.unwrap();
+    assert!(controller.load().await.acls.is_empty());
+    assert!(matches!(
+        controller.store.commit(epoch, &finalize).await,
+        Err(CommitError::Unavailable(_))
+    ));
+    assert!(!controller.load().await.acls.is_empty());
+    assert_eq!(controller.store.conflict(), None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
