@@ -27,6 +27,8 @@ pub struct Request {
     commands: Vec<Command>,
     /// The highest `janus.version` that the caller supports.
     sender: Level,
+    /// For the audit log.
+    requester: Option<String>,
     /// Of the commands that have been decided.
     outcomes: Vec<Outcome>,
     /// How many of these are final. The others are part of a batch that may still be refused.
@@ -49,7 +51,14 @@ impl Request {
     pub fn new(commands: Vec<Command>) -> (Self, oneshot::Receiver<Answer>) {
         let (reply, answer) = oneshot::channel();
         (
-            Self { commands, sender: LATEST, outcomes: Vec::new(), settled: 0, reply: Some(reply) },
+            Self {
+                commands,
+                sender: LATEST,
+                requester: None,
+                outcomes: Vec::new(),
+                settled: 0,
+                reply: Some(reply),
+            },
             answer,
         )
     }
@@ -59,6 +68,7 @@ impl Request {
         Self {
             commands: vec![command],
             sender: LATEST,
+            requester: None,
             outcomes: Vec::new(),
             settled: 0,
             reply: None,
@@ -68,6 +78,11 @@ impl Request {
     /// Marks the request as coming from a build that supports `janus.version` up to `sender`.
     pub fn sent_by(self, sender: Level) -> Self {
         Self { sender, ..self }
+    }
+
+    /// Logs the committed changes under this name, even if the caller has disconnected by then.
+    pub fn audited(self, requester: String) -> Self {
+        Self { requester: Some(requester), ..self }
     }
 
     /// Whether somebody waits for the answer.
@@ -92,6 +107,11 @@ impl Request {
     /// Answers a request whose effects are committed and published.
     pub fn finish(self, epoch: ControllerEpoch, offset: Offset) {
         let outcomes = self.outcomes;
+        if let Some(requester) = &self.requester {
+            for line in crate::changes::lines(requester, &self.commands, &outcomes) {
+                tracing::info!(target: security::AUDIT_TARGET, "{line}");
+            }
+        }
         match self.reply {
             // The caller may have gone.
             Some(reply) => drop(reply.send(Answer { epoch, offset, outcomes })),

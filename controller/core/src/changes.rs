@@ -24,38 +24,12 @@ struct Change {
     details: String,
 }
 
-/// What has to be kept of a command until it is decided; `None` for what servers do by themselves.
-pub(crate) fn asked_for(command: &Command) -> Option<Command> {
-    let is_administration = matches!(
-        command,
-        Command::CreateTopic(_)
-            | Command::DeleteTopic { .. }
-            | Command::CreatePartitions { .. }
-            | Command::AlterConfigs(_)
-            | Command::ReassignPartition { .. }
-            | Command::ElectLeader { .. }
-            | Command::Recover(_)
-            | Command::UnregisterBroker { .. }
-            | Command::RemoveController { .. }
-            | Command::UpdateFeatures(_)
-            | Command::CreateAcls(_)
-            | Command::DeleteAcls(_)
-            | Command::AlterUserCredential(_)
-            | Command::AlterClientQuota(_)
-    );
-    is_administration.then(|| command.clone())
-}
-
-/// The lines about one request. `asked` comes from [`asked_for`], command by command.
-pub(crate) fn lines(
-    requester: &str,
-    asked: &[Option<Command>],
-    outcomes: &[Outcome],
-) -> Vec<String> {
-    let decided = asked.iter().zip(outcomes);
+/// The lines about one request. What servers do by themselves has none.
+pub(crate) fn lines(requester: &str, commands: &[Command], outcomes: &[Outcome]) -> Vec<String> {
+    let decided = commands.iter().zip(outcomes);
     let (mut lines, mut changes) = (Vec::new(), Vec::new());
     for (command, outcome) in decided {
-        if let (Some(command), Ok(records @ [_, ..])) = (command, outcome.as_deref()) {
+        if let Ok(records @ [_, ..]) = outcome.as_deref() {
             changes.extend(describe(command, records));
             lines.extend(
                 access_changes(command)
@@ -224,8 +198,7 @@ mod tests {
     }
 
     fn said(commands: &[Command], outcomes: &[Outcome]) -> Vec<String> {
-        let asked: Vec<Option<Command>> = commands.iter().map(asked_for).collect();
-        let lines = lines(WHO, &asked, outcomes);
+        let lines = lines(WHO, commands, outcomes);
         lines.iter().map(|it| it.strip_prefix(WHO).unwrap().trim().to_owned()).collect()
     }
 

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::{info, warn};
@@ -26,7 +26,7 @@ use grpc::{
     Leases, MetadataBatch, MetadataCopy, NotActive, OfferMetadataReply, ReadMetadataRequest,
     SubmitReply, SubmitRequest, TransferLeadershipReply, TransferLeadershipRequest, WatchRequest,
 };
-use metadata::features::{JANUS_VERSION, LATEST, Level};
+use metadata::features::JANUS_VERSION;
 use metadata::{BrokerId, ClusterImage, Command, ControlError, ControllerId, Leadership, Offset};
 
 pub(crate) use collection::Collection;
@@ -114,23 +114,8 @@ impl ControllerService {
         queue: &mpsc::Sender<Queued>,
         commands: Vec<Command>,
     ) -> Result<Answer, Unanswered> {
-        self.decide_for(LATEST, queue, commands).await
-    }
-
-    /// `sender` is the highest `janus.version` that the caller supports.
-    async fn decide_for(
-        &self,
-        sender: Level,
-        queue: &mpsc::Sender<Queued>,
-        commands: Vec<Command>,
-    ) -> Result<Answer, Unanswered> {
         let (request, answer) = Queued::new(commands);
-        queue.try_send(request.sent_by(sender)).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => Unanswered::Busy,
-            mpsc::error::TrySendError::Closed(_) => Unanswered::NotActive,
-        })?;
-        // A request that is dropped met a controller that stepped down.
-        answer.await.map_err(|_| Unanswered::NotActive)
+        enqueue(queue, request, answer).await
     }
 
     /// Rejects a new voter that could not apply the log.
@@ -156,6 +141,19 @@ impl ControllerService {
     pub(crate) fn not_active(&self) -> NotActive {
         not_active(&self.leadership, &self.coordination)
     }
+}
+
+async fn enqueue(
+    queue: &mpsc::Sender<Queued>,
+    request: Queued,
+    answer: oneshot::Receiver<Answer>,
+) -> Result<Answer, Unanswered> {
+    queue.try_send(request).map_err(|error| match error {
+        mpsc::error::TrySendError::Full(_) => Unanswered::Busy,
+        mpsc::error::TrySendError::Closed(_) => Unanswered::NotActive,
+    })?;
+    // A request that is dropped met a controller that stepped down.
+    answer.await.map_err(|_| Unanswered::NotActive)
 }
 
 fn not_active(leadership: &watch::Receiver<Leadership>, coordination: &Coordination) -> NotActive {

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 use tonic::Status;
-use tracing::info;
 
 use grpc::auth::Peer;
 use grpc::{SubmitReply, SubmitRequest};
@@ -10,11 +9,10 @@ use metadata::codec::{self, DecodeError};
 use metadata::control::Server;
 use metadata::features::{JANUS_VERSION, LATEST, Level};
 use metadata::{ClusterImage, Command, ControlError, Outcome, Record};
-use security::AUDIT_TARGET;
 
-use super::{ControllerService, Unanswered};
-use crate::batch::Answer;
-use crate::{changes, epoch, features};
+use super::{ControllerService, Unanswered, enqueue};
+use crate::batch::{Answer, Request};
+use crate::{epoch, features};
 
 /// Commands of one Submit.
 const COMMANDS_MAX: usize = 1000;
@@ -56,8 +54,14 @@ impl ControllerService {
         self.attach_reports(&published.image, &mut commands).await;
         let build = features::from_wire(request.build);
         let registering: Vec<_> = commands.iter().filter_map(Server::registering).collect();
-        let asked: Vec<Option<Command>> = commands.iter().map(changes::asked_for).collect();
-        let answer = self.decide_for(build.max_level, &self.requests, commands).await;
+        let requester = match request.client.is_empty() {
+            true => request.principal,
+            false => format!("{} ({})", request.principal, request.client),
+        };
+        let (queued, answer) = Request::new(commands);
+        let answer =
+            enqueue(&self.requests, queued.sent_by(build.max_level).audited(requester), answer)
+                .await;
         let Answer { epoch, offset, mut outcomes } = match answer {
             Ok(answer) => answer,
             Err(Unanswered::NotActive) => return Ok(redirect()),
@@ -71,13 +75,6 @@ impl ControllerService {
             // The sender must register again if its build could not be recorded.
             let Some(published) = self.publication.current() else { return Ok(redirect()) };
             self.builds.record(&published.image, server, incarnation, &build);
-        }
-        let requester = match request.client.is_empty() {
-            true => request.principal,
-            false => format!("{} ({})", request.principal, request.client),
-        };
-        for line in changes::lines(&requester, &asked, &outcomes) {
-            info!(target: AUDIT_TARGET, "{line}");
         }
         for (index, error) in rejected {
             outcomes.insert(index, Err(error));
