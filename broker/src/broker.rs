@@ -13,6 +13,7 @@ use security::{Authorizer, QuotaEntity, QuotaKey, TokenBuckets};
 
 use crate::clock::monotonic_ms;
 use crate::control::Membership;
+use crate::deleted_topics::DeletedTopics;
 use crate::groups::Groups;
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -84,6 +85,7 @@ pub struct Broker {
     pub membership: Membership,
     pub replicas: Arc<Replicas>,
     pub sessions: FetchSessions,
+    pub deleted_topics: DeletedTopics,
     /// What clients have used of their quotas.
     pub quotas: TokenBuckets<(QuotaKey, QuotaEntity)>,
     pub contacts: Arc<Contacts>,

@@ -93,7 +93,8 @@ fn delete(
         ));
     }
     let partition = context.broker.replicas.find(topic.id, wanted.partition_index)?;
-    let is_compacted = partition.with_leader_log(-1, |log, _| !log.config().delete)?;
+    let is_compacted =
+        partition.with_leader_log(-1, |log, _| log.config().compact && !log.config().delete)?;
     if is_compacted {
         return Err(Refusal::new(
             ErrorCode::PolicyViolation,

@@ -210,14 +210,15 @@ impl From<Described> for Entry {
 impl Entry {
     fn into_wire(self, request: &DescribeConfigsRequest) -> DescribeConfigsResourceResult {
         let synonyms = if request.include_synonyms { self.synonyms } else { Vec::new() };
+        let shown = |value| Str::from(canonical(self.key, value));
         let wire = |(name, value, source): Synonym| DescribeConfigsSynonym {
             name,
-            value: value.map(Str::from),
+            value: value.map(shown),
             source,
         };
         DescribeConfigsResourceResult {
             name: self.name,
-            value: self.value.map(Str::from),
+            value: self.value.map(shown),
             read_only: self.read_only,
             config_source: self.source,
             is_sensitive: self.key.is_none_or(Key::is_sensitive),
@@ -228,6 +229,15 @@ impl Entry {
                 .then(|| self.key.map(|key| Str::from_static(key.doc)))
                 .flatten(),
         }
+    }
+}
+
+/// Kafka shows the parsed value, not the text that was set.
+fn canonical(key: Option<&Key>, value: String) -> String {
+    match key.map(|it| it.kind) {
+        Some(Type::Boolean) => value.to_lowercase(),
+        Some(Type::Double) => value.parse::<f64>().map_or(value, |it| format!("{it:?}")),
+        _ => value,
     }
 }
 

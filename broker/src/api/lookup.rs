@@ -1,9 +1,11 @@
 //! What requests name, looked up in the cluster's image: topics, brokers, leaders.
 
+use std::sync::Arc;
+
 use kafka::{ErrorCode, Str};
 use metadata::{Broker, BrokerId, ClusterImage, Uuid};
 
-use crate::replica::ReplicaError;
+use crate::replica::{Partition, ReplicaError, Replicas};
 
 /// The id of the topic that a request names: by id where it gives one, else by name.
 pub(super) fn find_topic(image: &ClusterImage, name: &str, id: Uuid) -> Result<Uuid, ReplicaError> {
@@ -11,6 +13,20 @@ pub(super) fn find_topic(image: &ClusterImage, name: &str, id: Uuid) -> Result<U
         return image.topic_by_id(&id).map(|it| it.id).ok_or(ReplicaError::UnknownTopicId);
     }
     image.topics.get(name).map(|it| it.id).ok_or(ReplicaError::UnknownTopicOrPartition)
+}
+
+/// The local replica of a partition. The error tells one that is hosted elsewhere from one that does not exist.
+pub(super) fn find_replica(
+    replicas: &Replicas,
+    image: &ClusterImage,
+    topic_id: Uuid,
+    index: i32,
+) -> Result<Arc<Partition>, ReplicaError> {
+    replicas.find(topic_id, index).map_err(|error| {
+        let exists =
+            image.topic_by_id(&topic_id).is_some_and(|it| (0..it.partitions).contains(&index));
+        if exists { error } else { ReplicaError::UnknownTopicOrPartition }
+    })
 }
 
 /// Errors that say: ask the leader.

@@ -1,5 +1,6 @@
 //! Metadata: brokers of the client's listener, topics, leaders; creates topics on demand.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ::metadata::control::check_topic_name;
@@ -22,6 +23,9 @@ pub(super) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 pub(super) const TOPIC_OPERATIONS: i32 = 0b0000_1101_1111_1000;
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b0001_1111_1010_0000;
 
+/// Earlier versions have the field, but their responses cannot omit the name.
+const TOPIC_ID_VERSION: i16 = 12;
+
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn metadata(context: Context, request: MetadataRequest) -> MetadataResponse {
@@ -30,7 +34,14 @@ pub(super) async fn metadata(context: Context, request: MetadataRequest) -> Meta
         None => true,
         Some(topics) => context.version == 0 && topics.is_empty(),
     };
-    let wanted = request.topics.unwrap_or_default();
+    let mut wanted = request.topics.unwrap_or_default();
+    // Java's admin client sends an empty name with an id.
+    wanted.iter_mut().filter(|it| !it.topic_id.is_nil()).for_each(|it| it.name = None);
+    if context.version < TOPIC_ID_VERSION && wanted.iter().any(|it| it.name.is_none()) {
+        return reject_all(wanted);
+    }
+    let mut seen = BTreeSet::new();
+    wanted.retain(|it| seen.insert((it.name.clone(), it.topic_id)));
     let creates = context.version < 4 || request.allow_auto_topic_creation;
     let mut create_errors = Vec::new();
     if creates && context.broker.options.auto_create_topics {
@@ -45,10 +56,14 @@ pub(super) async fn metadata(context: Context, request: MetadataRequest) -> Meta
     };
     for (name, code) in create_errors {
         for topic in topics.iter_mut().filter(|it| it.name.as_ref() == Some(&name)) {
-            topic.error_code = code.code();
+            *topic = MetadataResponseTopic {
+                error_code: code.code(),
+                name: Some(name.clone()),
+                ..Default::default()
+            };
         }
     }
-    for topic in &mut topics {
+    for topic in topics.iter_mut().filter(|it| it.name.is_some()) {
         topic.topic_authorized_operations = if request.include_topic_authorized_operations {
             TOPIC_OPERATIONS
         } else {
@@ -67,6 +82,16 @@ pub(super) async fn metadata(context: Context, request: MetadataRequest) -> Meta
         },
         ..Default::default()
     }
+}
+
+fn reject_all(wanted: Vec<MetadataRequestTopic>) -> MetadataResponse {
+    let topics = wanted.into_iter().map(|it| MetadataResponseTopic {
+        error_code: ErrorCode::InvalidRequest.code(),
+        name: Some(it.name.unwrap_or_default()),
+        topic_id: it.topic_id,
+        ..Default::default()
+    });
+    MetadataResponse { topics: topics.collect(), ..Default::default() }
 }
 
 fn brokers(image: &ClusterImage, context: &Context) -> Vec<MetadataResponseBroker> {
@@ -165,7 +190,7 @@ pub(super) fn describe_partition(
     }
 }
 
-/// Creates what is named and does not exist; returns what could not be created and why.
+/// Creates what is named and does not exist; returns the topics to report with an error.
 async fn create_missing(
     context: &Context,
     wanted: &[MetadataRequestTopic],
@@ -179,7 +204,12 @@ async fn create_missing(
     if missing.is_empty() {
         return Vec::new();
     }
-    create_topics_on_demand(context, &missing, AUTO_CREATE_TIMEOUT).await
+    let deleted =
+        missing.iter().filter(|it| context.broker.deleted_topics.take(it, monotonic_ms()));
+    let mut errors: Vec<_> =
+        deleted.map(|it| (it.clone(), ErrorCode::UnknownTopicOrPartition)).collect();
+    errors.extend(create_topics_on_demand(context, &missing, AUTO_CREATE_TIMEOUT).await);
+    errors
 }
 
 #[cfg(test)]

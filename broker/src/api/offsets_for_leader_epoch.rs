@@ -8,7 +8,7 @@ use kafka::messages::offset_for_leader_epoch::{
 };
 
 use super::Context;
-use super::lookup::find_topic;
+use super::lookup::{find_replica, find_topic};
 
 pub(super) async fn offsets_for_leader_epoch(
     context: Context,
@@ -25,7 +25,8 @@ pub(super) async fn offsets_for_leader_epoch(
                 .iter()
                 .map(|wanted| {
                     let answer = found.clone().and_then(|id| {
-                        let partition = context.broker.replicas.find(id, wanted.partition)?;
+                        let partition =
+                            find_replica(&context.broker.replicas, &image, id, wanted.partition)?;
                         let epoch = wanted.leader_epoch;
                         partition.with_leader_log(wanted.current_leader_epoch, |log, _| {
                             log.end_offset_for_epoch(epoch)

@@ -19,7 +19,7 @@ use partition_log::{AppendError, ProducerError};
 use tokio::time::{Instant, timeout_at};
 
 use super::Context;
-use super::lookup::{find_topic, is_wrong_leader, node_endpoints};
+use super::lookup::{find_replica, find_topic, is_wrong_leader, node_endpoints};
 use super::produce_validation::{Validator, add_record_errors};
 use super::produce_verification::Guards;
 use crate::broker::Broker;
@@ -72,7 +72,8 @@ pub(super) fn produce(
         let mut partitions = Vec::with_capacity(topic.partition_data.len());
         for data in topic.partition_data {
             let mut answer = PartitionProduceResponse { index: data.index, ..Default::default() };
-            let hosted = found.clone().and_then(|id| broker.replicas.find(id, data.index));
+            let hosted =
+                found.clone().and_then(|id| find_replica(&broker.replicas, &image, id, data.index));
             let traffic = hosted.as_ref().map_or(broker.metrics.topics.other(), |it| &it.traffic);
             traffic.produce_requests.increment();
             let outcome = hosted.as_ref().map_err(Clone::clone).and_then(|partition| {
@@ -83,6 +84,7 @@ pub(super) fn produce(
                 if is_internal(&partition.id.topic) && &*context.client_id != ADMIN_CLIENT {
                     return Err(ReplicaError::InternalTopic);
                 }
+                guards.check(slot)?;
                 let records = data.records.map(|it| it.to_bytes()).unwrap_or_default();
                 let records =
                     validator.validate(records, &partition.config_for_append(acks == -1)?)?;

@@ -39,7 +39,7 @@ impl Validator {
         records: Bytes,
         config: &LogConfig,
     ) -> Result<Validated, AppendError> {
-        self.check_request_rules(&records)?;
+        check_request_rules(&records, self.version)?;
         let mut result = Validated::within(&records, config, self.now_ms, &mut self.inline_bytes);
         if matches!(result, Err(AppendError::DecompressedTooLarge { .. })) {
             // Start again with the topic's limit, after moving the other connections to another thread.
@@ -52,21 +52,30 @@ impl Validator {
         }
         result
     }
+}
 
-    /// A request holds exactly one v2 batch per partition, in a codec that its version allows.
-    fn check_request_rules(&self, records: &[u8]) -> Result<(), AppendError> {
-        let invalid = |reason: &str| Err(AppendError::InvalidRecord(reason.into()));
-        match BatchHeader::parse(records) {
-            Ok(header) if self.version < ZSTD_VERSION && header.codec() == Ok(Codec::Zstd) => {
-                let reason = format!("zstd requires Produce version {ZSTD_VERSION} or later");
-                Err(AppendError::UnsupportedCompressionType(BatchError::Invalid(reason)))
-            }
-            Ok(header) if header.size_bytes() < records.len() => {
-                invalid("there is more than one record batch for the partition")
-            }
-            Err(error @ BatchError::UnsupportedFormat(_)) => invalid(&error.to_string()),
-            _ => Ok(()),
+/// A request holds exactly one v2 batch per partition, in a codec that its version allows. Returns its header, unless
+/// that is corrupt.
+pub(super) fn check_request_rules(
+    records: &[u8],
+    version: i16,
+) -> Result<Option<BatchHeader>, AppendError> {
+    let invalid = |reason: &str| Err(AppendError::InvalidRecord(reason.into()));
+    match BatchHeader::read(records) {
+        Ok(header) if header.size_bytes() > records.len() => {
+            invalid("the record batch is incomplete")
         }
+        Ok(header) if version < ZSTD_VERSION && header.codec() == Ok(Codec::Zstd) => {
+            let reason = format!("zstd requires Produce version {ZSTD_VERSION} or later");
+            Err(AppendError::UnsupportedCompressionType(BatchError::Invalid(reason)))
+        }
+        Ok(header) if header.size_bytes() < records.len() => {
+            invalid("there is more than one record batch for the partition")
+        }
+        Err(error @ (BatchError::UnsupportedFormat(_) | BatchError::Incomplete { .. })) => {
+            invalid(&error.to_string())
+        }
+        header => Ok(header.ok()),
     }
 }
 

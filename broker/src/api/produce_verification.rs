@@ -11,6 +11,7 @@ use records::BatchHeader;
 
 use super::Context;
 use super::lookup::find_topic;
+use super::produce_validation::check_request_rules;
 use crate::clock::now_ms;
 use crate::replica::{ReplicaError, is_internal};
 use crate::transactions::Verification;
@@ -41,8 +42,8 @@ impl Guards {
             .flat_map(|topic| topic.partition_data.iter().map(move |data| (topic, data)));
         guards.results.resize(all.clone().count(), Ok(None));
         for (slot, (topic, data)) in all.enumerate() {
-            let header =
-                data.records.as_ref().and_then(|it| BatchHeader::parse(&it.to_bytes()).ok());
+            let records = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
+            let header = check_request_rules(&records, context.version).ok().flatten();
             let Some(header) = header.filter(|it| it.is_transactional() && it.has_producer_id())
             else {
                 continue;
@@ -101,6 +102,11 @@ impl Guards {
                 code => ReplicaError::Transaction(code),
             });
         }
+    }
+
+    /// Fails if the verification has. A fenced producer must learn that, even if its batch is invalid.
+    pub(super) fn check(&self, slot: usize) -> Result<(), ReplicaError> {
+        self.results.get(slot).map_or(Ok(()), |it| it.clone().map(drop))
     }
 
     /// Gives the batch of a partition its guard, or rejects it.

@@ -33,8 +33,6 @@ pub enum ReplicaError {
     #[error("not replicated within the request's timeout")]
     TimedOut,
     #[error("{0}")]
-    InvalidRequest(String),
-    #[error("{0}")]
     Append(Arc<AppendError>),
     /// Damaged here, and no other replica is in sync: asking again does not help.
     #[error("corrupt: {0}")]
@@ -92,7 +90,6 @@ impl ReplicaError {
             Self::NotEnoughReplicas | Self::Unverifiable(_) => ErrorCode::NotEnoughReplicas,
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
             Self::TimedOut => ErrorCode::RequestTimedOut,
-            Self::InvalidRequest(_) => ErrorCode::InvalidRequest,
             Self::Append(error) => append_code(error),
             Self::Corrupt(_) => ErrorCode::CorruptMessage,
             Self::Storage(_) => ErrorCode::KafkaStorageError,

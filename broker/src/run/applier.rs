@@ -7,6 +7,7 @@ use metadata::{ClusterImage, Record};
 use tokio::sync::mpsc;
 
 use crate::broker::Broker;
+use crate::clock::monotonic_ms;
 use crate::control::Update;
 use crate::replica::Evidence;
 
@@ -54,6 +55,11 @@ impl Applier {
             tracing::warn!(
                 "the cluster has ACLs, but this broker does not enforce them; set authorizer.class.name"
             );
+        }
+        for record in records.iter() {
+            if let Record::TopicRemoved(name) = record {
+                broker.deleted_topics.insert(name.clone(), monotonic_ms());
+            }
         }
         broker.membership.images.publish(published);
         if records.iter().any(|record| matches!(record, Record::TopicRemoved(_))) {

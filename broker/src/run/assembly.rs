@@ -131,6 +131,7 @@ pub(super) fn assemble(
         membership,
         replicas,
         sessions: FetchSessions::new(fetch_sessions, rand::random()),
+        deleted_topics: Default::default(),
         quotas: Default::default(),
         contacts: Arc::<Contacts>::default(),
         groups,

@@ -95,7 +95,7 @@ impl BatchHeader {
     }
 
     /// Checks magic and length only.
-    fn read(bytes: &[u8]) -> Result<Self, BatchError> {
+    pub fn read(bytes: &[u8]) -> Result<Self, BatchError> {
         if let Some(&magic) = bytes.get(MAGIC_AT) {
             match magic as i8 {
                 2 => (),

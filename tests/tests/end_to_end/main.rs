@@ -15,6 +15,7 @@ mod consumer_groups;
 mod day;
 mod disks;
 mod environment;
+mod error_codes;
 mod exactly_once;
 mod follower_fetching;
 mod gaps;

@@ -34,7 +34,8 @@ impl Access for MetadataRequest {
         };
         let denied = remove_denied(topics, check, |topic, error| MetadataResponseTopic {
             error_code: error.code(),
-            name: topic.name.clone(),
+            // The name may be null only from version 12.
+            name: topic.name.clone().or_else(|| (gate.context.version < 12).then(Default::default)),
             topic_id: topic.topic_id,
             ..Default::default()
         });
