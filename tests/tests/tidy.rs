@@ -18,6 +18,7 @@ const USABLE_BY_ALL: [&str; 6] =
 /// brokers and controllers only from outside.
 const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("ensemble", &[]),
+    ("differential", &["kafka", "records"]),
     ("ahash", &[]),
     ("async-io", &[]),
     ("async-net", &[]),

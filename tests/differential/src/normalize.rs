@@ -1,0 +1,159 @@
+//! Removes from responses what two correct clusters may disagree on: generated ids, the current
+//! time, prose, and the order of sets.
+
+use std::ops::Range;
+
+use kafka::ErrorCode;
+use serde_json::Value;
+
+use crate::codec::{self, NO_UUID, number, text};
+
+/// Ids that the workload sends although no cluster has generated them.
+pub(crate) const UNKNOWN_UUID: &str = "11111111-1111-1111-1111-111111111111";
+pub(crate) const UNKNOWN_ID: i64 = 999_999_999;
+/// Starts the member ids that the workload chooses.
+pub(crate) const CHOSEN_MEMBER: &str = "member";
+
+/// From 2023 to 2096. The workload's own timestamps are outside of it.
+const CURRENT_TIME_MS: Range<i64> = 1_700_000_000_000..4_000_000_000_000;
+const IGNORED: [&str; 8] = [
+    "ErrorMessage",
+    "BatchIndexErrorMessage",
+    "Documentation",
+    "ClusterId",
+    "LogDir",
+    "TotalBytes",
+    "UsableBytes",
+    "PartitionSize",
+];
+const ORDERED: [&str; 2] = ["Records", "Synonyms"];
+/// Fields that identify an element of a set.
+const IDENTITY: [&str; 15] = [
+    "Name",
+    "Topic",
+    "TopicId",
+    "GroupId",
+    "TransactionalId",
+    "ResourceName",
+    "User",
+    "Key",
+    "MemberId",
+    "Index",
+    "Partition",
+    "PartitionId",
+    "PartitionIndex",
+    "ResourceType",
+    "ProducerId",
+];
+
+/// The normalization of one episode.
+#[derive(Default)]
+pub(crate) struct Normalizer {
+    /// Starts the name of everything that the episode creates.
+    pub(crate) prefix: String,
+    /// Generated ids in order of appearance, each with an alias such as `$topic0`.
+    aliases: Vec<(Value, String)>,
+}
+
+impl Normalizer {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { prefix: format!("seed{seed}-"), aliases: Vec::new() }
+    }
+
+    /// Replaces the aliases in a request by this cluster's ids.
+    pub(crate) fn resolve(&self, value: &mut Value) {
+        match value {
+            Value::Array(items) => items.iter_mut().for_each(|it| self.resolve(it)),
+            Value::Object(fields) => fields.values_mut().for_each(|it| self.resolve(it)),
+            Value::String(alias) => {
+                if let Some((id, _)) = self.aliases.iter().find(|(_, it)| it == alias) {
+                    *value = id.clone();
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn normalize(&mut self, field: &str, value: &mut Value) {
+        match value {
+            Value::Object(fields) => {
+                fields.retain(|name, _| !IGNORED.contains(&name.as_str()));
+                fields.iter_mut().for_each(|(name, it)| self.normalize(name, it));
+            }
+            Value::Array(items) if ORDERED.contains(&field) => {
+                items.iter_mut().for_each(|it| self.normalize(field, it));
+            }
+            Value::Array(items) => {
+                items.retain(|it| !self.is_of_other_episode(it));
+                merge_repeated_topics(items);
+                // New topics get their aliases in the order of their names.
+                items.sort_by(|a, b| text(&a["Name"]).cmp(text(&b["Name"])));
+                items.iter_mut().for_each(|it| self.normalize(field, it));
+                if field == "Configs" {
+                    *value = items.drain(..).map(|it| (text(&it["Name"]).to_owned(), it)).collect();
+                } else if items.len() > 1 {
+                    items.sort_by_cached_key(|it| {
+                        (IDENTITY.map(|key| it.get(key).map(Value::to_string)), it.to_string())
+                    });
+                }
+            }
+            _ => {
+                if let Some(replacement) = self.replacement(field, value) {
+                    *value = replacement.into();
+                }
+            }
+        }
+    }
+
+    fn is_of_other_episode(&self, element: &Value) -> bool {
+        let names = ["Name", "GroupId", "TransactionalId"].map(|it| text(&element[it]));
+        names.iter().any(|it| it.starts_with("seed") && !it.starts_with(&self.prefix))
+    }
+
+    fn replacement(&mut self, field: &str, value: &Value) -> Option<String> {
+        let (text, number) = (text(value), number(value));
+        let kind = match field {
+            "ErrorCode" | "PartitionErrorCode" => {
+                return Some(ErrorCode::from(number as i16).name().into());
+            }
+            _ if CURRENT_TIME_MS.contains(&number) => return Some("now".into()),
+            "TopicId" if text != NO_UUID && text != UNKNOWN_UUID => "$topic",
+            // `Session::open` takes producer id 0, which is also the default of some fields.
+            "ProducerId" if number > 0 && number != UNKNOWN_ID => "$producer",
+            "SessionId" if number != 0 && number != UNKNOWN_ID => "$session",
+            "MemberId" | "Leader" if !text.is_empty() && !text.starts_with(CHOSEN_MEMBER) => {
+                "$member"
+            }
+            _ => return None,
+        };
+        let same_kind = self.aliases.iter().filter(|(_, alias)| alias.starts_with(kind));
+        if let Some((_, alias)) = same_kind.clone().find(|(id, _)| id == value) {
+            return Some(alias.clone());
+        }
+        let alias = format!("{kind}{}", same_kind.count());
+        self.aliases.push((value.clone(), alias.clone()));
+        Some(alias)
+    }
+}
+
+/// A broker may list the partitions of a topic under one element or under several.
+fn merge_repeated_topics(items: &mut Vec<Value>) {
+    let is_topic = |it: &Value| {
+        it.as_object().is_some_and(|it| it.len() == 2 && it.contains_key("Partitions"))
+    };
+    if items.len() < 2 || !items.iter().all(is_topic) {
+        return;
+    }
+    let topic = |it: &Value| ["Name", "Topic", "TopicId"].map(|key| text(&it[key])).concat();
+    items.sort_by_key(topic);
+    items.dedup_by(|next, kept| {
+        let same = topic(next) == topic(kept);
+        if same {
+            kept["Partitions"] =
+                [codec::items(&kept["Partitions"]), codec::items(&next["Partitions"])]
+                    .concat()
+                    .into();
+        }
+        same
+    });
+}

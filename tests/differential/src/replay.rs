@@ -1,0 +1,102 @@
+//! Replays recorded episodes, and reports how the responses differ.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use anyhow::Result;
+use serde_json::json;
+
+use crate::compare::{differences, matches};
+use crate::session::{Episode, Session};
+
+#[derive(Default)]
+pub(crate) struct Report {
+    /// Each documented pattern, and the number of differences that it matched.
+    documented: Vec<(String, usize)>,
+    /// By kind of difference: how often it occurred, and its shortest example.
+    unexpected: BTreeMap<String, (usize, String)>,
+    apis: BTreeSet<String>,
+    recorded: usize,
+    compared: usize,
+    identical: usize,
+}
+
+impl Report {
+    pub(crate) fn new(documented: &str) -> Self {
+        let patterns = documented.lines().filter(|it| !it.is_empty() && !it.starts_with('#'));
+        Self { documented: patterns.map(|it| (it.to_owned(), 0)).collect(), ..Self::default() }
+    }
+
+    pub(crate) fn passed(&self) -> bool {
+        self.compared > 0 && self.unexpected.is_empty()
+    }
+
+    pub(crate) fn replay(&mut self, session: &mut Session, episode: &Episode) -> Result<()> {
+        session.begin_episode(episode.seed)?;
+        self.recorded += episode.requests();
+        for (index, (step, expected)) in episode.steps.iter().enumerate() {
+            let result = session.execute(step);
+            let failed = result.is_err();
+            let actual = result.unwrap_or_else(|error| format!("{error:#}").into());
+            let api = step.completes().map(|it| it.api.as_str());
+            let found = differences(api.unwrap_or("Wait"), expected, &actual);
+            if let Some(api) = api {
+                self.apis.insert(api.to_owned());
+                self.compared += 1;
+                self.identical += usize::from(found.is_empty());
+            }
+            for difference in &found {
+                self.count(difference, || {
+                    let (seed, step) = (episode.seed, json!(step));
+                    format!("{difference}\n  seed {seed}, step {index}: {step}\n  Kafka: {expected}\n  Janus: {actual}")
+                });
+            }
+            if failed || found.iter().any(|it| api.is_none_or(|api| diverges(api, it))) {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    fn count(&mut self, difference: &str, example: impl FnOnce() -> String) {
+        if let Some((_, count)) = self.documented.iter_mut().find(|it| matches(&it.0, difference)) {
+            *count += 1;
+            return;
+        }
+        let kind = difference.replace(|it: char| it.is_ascii_digit(), "");
+        let (count, shortest) = self.unexpected.entry(kind).or_default();
+        let example = example();
+        if *count == 0 || example.len() < shortest.len() {
+            *shortest = example;
+        }
+        *count += 1;
+    }
+}
+
+/// Whether only one of the clusters accepted a write, so that the rest of the episode would show
+/// the consequences of this difference.
+fn diverges(api: &str, difference: &str) -> bool {
+    let reads = ["Describe", "List", "Fetch", "Find", "Metadata", "OffsetForLeaderEpoch"];
+    !reads.iter().any(|it| api.contains(it))
+        && (difference.contains("ErrorCode: NONE") || difference.ends_with("-> NONE"))
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (pattern, count) in &self.documented {
+            writeln!(f, "documented, {count} times: {pattern}")?;
+        }
+        for (count, example) in self.unexpected.values() {
+            writeln!(f, "UNEXPECTED, {count} times: {example}")?;
+        }
+        writeln!(
+            f,
+            "compared {} of {} responses from {} APIs: {} identical, {} kinds of unexpected difference",
+            self.compared,
+            self.recorded,
+            self.apis.len(),
+            self.identical,
+            self.unexpected.len()
+        )
+    }
+}

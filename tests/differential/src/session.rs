@@ -1,0 +1,249 @@
+//! Executes the steps of an episode against one broker.
+//!
+//! Wherever a broker completes work after it has responded, a step waits for that work, so that
+//! no response depends on timing.
+
+use std::io::{ErrorKind, Read, Write};
+use std::net::TcpStream;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use kafka::{Decoder, Encoder, ErrorCode};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::codec::{Codec, items, text};
+use crate::normalize::Normalizer;
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The topic whose configuration shows how far the broker has applied the metadata.
+const BARRIER: &str = "barrier";
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Request {
+    pub(crate) api: String,
+    pub(crate) version: i16,
+    pub(crate) body: Value,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Step {
+    Call(Request),
+    /// Sends a JoinGroup request on a second connection. The result is whether it waits for the
+    /// group's other member.
+    BeginJoin(Request),
+    FinishJoin(Request),
+    AwaitMetadata,
+    AwaitMarkers,
+}
+
+impl Step {
+    /// The request whose response is the result of this step.
+    pub(crate) fn completes(&self) -> Option<&Request> {
+        match self {
+            Self::Call(request) | Self::FinishJoin(request) => Some(request),
+            _ => None,
+        }
+    }
+}
+
+/// The steps of one seed, each with its normalized result.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Episode {
+    pub(crate) seed: u64,
+    pub(crate) steps: Vec<(Step, Value)>,
+}
+
+impl Episode {
+    pub(crate) fn requests(&self) -> usize {
+        self.steps.iter().filter_map(|(step, _)| step.completes()).count()
+    }
+}
+
+pub(crate) struct Session {
+    pub(crate) codec: Codec,
+    pub(crate) normalizer: Normalizer,
+    address: String,
+    idle: Vec<TcpStream>,
+    joining: Option<TcpStream>,
+    barriers: u64,
+}
+
+impl Session {
+    /// Waits until the coordinators of a new cluster are ready.
+    pub(crate) fn open(codec: Codec, address: &str) -> Result<Self> {
+        let (normalizer, address) = (Normalizer::default(), address.to_owned());
+        let mut session =
+            Self { codec, normalizer, address, idle: Vec::new(), joining: None, barriers: 0 };
+        let topic = json!({"Name": BARRIER, "NumPartitions": 1, "ReplicationFactor": 1});
+        let created = session.call("CreateTopics", 4, json!({"Topics": [topic]}))?;
+        ensure!(created["Topics"][0]["ErrorCode"] == 0, "expected a new cluster: {created}");
+        for (api, body) in [
+            ("FindCoordinator", json!({"Key": BARRIER, "KeyType": 0})),
+            ("FindCoordinator", json!({"Key": BARRIER, "KeyType": 1})),
+            ("OffsetFetch", json!({"GroupId": BARRIER})),
+            ("InitProducerId", json!({"TransactionalId": BARRIER, "TransactionTimeoutMs": 1000})),
+        ] {
+            session.poll(api, 2, &body, |it| it["ErrorCode"] == 0)?;
+        }
+        Ok(session)
+    }
+
+    /// Deletes the topics of the previous episode.
+    pub(crate) fn begin_episode(&mut self, seed: u64) -> Result<()> {
+        self.joining = None;
+        self.normalizer = Normalizer::new(seed);
+        let metadata = self.call("Metadata", 4, json!({}))?;
+        let names = items(&metadata["Topics"]).iter().map(|it| text(&it["Name"]));
+        let names: Vec<&str> = names.filter(|it| it.starts_with("seed")).collect();
+        self.call("DeleteTopics", 4, json!({"TopicNames": names, "TimeoutMs": 30_000}))?;
+        self.await_metadata()
+    }
+
+    pub(crate) fn execute(&mut self, step: &Step) -> Result<Value> {
+        let mut result = match step {
+            Step::Call(request) => self.call_and_retry(request)?,
+            Step::BeginJoin(request) => json!({"Waits": self.begin_join(request)?}),
+            Step::FinishJoin(request) => {
+                let stream = self.joining.take().context("no JoinGroup request is in flight")?;
+                self.receive(stream, request)?
+            }
+            Step::AwaitMetadata => self.await_metadata()?.into(),
+            Step::AwaitMarkers => self.await_markers()?.into(),
+        };
+        self.normalizer.normalize("", &mut result);
+        Ok(result)
+    }
+
+    /// Retries as clients do when InitProducerId first has to abort a transaction.
+    fn call_and_retry(&mut self, request: &Request) -> Result<Value> {
+        let response = self.call(&request.api, request.version, request.body.clone())?;
+        if response["ErrorCode"] != ErrorCode::ConcurrentTransactions.code() {
+            return Ok(response);
+        }
+        self.await_markers()?;
+        self.call(&request.api, request.version, request.body.clone())
+    }
+
+    fn await_markers(&mut self) -> Result<()> {
+        let body = json!({
+            "StateFilters": ["PrepareCommit", "PrepareAbort"],
+            "TransactionalIdPattern": format!("{}.*", self.normalizer.prefix),
+        });
+        self.poll("ListTransactions", 2, &body, |it| items(&it["TransactionStates"]).is_empty())
+    }
+
+    fn begin_join(&mut self, request: &Request) -> Result<bool> {
+        let stream = self.send(request)?;
+        stream.set_nonblocking(true)?;
+        let mut waits = false;
+        self.poll("DescribeGroups", 0, &json!({"Groups": [request.body["GroupId"]]}), |it| {
+            let group = &it["Groups"][0];
+            waits =
+                group["GroupState"] == "PreparingRebalance" && items(&group["Members"]).len() > 1;
+            waits || stream.peek(&mut [0]).is_ok()
+        })?;
+        stream.set_nonblocking(false)?;
+        self.joining = Some(stream);
+        Ok(waits)
+    }
+
+    /// A change is visible before all of the broker has applied it, but not before all of the
+    /// broker has applied the previous one. Hence two changes.
+    fn await_metadata(&mut self) -> Result<()> {
+        let key = "delete.retention.ms";
+        for _ in 0..2 {
+            self.barriers += 1;
+            let value = self.barriers.to_string();
+            let change = json!({"ResourceType": 2, "ResourceName": BARRIER, "Configs": [{"Name": key, "Value": value}]});
+            self.call("IncrementalAlterConfigs", 0, json!({"Resources": [change]}))?;
+            let query =
+                json!({"ResourceType": 2, "ResourceName": BARRIER, "ConfigurationKeys": [key]});
+            self.poll("DescribeConfigs", 1, &json!({"Resources": [query]}), |it| {
+                it["Results"][0]["Configs"][0]["Value"] == value
+            })?;
+        }
+        Ok(())
+    }
+
+    fn poll(
+        &mut self,
+        api: &str,
+        version: i16,
+        body: &Value,
+        mut done: impl FnMut(&Value) -> bool,
+    ) -> Result<()> {
+        let start = Instant::now();
+        loop {
+            let response = self.call(api, version, body.clone())?;
+            if done(&response) {
+                return Ok(());
+            }
+            if start.elapsed() > TIMEOUT {
+                return Err(std::io::Error::from(ErrorKind::TimedOut))
+                    .context(format!("{api} still returns {response}"));
+            }
+            std::thread::sleep(Duration::from_millis(2) + start.elapsed() / 4);
+        }
+    }
+
+    fn call(&mut self, api: &str, version: i16, body: Value) -> Result<Value> {
+        let request = Request { api: api.into(), version, body };
+        let stream = self.send(&request)?;
+        self.receive(stream, &request)
+    }
+
+    fn connect(&self) -> Result<TcpStream> {
+        let stream = TcpStream::connect(&self.address)
+            .with_context(|| format!("cannot connect to {}", self.address))?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(TIMEOUT))?;
+        Ok(stream)
+    }
+
+    fn send(&mut self, request: &Request) -> Result<TcpStream> {
+        let mut stream = self.idle.pop().map_or_else(|| self.connect(), Ok)?;
+        let layout = self.codec.layout(&format!("{}Request", request.api), request.version)?;
+        let mut e = Encoder::new();
+        e.i16(layout.message.key);
+        e.i16(request.version);
+        e.i32(0);
+        e.string("differential", false)?;
+        if layout.flexible {
+            e.no_tags();
+        }
+        let mut body = request.body.clone();
+        self.normalizer.resolve(&mut body);
+        layout.encode(&mut e, &body)?;
+        let frame = e.finish().to_bytes();
+        stream.write_all(&[&(frame.len() as u32).to_be_bytes()[..], &frame[..]].concat())?;
+        Ok(stream)
+    }
+
+    fn receive(&mut self, mut stream: TcpStream, request: &Request) -> Result<Value> {
+        let mut length = [0; 4];
+        match stream.read_exact(&mut length).map_err(|it| it.kind()) {
+            Ok(()) => {}
+            Err(ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) => {
+                return Ok("disconnected".into());
+            }
+            Err(kind) => {
+                let context = format!("no response to {} {}", request.api, request.body);
+                return Err(std::io::Error::from(kind)).context(context);
+            }
+        }
+        let length = u32::from_be_bytes(length) as usize;
+        ensure!(length <= RESPONSE_BYTES_MAX, "a response of {length} bytes is too large");
+        let mut frame = vec![0; length];
+        stream.read_exact(&mut frame)?;
+        self.idle.push(stream);
+        let layout = self.codec.layout(&format!("{}Response", request.api), request.version)?;
+        let mut d = Decoder::new(frame.into());
+        d.i32()?;
+        if layout.flexible {
+            d.skip_tags()?;
+        }
+        layout.decode(&mut d)
+    }
+}

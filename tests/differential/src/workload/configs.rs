@@ -1,0 +1,78 @@
+//! Admin requests for topic configuration.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+
+use super::Workload;
+use crate::session::Step;
+
+/// Valid and invalid values. None of them makes a broker remove records in the background.
+const CONFIGS: [(&str, &[&str]); 9] = [
+    ("cleanup.policy", &["compact", "delete", "compact,delete", "", "never"]),
+    ("compression.type", &["gzip", "zstd", "uncompressed", "producer", "GZIP"]),
+    ("max.message.bytes", &["1000", " 200000 ", "-1", "3000000000"]),
+    ("message.timestamp.type", &["LogAppendTime", "CreateTime", "x"]),
+    ("min.insync.replicas", &["1", "2", "0"]),
+    ("min.cleanable.dirty.ratio", &["0.25", "1", "1.5"]),
+    ("segment.bytes", &["2000000", "1", "many"]),
+    ("unclean.leader.election.enable", &["true", "FALSE", "yes"]),
+    ("no.such.key", &["1"]),
+];
+
+impl Workload<'_> {
+    pub(super) fn config_request(&mut self) -> Result<()> {
+        if self.chance(45) {
+            return self.describe_configs();
+        }
+        let incremental = self.chance(70);
+        let mut resources = self.several(|w| {
+            let configs = w.several(|w| {
+                let mut config = w.config();
+                if incremental && config["Value"] != "" {
+                    let operation = w.pick(&[0, 0, 0, 0, 1, 2, 3]);
+                    config["ConfigOperation"] = json!(operation);
+                }
+                config
+            });
+            w.resource("Configs", configs.into())
+        });
+        if !incremental {
+            // Kafka never responds to an AlterConfigs request with a duplicate resource.
+            resources.truncate(1);
+        }
+        let body = json!({"Resources": resources, "ValidateOnly": self.chance(20)});
+        let response =
+            self.call(if incremental { "IncrementalAlterConfigs" } else { "AlterConfigs" }, body)?;
+        if response.to_string().contains("\"NONE\"") {
+            self.step(Step::AwaitMetadata)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn config(&mut self) -> Value {
+        let (name, values) = self.pick(&CONFIGS);
+        let value = self.pick(values);
+        json!({"Name": name, "Value": self.mostly(Some(value), &[None])})
+    }
+
+    /// A topic, or sometimes a broker or an unknown type with a topic's name.
+    fn resource(&mut self, field: &str, value: Value) -> Value {
+        let name = self.topic();
+        // An empty broker name is the cluster default, which would outlast the episode.
+        let kind = if name.is_empty() { 2 } else { self.mostly(2, &[0, 4]) };
+        json!({"ResourceType": kind, "ResourceName": name, field: value})
+    }
+
+    fn describe_configs(&mut self) -> Result<()> {
+        let resources = self.several(|w| {
+            let keys = w.several(|w| json!(w.pick(&CONFIGS).0));
+            let keys = w.mostly(Some(keys), &[None]);
+            w.resource("ConfigurationKeys", json!(keys))
+        });
+        let body = json!({
+            "Resources": resources, "IncludeSynonyms": self.chance(50),
+            "IncludeDocumentation": self.chance(20),
+        });
+        self.call("DescribeConfigs", body).map(drop)
+    }
+}

@@ -1,0 +1,288 @@
+//! Group membership in the classic protocol and in KIP-848's, and migration between them.
+//!
+//! Kafka chooses among members by the hash of random ids. To leave it no choice, a group has at
+//! most two members, which share a topic only under the range assignor.
+
+use anyhow::Result;
+use kafka::Encoder;
+use rand::Rng;
+use serde_json::{Value, json};
+
+use super::{NEVER_MS, Workload, succeeded};
+use crate::codec::{byte_string, items, number};
+use crate::normalize::CHOSEN_MEMBER;
+use crate::session::{Request, Step};
+
+pub(super) struct Group {
+    /// The probability that a new member uses the classic protocol.
+    classic_percent: u32,
+    instance_ids: [Option<String>; 2],
+    members: [Option<Member>; 2],
+    leader: usize,
+}
+
+#[derive(Clone, Default)]
+struct Member {
+    id: Value,
+    epoch: i64,
+    classic: bool,
+    assignment: Value,
+}
+
+impl Group {
+    pub(super) fn new(random: &mut impl Rng) -> Self {
+        Self {
+            classic_percent: 50 * random.random_range(0..3),
+            instance_ids: [0, 1].map(|it| random.random_bool(0.4).then(|| format!("instance{it}"))),
+            members: [None, None],
+            leader: 0,
+        }
+    }
+}
+
+impl Workload<'_> {
+    pub(super) fn group_request(&mut self) -> Result<()> {
+        let slot = self.pick(&[0, 1]);
+        let member = self.group.members[slot].clone();
+        match (member.map(|it| it.classic), self.below(20)) {
+            (_, 0..5) => self.inspect_groups(),
+            (_, 5) | (Some(true), 6..8) => {
+                let body = self.member_fields(slot);
+                self.call("Heartbeat", body).map(drop)
+            }
+            (_, 8) | (Some(true), 9) => self.leave(slot),
+            (_, 10) | (Some(true), 11..15) => self.sync(slot),
+            (Some(true), _) => self.join(slot),
+            (None, _) if self.chance(self.group.classic_percent) => self.join(slot),
+            _ => self.consumer_heartbeat(slot),
+        }
+    }
+
+    /// The identity under which offsets are committed: a member's, or an admin client's.
+    pub(super) fn committer(&mut self) -> Value {
+        let slot = self.pick(&[0, 1]);
+        if self.chance(if self.group.members[slot].is_some() { 85 } else { 10 }) {
+            return self.member_fields(slot);
+        }
+        json!({"GroupId": self.group_id(), "GenerationId": -1})
+    }
+
+    fn group_id(&mut self) -> String {
+        self.mostly(self.name("group"), &[self.name("other")])
+    }
+
+    fn member_fields(&mut self, slot: usize) -> Value {
+        let Member { id, epoch, .. } = self.group.members[slot].clone().unwrap_or_default();
+        let instance = self.group.instance_ids[slot].clone();
+        json!({
+            "GroupId": self.group_id(),
+            "MemberId": self.mostly(id, &[json!(CHOSEN_MEMBER), json!("")]),
+            "GenerationId": self.mostly(epoch, &[epoch - 1, epoch + 1, -1]),
+            "GroupInstanceId": self.mostly(instance, &[None, Some("unknown".into())]),
+        })
+    }
+
+    fn own_topic(&self, slot: usize) -> String {
+        self.name(["a", "b"][slot])
+    }
+
+    fn embedded(&self, schema: &str, value: &Value) -> Result<Value> {
+        let mut e = Encoder::new();
+        e.i16(1);
+        self.session.codec.layout(schema, 1)?.encode(&mut e, value)?;
+        Ok(byte_string(&e.finish().to_bytes()))
+    }
+
+    fn join_request(&mut self, slot: usize) -> Result<Request> {
+        let subscription = json!({"Topics": [self.own_topic(slot)], "UserData": self.pick(&[None, None, Some("x")])});
+        let metadata = self.embedded("ConsumerProtocolSubscription", &subscription)?;
+        let instance = self.group.instance_ids[slot].clone();
+        let body = json!({
+            "GroupId": self.name("group"), "GroupInstanceId": instance,
+            "MemberId": self.group.members[slot].as_ref().map(|it| &it.id),
+            "SessionTimeoutMs": NEVER_MS, "RebalanceTimeoutMs": NEVER_MS,
+            "ProtocolType": "consumer", "Protocols": [{"Name": "range", "Metadata": metadata}],
+        });
+        let oldest = if instance.is_some() { 5 } else { 0 };
+        Ok(Request { api: "JoinGroup".into(), version: self.random.random_range(oldest..=9), body })
+    }
+
+    fn join(&mut self, slot: usize) -> Result<()> {
+        let mut request = self.join_request(slot)?;
+        let other_is_classic = self.group.members[1 - slot].as_ref().is_some_and(|it| it.classic);
+        let body = &mut request.body;
+        match self.below(40) {
+            0 => body["GroupId"] = json!(""),
+            1 => body["SessionTimeoutMs"] = json!(self.pick(&[1, i32::MAX])),
+            2 => body["Protocols"] = json!([]),
+            3 => body["ProtocolType"] = json!(""),
+            4 if other_is_classic => body["ProtocolType"] = json!("connect"),
+            5 if other_is_classic => body["Protocols"][0]["Name"] = json!("sticky"),
+            // A consumer group would accept this id as a third member.
+            6 | 7 if self.group.classic_percent == 100 => body["MemberId"] = json!(CHOSEN_MEMBER),
+            // A static member restarts.
+            8..20 if body["GroupInstanceId"].is_string() => body["MemberId"] = json!(""),
+            _ => {}
+        }
+        let response = self.complete_join(slot, request.clone())?;
+        if response["ErrorCode"] == "MEMBER_ID_REQUIRED" {
+            request.body["MemberId"] = response["MemberId"].clone();
+            self.complete_join(slot, request)?;
+        }
+        Ok(())
+    }
+
+    fn complete_join(&mut self, slot: usize, request: Request) -> Result<Value> {
+        if self.step(Step::BeginJoin(request.clone()))?["Waits"] == true {
+            let rejoin = self.join_request(1 - slot)?;
+            let response = self.step(Step::Call(rejoin))?;
+            self.joined(1 - slot, &response);
+        }
+        let response = self.step(Step::FinishJoin(request))?;
+        self.joined(slot, &response);
+        Ok(response)
+    }
+
+    fn joined(&mut self, slot: usize, response: &Value) {
+        if succeeded(response) {
+            let (id, epoch) = (response["MemberId"].clone(), number(&response["GenerationId"]));
+            if response["Leader"] == id {
+                self.group.leader = slot;
+            }
+            self.group.members[slot] =
+                Some(Member { id, epoch, classic: true, ..Member::default() });
+        }
+    }
+
+    fn sync(&mut self, slot: usize) -> Result<()> {
+        let described = self.call("DescribeGroups", json!({"Groups": [self.name("group")]}))?;
+        // A follower would wait for the leader.
+        let completing = described["Groups"][0]["GroupState"] == "CompletingRebalance";
+        let mut body = self.member_fields(if completing { self.group.leader } else { slot });
+        let mut assignments = Vec::new();
+        for (slot, member) in self.group.members.iter().enumerate() {
+            let partitions = json!({"Topic": self.own_topic(slot), "Partitions": [0, 1]});
+            let bytes = self.embedded(
+                "ConsumerProtocolAssignment",
+                &json!({"AssignedPartitions": [partitions]}),
+            )?;
+            assignments
+                .extend(member.as_ref().map(|it| json!({"MemberId": it.id, "Assignment": bytes})));
+        }
+        body["Assignments"] = self.mostly(assignments, &[Vec::new()]).into();
+        body["ProtocolType"] = self.mostly(json!("consumer"), &[json!("connect"), json!(null)]);
+        body["ProtocolName"] = self.mostly(json!("range"), &[json!("sticky"), json!(null)]);
+        self.call("SyncGroup", body).map(drop)
+    }
+
+    fn leave(&mut self, slot: usize) -> Result<()> {
+        let it = self.member_fields(slot);
+        let body = json!({
+            "GroupId": self.mostly(it["GroupId"].clone(), &[json!("")]), "MemberId": it["MemberId"],
+            "Members": [{"MemberId": it["MemberId"], "GroupInstanceId": it["GroupInstanceId"]}],
+        });
+        self.call("LeaveGroup", body)?;
+        self.forget_removed_members()
+    }
+
+    fn forget_removed_members(&mut self) -> Result<()> {
+        let group = self.name("group");
+        let mut described = self.call("ConsumerGroupDescribe", json!({"GroupIds": [group]}))?;
+        if !succeeded(&described["Groups"][0]) {
+            described = self.call("DescribeGroups", json!({"Groups": [group]}))?;
+        }
+        let present = items(&described["Groups"][0]["Members"]);
+        for member in &mut self.group.members {
+            member.take_if(|member| !present.iter().any(|it| it["MemberId"] == member.id));
+        }
+        Ok(())
+    }
+
+    fn consumer_heartbeat_request(&mut self, slot: usize, member: &Member) -> Value {
+        let shared = self.group.classic_percent == 0;
+        let instance = self.group.instance_ids[slot].clone();
+        let epoch = if member.epoch <= 0 {
+            self.mostly(0, &[1, -1])
+        } else if self.chance(25) {
+            self.pick(&[0, -1, -1, -2, -3, member.epoch - 1, member.epoch + 1])
+        } else {
+            member.epoch
+        };
+        let mut body = json!({
+            "GroupId": self.name("group"), "MemberId": member.id, "MemberEpoch": epoch,
+            "InstanceId": instance, "TopicPartitions": self.chance(75).then_some(&member.assignment),
+        });
+        if epoch == 0 || self.chance(20) {
+            let topics = self.pick(&[&["a"][..], &["a", "b"], &["b", "c"]]);
+            let topics = topics.iter().map(|it| self.name(it)).collect();
+            body["SubscribedTopicNames"] =
+                if shared { topics } else { json!([self.own_topic(slot)]) };
+            body["ServerAssignor"] = json!(shared.then_some("range"));
+            body["RebalanceTimeoutMs"] = json!(NEVER_MS);
+        }
+        if epoch == 0 {
+            body["TopicPartitions"] = json!([]);
+            if member.id.is_null() || instance.is_some() {
+                body["MemberId"] = json!(format!("{CHOSEN_MEMBER}{slot}-{}", self.steps.len()));
+            }
+        }
+        match self.below(60) {
+            0 => body["GroupId"] = json!(""),
+            1 => body["InstanceId"] = json!(""),
+            2 => body["RackId"] = json!(self.pick(&["", "rack"])),
+            3 => body["ServerAssignor"] = json!("unknown"),
+            4 => body["SubscribedTopicRegex"] = json!("("),
+            5 => body["SubscribedTopicNames"] = self.pick(&[json!(null), json!([])]),
+            6 => body["RebalanceTimeoutMs"] = json!(-1),
+            7 => body["TopicPartitions"] = json!(null),
+            8 if epoch != 0 => body["MemberId"] = json!(CHOSEN_MEMBER),
+            9 if epoch != 0 => body["InstanceId"] = json!("unknown"),
+            _ => {}
+        }
+        body
+    }
+
+    fn consumer_heartbeat(&mut self, slot: usize) -> Result<()> {
+        let mut member = self.group.members[slot].clone().unwrap_or_default();
+        let body = self.consumer_heartbeat_request(slot, &member);
+        let response = self.call("ConsumerGroupHeartbeat", body)?;
+        if succeeded(&response) {
+            (member.id, member.epoch) =
+                (response["MemberId"].clone(), number(&response["MemberEpoch"]));
+            if let Some(assignment) = response["Assignment"].get("TopicPartitions") {
+                member.assignment = assignment.clone();
+            }
+            self.group.members[slot] = (member.epoch != -1).then_some(member);
+        }
+        Ok(())
+    }
+
+    fn inspect_groups(&mut self) -> Result<()> {
+        let groups = self.several(|w| json!(w.group_id()));
+        let operations = self.chance(30);
+        let (api, body) = match self.below(7) {
+            0 | 1 => (
+                "DescribeGroups",
+                json!({"Groups": groups, "IncludeAuthorizedOperations": operations}),
+            ),
+            2 | 3 => (
+                "ConsumerGroupDescribe",
+                json!({"GroupIds": groups, "IncludeAuthorizedOperations": operations}),
+            ),
+            4 => ("DeleteGroups", json!({"GroupsNames": groups})),
+            5 => {
+                let (key, kind) =
+                    (self.mostly(self.name("group"), &[String::new()]), self.below(2));
+                let kind = self.mostly(kind, &[9]);
+                ("FindCoordinator", json!({"Key": key, "CoordinatorKeys": groups, "KeyType": kind}))
+            }
+            _ => {
+                let states =
+                    self.pick(&[&[][..], &[], &["Stable"], &["empty", "Reconciling"], &["x"]]);
+                let types = self.pick(&[&[][..], &[], &["Classic"], &["consumer"], &["x"]]);
+                ("ListGroups", json!({"StatesFilter": states, "TypesFilter": types}))
+            }
+        };
+        self.call(api, body).map(drop)
+    }
+}

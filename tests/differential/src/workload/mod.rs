@@ -1,0 +1,191 @@
+//! Generates an episode: seeded requests on its own topics, group and producers.
+//!
+//! The generator follows the responses as a client would, so most requests are valid and reach
+//! deep states. Each field is replaced by an invalid or unusual value with a small probability.
+
+mod configs;
+mod groups;
+mod offsets;
+mod producers;
+mod reads;
+mod topics;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use anyhow::{Context, Result};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde_json::{Value, json};
+
+use crate::codec::{items, text};
+use crate::normalize::UNKNOWN_UUID;
+use crate::session::{Episode, Request, Session, Step};
+
+const OPERATIONS: usize = 100;
+const ODD_PERCENT: u32 = 5;
+const TIMEOUT_MS: i64 = 30_000;
+/// For sessions, rebalances and transactions, none of which may expire during an episode.
+const NEVER_MS: i64 = 900_000;
+/// September 2020.
+const PAST_MS: i64 = 1_600_000_000_000;
+
+struct Workload<'a> {
+    session: &'a mut Session,
+    random: StdRng,
+    steps: Vec<(Step, Value)>,
+    topic_ids: BTreeMap<String, Value>,
+    end_offsets: BTreeMap<(String, i64), i64>,
+    /// Id, next epoch and request version.
+    fetch_session: Option<(Value, i64, i16)>,
+    producers: [producers::Producer; 3],
+    group: groups::Group,
+}
+
+/// A partition that a request names. It may not exist.
+struct Target {
+    name: String,
+    id: Value,
+    index: i64,
+}
+
+impl Target {
+    fn key(&self) -> (String, i64) {
+        (self.id.to_string(), self.index)
+    }
+}
+
+pub(crate) fn record(session: &mut Session, seed: u64) -> Result<Episode> {
+    session.begin_episode(seed)?;
+    let mut random = StdRng::seed_from_u64(seed);
+    let mut workload = Workload {
+        session,
+        group: groups::Group::new(&mut random),
+        random,
+        steps: Vec::new(),
+        topic_ids: BTreeMap::new(),
+        end_offsets: BTreeMap::new(),
+        fetch_session: None,
+        producers: Default::default(),
+    };
+    match workload.run() {
+        // After some invalid requests, Kafka never responds or never completes a transaction.
+        Err(error) if error.is::<std::io::Error>() => {
+            eprintln!("seed {seed} ends early: {error:#}")
+        }
+        result => result.with_context(|| format!("seed {seed}"))?,
+    }
+    Ok(Episode { seed, steps: workload.steps })
+}
+
+fn succeeded(response: &Value) -> bool {
+    response["ErrorCode"] == "NONE"
+}
+
+impl Workload<'_> {
+    fn run(&mut self) -> Result<()> {
+        let topics = ["a", "b"]
+            .map(|it| json!({"Name": self.name(it), "NumPartitions": 2, "ReplicationFactor": 1}));
+        self.call_in("CreateTopics", 2..=4, json!({"Topics": topics}))?;
+        self.refresh_topics()?;
+        // Each episode stresses a different mix of features.
+        let mut operations: Vec<fn(&mut Self) -> Result<()>> = Vec::new();
+        operations.extend([Self::produce, Self::read, Self::offset_request].repeat(2));
+        for (operation, weight) in [
+            (Self::transaction_request as fn(&mut Self) -> Result<()>, 8),
+            (Self::group_request, 6),
+            (Self::topic_request, 3),
+            (Self::config_request, 2),
+        ] {
+            if self.chance(60) {
+                operations.extend([operation].repeat(weight));
+            }
+        }
+        for _ in 0..OPERATIONS {
+            let operation = self.pick(&operations);
+            operation(self)?;
+        }
+        Ok(())
+    }
+
+    fn step(&mut self, step: Step) -> Result<Value> {
+        let result = self.session.execute(&step)?;
+        self.steps.push((step, result.clone()));
+        Ok(result)
+    }
+
+    /// Sends a request in any version.
+    fn call(&mut self, api: &str, body: Value) -> Result<Value> {
+        let all = self.session.codec.layout(&format!("{api}Request"), 0)?.message.versions;
+        let min = if self.chance(30) { all.max } else { all.min };
+        self.call_in(api, min..=all.max, body)
+    }
+
+    fn call_in(&mut self, api: &str, versions: RangeInclusive<i16>, body: Value) -> Result<Value> {
+        let version = self.random.random_range(versions);
+        self.step(Step::Call(Request { api: api.into(), version, body }))
+    }
+
+    fn refresh_topics(&mut self) -> Result<()> {
+        self.step(Step::AwaitMetadata)?;
+        let metadata = self.call_in("Metadata", 10..=13, json!({}))?;
+        for topic in items(&metadata["Topics"]) {
+            self.topic_ids.insert(text(&topic["Name"]).into(), topic["TopicId"].clone());
+        }
+        Ok(())
+    }
+
+    fn chance(&mut self, percent: u32) -> bool {
+        self.random.random_ratio(percent, 100)
+    }
+
+    fn below(&mut self, limit: i64) -> i64 {
+        self.random.random_range(0..limit)
+    }
+
+    fn pick<T: Clone>(&mut self, choices: &[T]) -> T {
+        choices[self.random.random_range(0..choices.len())].clone()
+    }
+
+    fn mostly<T: Clone>(&mut self, usual: T, odd: &[T]) -> T {
+        if self.chance(ODD_PERCENT) { self.pick(odd) } else { usual }
+    }
+
+    /// The elements of an array in a request: usually one, and possibly duplicates.
+    fn several(&mut self, mut element: impl FnMut(&mut Self) -> Value) -> Vec<Value> {
+        let count = self.pick(&[1, 1, 1, 2]);
+        (0..self.mostly(count, &[0, 3])).map(|_| element(self)).collect()
+    }
+
+    /// One element for each of up to two different topics.
+    fn targets(&mut self, mut element: impl FnMut(&mut Self, Target) -> Value) -> Vec<Value> {
+        let count = self.pick(&[1, 1, 2]);
+        let mut targets: Vec<_> = (0..self.mostly(count, &[0, 2])).map(|_| self.target()).collect();
+        targets.dedup_by(|a, b| a.id == b.id);
+        targets.into_iter().map(|it| element(self, it)).collect()
+    }
+
+    fn name(&self, suffix: &str) -> String {
+        format!("{}{suffix}", self.session.normalizer.prefix)
+    }
+
+    fn topic(&mut self) -> String {
+        let suffix = self.pick(&["a", "a", "b"]);
+        self.mostly(self.name(suffix), &[self.name("c"), self.name("not valid"), String::new()])
+    }
+
+    fn topic_id(&self, name: &str) -> Value {
+        self.topic_ids.get(name).cloned().unwrap_or(UNKNOWN_UUID.into())
+    }
+
+    fn target(&mut self) -> Target {
+        let (name, index) = (self.topic(), self.pick(&[0, 0, 1]));
+        Target { id: self.topic_id(&name), name, index: self.mostly(index, &[-1, 2, 99]) }
+    }
+
+    fn offset(&mut self, target: &Target) -> i64 {
+        let end = self.end_offsets.get(&target.key()).copied().unwrap_or_default();
+        let inside = self.below(end + 1);
+        self.mostly(inside, &[-1, -2, end + 1, 1000])
+    }
+}

@@ -1,0 +1,59 @@
+//! Requests for committed offsets.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+
+use super::{Target, Workload};
+
+impl Workload<'_> {
+    pub(super) fn offset_request(&mut self) -> Result<()> {
+        let member = self.committer();
+        match self.below(10) {
+            0..4 => self.commit_offsets(&member),
+            4..9 => self.fetch_offsets(&member),
+            _ => {
+                let topics = self.targets(
+                    |_, it| json!({"Name": it.name, "Partitions": [{"PartitionIndex": it.index}]}),
+                );
+                self.call("OffsetDelete", json!({"GroupId": member["GroupId"], "Topics": topics}))
+            }
+        }
+        .map(drop)
+    }
+
+    pub(super) fn commit(&mut self, target: &Target) -> Value {
+        let metadata = self.pick(&[json!(null), json!(""), json!("note")]);
+        json!({
+            "PartitionIndex": target.index, "CommittedOffset": self.below(100) - 2,
+            "CommittedLeaderEpoch": self.pick(&[-1, 0, 7]),
+            "CommittedMetadata": self.mostly(metadata, &[json!("x".repeat(4097))]),
+        })
+    }
+
+    fn commit_offsets(&mut self, member: &Value) -> Result<Value> {
+        let topics = self.targets(
+            |w, it| json!({"Name": it.name, "TopicId": it.id, "Partitions": [w.commit(&it)]}),
+        );
+        let body = json!({
+            "GroupId": member["GroupId"], "GenerationIdOrMemberEpoch": member["GenerationId"],
+            "MemberId": member["MemberId"], "GroupInstanceId": member["GroupInstanceId"],
+            "Topics": topics,
+        });
+        self.call("OffsetCommit", body)
+    }
+
+    fn fetch_offsets(&mut self, member: &Value) -> Result<Value> {
+        let (target, named) = (self.target(), self.chance(60));
+        let mut topics = json!([{"Name": target.name, "PartitionIndexes": [target.index, 3]}]);
+        let mut body = json!({
+            "GroupId": member["GroupId"], "Topics": named.then_some(&topics),
+            "RequireStable": self.chance(50),
+        });
+        topics[0]["TopicId"] = target.id;
+        body["Groups"] = json!([{
+            "GroupId": member["GroupId"], "Topics": named.then_some(&topics),
+            "MemberId": member["MemberId"], "MemberEpoch": member["GenerationId"],
+        }]);
+        self.call("OffsetFetch", body)
+    }
+}

@@ -1,0 +1,91 @@
+//! Requests that read a partition.
+
+use anyhow::Result;
+use serde_json::json;
+
+use super::{PAST_MS, TIMEOUT_MS, Workload, succeeded};
+use crate::normalize::UNKNOWN_ID;
+
+impl Workload<'_> {
+    pub(super) fn read(&mut self) -> Result<()> {
+        match self.below(10) {
+            0..5 => self.fetch(),
+            5..8 => self.list_offsets(),
+            8 => self.offset_for_leader_epoch(),
+            _ => {
+                let topics =
+                    self.targets(|_, it| json!({"Name": it.name, "PartitionIndexes": [it.index]}));
+                self.call("DescribeProducers", json!({"Topics": topics})).map(drop)
+            }
+        }
+    }
+
+    fn leader_epoch(&mut self) -> i64 {
+        let valid = self.pick(&[-1, 0]);
+        self.mostly(valid, &[5, -2])
+    }
+
+    fn fetch(&mut self) -> Result<()> {
+        let topics = self.targets(|w, it| {
+            let partition = json!({
+                "Partition": it.index, "FetchOffset": w.offset(&it),
+                "CurrentLeaderEpoch": w.leader_epoch(), "LastFetchedEpoch": w.mostly(-1, &[0, 3]),
+                "PartitionMaxBytes": w.mostly(1 << 20, &[0, 1]),
+            });
+            json!({"Topic": it.name, "TopicId": it.id, "Partitions": [partition]})
+        });
+        let (id, epoch, version) = match self.fetch_session.clone() {
+            Some(session) if self.chance(40) => session,
+            _ => (json!(0), self.pick(&[-1, -1, 0]), 4 + self.below(15) as i16),
+        };
+        // Janus neither opens a session without partitions nor closes one that loses its last.
+        let epoch =
+            if topics.is_empty() && epoch == 0 { -1 } else { self.mostly(epoch, &[-1, 77]) };
+        let mut body = json!({
+            "Topics": topics, "IsolationLevel": self.below(2), "SessionEpoch": epoch,
+            "SessionId": self.mostly(id, &[json!(UNKNOWN_ID)]),
+            "MaxBytes": self.mostly(1 << 20, &[0, 1]),
+        });
+        let it = self.target();
+        if self.chance(30)
+            && !topics.is_empty()
+            && topics.iter().all(|topic| topic["TopicId"] != it.id)
+        {
+            body["ForgottenTopicsData"] =
+                json!([{"Topic": it.name, "TopicId": it.id, "Partitions": [it.index]}]);
+        }
+        let response = self.call_in("Fetch", version..=version, body)?;
+        if succeeded(&response) && response["SessionId"] != 0 {
+            self.fetch_session = Some((response["SessionId"].clone(), epoch + 1, version));
+        }
+        Ok(())
+    }
+
+    fn list_offsets(&mut self) -> Result<()> {
+        let topics = self.several(|w| {
+            let (target, time) = (w.target(), PAST_MS + w.below(110));
+            let time = w.pick(&[-1, -1, -2, -3, time, time]);
+            let partition = json!({
+                "PartitionIndex": target.index, "CurrentLeaderEpoch": w.leader_epoch(),
+                "Timestamp": w.mostly(time, &[0, -4, -5, -6, -7, i64::MAX]),
+            });
+            json!({"Name": target.name, "Partitions": [partition]})
+        });
+        let body = json!({
+            "ReplicaId": -1, "IsolationLevel": self.below(2), "Topics": topics,
+            "TimeoutMs": TIMEOUT_MS,
+        });
+        self.call("ListOffsets", body).map(drop)
+    }
+
+    fn offset_for_leader_epoch(&mut self) -> Result<()> {
+        let topics = self.targets(|w, it| {
+            let partition = json!({
+                "Partition": it.index, "CurrentLeaderEpoch": w.leader_epoch(),
+                "LeaderEpoch": w.pick(&[0, 0, 1, -1]),
+            });
+            json!({"Topic": it.name, "Partitions": [partition]})
+        });
+        self.call("OffsetForLeaderEpoch", json!({"ReplicaId": -1, "Topics": topics})).map(drop)
+    }
+}

@@ -1,0 +1,141 @@
+//! Admin requests for topics, partitions and the cluster.
+
+use anyhow::Result;
+use serde_json::{Value, json};
+
+use super::{TIMEOUT_MS, Workload};
+
+impl Workload<'_> {
+    pub(super) fn topic_request(&mut self) -> Result<()> {
+        let (api, body) = match self.below(18) {
+            0..3 => ("CreateTopics", self.create_topics()),
+            3 => ("DeleteTopics", self.delete_topics()),
+            4 | 5 => ("CreatePartitions", self.create_partitions()),
+            6 | 7 => ("DeleteRecords", self.delete_records()),
+            8..11 => ("Metadata", self.metadata()),
+            11 | 12 => ("DescribeTopicPartitions", self.describe_topic_partitions()),
+            13 => ("AlterPartitionReassignments", self.reassign()),
+            14 => {
+                let topics =
+                    self.targets(|_, it| json!({"Name": it.name, "PartitionIndexes": [it.index]}));
+                ("ListPartitionReassignments", json!({"Topics": self.chance(70).then_some(topics)}))
+            }
+            15 => (
+                "ElectLeaders",
+                json!({"ElectionType": self.below(2), "TopicPartitions": self.partitions()}),
+            ),
+            16 => ("DescribeLogDirs", json!({"Topics": self.partitions()})),
+            _ => {
+                let body = json!({
+                    "IncludeClusterAuthorizedOperations": self.chance(50),
+                    "EndpointType": self.pick(&[1, 1, 2, 9]), "IncludeFencedBrokers": self.chance(50),
+                });
+                ("DescribeCluster", body)
+            }
+        };
+        let response = self.call(api, body)?;
+        let changes_topics = ["CreateTopics", "DeleteTopics", "CreatePartitions"].contains(&api);
+        if changes_topics && response.to_string().contains("\"NONE\"") {
+            self.refresh_topics()?;
+        }
+        Ok(())
+    }
+
+    fn partitions(&mut self) -> Vec<Value> {
+        self.targets(|_, it| json!({"Topic": it.name, "Partitions": [it.index]}))
+    }
+
+    fn replicas(&mut self) -> &'static [i32] {
+        self.pick(&[&[1][..], &[1], &[1], &[], &[1, 1], &[7], &[-1]])
+    }
+
+    /// `d.e` and `d_e` collide in metric names.
+    fn expendable_topic(&mut self) -> String {
+        let suffix = self.pick(&["b", "c", "c", "d.e", "d_e"]);
+        let invalid =
+            [self.name("not valid"), self.name(&"x".repeat(249)), "..".into(), String::new()];
+        self.mostly(self.name(suffix), &invalid)
+    }
+
+    fn create_topics(&mut self) -> Value {
+        let topics = self.several(|w| {
+            let mut topic = json!({
+                "Name": w.expendable_topic(), "NumPartitions": w.pick(&[1, 2, 2, 2, -1, 0, -2]),
+                "ReplicationFactor": w.pick(&[1, 1, 1, 1, -1, 0, 2]),
+                "Configs": w.chance(40).then(|| [w.config()]),
+            });
+            if w.chance(25) {
+                topic["NumPartitions"] = json!(w.mostly(-1, &[1]));
+                topic["ReplicationFactor"] = json!(w.mostly(-1, &[1]));
+                topic["Assignments"] = w
+                    .several(|w| json!({"PartitionIndex": w.pick(&[0, 0, 1]), "BrokerIds": w.replicas()}))
+                    .into();
+            }
+            topic
+        });
+        json!({"Topics": topics, "validateOnly": self.chance(20)})
+    }
+
+    fn delete_topics(&mut self) -> Value {
+        let mut names = Vec::new();
+        let topics = self.several(|w| {
+            let name = w.expendable_topic();
+            names.push(name.clone());
+            let id = w.topic_id(&name);
+            let valid = w.pick(&[json!({"Name": name}), json!({"TopicId": id})]);
+            w.mostly(valid, &[json!({}), json!({"Name": name, "TopicId": id})])
+        });
+        json!({"Topics": topics, "TopicNames": names, "TimeoutMs": TIMEOUT_MS})
+    }
+
+    fn create_partitions(&mut self) -> Value {
+        let topics = self.several(|w| {
+            let assignments = w.chance(40).then(|| w.several(|w| json!({"BrokerIds": w.replicas()})));
+            json!({"Name": w.topic(), "Count": w.pick(&[3, 3, 4, 2, -1]), "Assignments": assignments})
+        });
+        json!({"Topics": topics, "TimeoutMs": TIMEOUT_MS, "ValidateOnly": self.chance(20)})
+    }
+
+    fn delete_records(&mut self) -> Value {
+        let topics = self.targets(|w, it| {
+            let partition = json!({"PartitionIndex": it.index, "Offset": w.offset(&it)});
+            json!({"Name": it.name, "Partitions": [partition]})
+        });
+        json!({"Topics": topics, "TimeoutMs": TIMEOUT_MS})
+    }
+
+    fn metadata(&mut self) -> Value {
+        let by_id = self.chance(25);
+        let topics = self.several(|w| {
+            let name = w.expendable_topic();
+            if by_id {
+                json!({"TopicId": w.topic_id(&name), "Name": w.pick(&[None, Some("")])})
+            } else {
+                json!({"Name": name})
+            }
+        });
+        json!({
+            "Topics": topics, "AllowAutoTopicCreation": self.chance(50),
+            "IncludeClusterAuthorizedOperations": self.chance(30),
+            "IncludeTopicAuthorizedOperations": self.chance(30),
+        })
+    }
+
+    fn describe_topic_partitions(&mut self) -> Value {
+        let target = self.target();
+        let cursor = json!({"TopicName": target.name, "PartitionIndex": target.index});
+        json!({
+            "Topics": self.several(|w| json!({"Name": w.topic()})),
+            "ResponsePartitionLimit": self.pick(&[2000, 2000, 1, 2, 3, 0]),
+            "Cursor": self.chance(40).then_some(cursor),
+        })
+    }
+
+    fn reassign(&mut self) -> Value {
+        let topics = self.targets(|w, it| {
+            let replicas = w.chance(75).then(|| w.replicas());
+            json!({"Name": it.name, "Partitions": [{"PartitionIndex": it.index, "Replicas": replicas}]})
+        });
+        json!({"Topics": topics, "AllowReplicationFactorChange": self.chance(70)})
+    }
+}
