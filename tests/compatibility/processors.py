@@ -1,0 +1,210 @@
+"""Runs a stream processor on the shop's events, and compares its committed output with a batch computation."""
+
+import argparse
+import json
+import math
+import sys
+from abc import ABC, abstractmethod
+from collections import Counter, defaultdict
+from contextlib import ExitStack
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from servers import JAVA, check_running, daemon, empty_directory, location, run, wait_until
+
+CLICKS, PURCHASES = "cliques_do_site", "transacoes_concluidas"
+PARTITIONS = 6
+WINDOW_MS = 15 * 60 * 1000
+
+Event = dict[str, Any]
+
+
+def canonical(event: Event) -> str:
+    return json.dumps(event, sort_keys=True, ensure_ascii=False)
+
+
+@dataclass
+class Cluster:
+    root: Path
+    bootstrap: str = ""
+
+    def janus(self, command: str) -> str:
+        program = location("JANUS_BIN_DIR") / "janus"
+        return run(program, *command.split(), "--data", self.root / "cluster", "--timeout=180")
+
+    def is_in_sync(self) -> bool:
+        topics = json.loads(run("kcat", "-LJ", "-m", "60", "-b", self.bootstrap))["topics"]
+        return all(len(it["isrs"]) == len(it["replicas"]) for topic in topics for it in topic["partitions"])
+
+    def read(self, topic: str, isolation: str = "read_committed") -> list[Event]:
+        options = ("-X", f"isolation.level={isolation}", "-X", "fetch.wait.max.ms=10")
+        lines = run("kcat", "-CeqE", "-b", self.bootstrap, "-t", topic, *options)
+        return [json.loads(line) for line in lines.splitlines()]
+
+
+@dataclass
+class Processor(ABC):
+    cluster: Cluster
+    classpath: str
+    output = ""
+
+    @abstractmethod
+    def arguments(self) -> list[str]:
+        """The main class and its arguments, to start or to resume."""
+
+    @abstractmethod
+    def batch(self) -> list[Event]:
+        """What the output must be."""
+
+    @abstractmethod
+    def flush(self) -> None:
+        """Makes the processor emit the results that it holds back."""
+
+
+class Flink(Processor):
+    output = "customer_activity"
+
+    def arguments(self) -> list[str]:
+        checkpoints = self.cluster.root / "checkpoints"
+        options = {
+            "bootstrap": self.cluster.bootstrap,
+            "flink.parallelism.default": "2",
+            "flink.rest.bind-address": "localhost",
+            "flink.execution.checkpointing.dir": checkpoints.as_uri(),
+        }
+        if complete := [path.parent for path in checkpoints.glob("*/chk-*/_metadata")]:
+            latest = max(complete, key=lambda path: int(path.name.removeprefix("chk-")))
+            options["flink.execution.state-recovery.path"] = latest.as_uri()
+        return ["janus.flink.ShopJob", *(word for key, value in options.items() for word in (f"--{key}", value))]
+
+    def batch(self) -> list[Event]:
+        windows: dict[tuple[str, int], list[Event]] = defaultdict(list)
+        for event in self.cluster.read(CLICKS) + self.cluster.read(PURCHASES):
+            windows[event["customer"], event["time_ms"] // WINDOW_MS * WINDOW_MS].append(event)
+        return [
+            {
+                "customer": customer,
+                "window_start_ms": start,
+                "clicks": sum(event["type"] == "click" for event in events),
+                "purchases": sum(event["type"] == "transaction" for event in events),
+                "revenue_cents": sum(math.floor(event.get("amount", 0) * 100 + 0.5) for event in events),
+            }
+            for (customer, start), events in windows.items()
+        ]
+
+    def flush(self) -> None:
+        # A window closes once every partition has a later event.
+        event = canonical({"customer": "end of input", "time_ms": 2**42})
+        for topic in (CLICKS, PURCHASES):
+            for partition in range(PARTITIONS):
+                run("kcat", "-PE", "-b", self.cluster.bootstrap, "-t", topic, "-p", str(partition), stdin=f"{event}\n")
+
+
+class Streams(Processor):
+    output = "product_views"
+
+    def arguments(self) -> list[str]:
+        source = Path(__file__).resolve().parent / "streams/ProductViews.java"
+        return [str(source), self.cluster.bootstrap, str(self.cluster.root / "state")]
+
+    def batch(self) -> list[Event]:
+        totals = Counter(event["product"] for event in self.cluster.read(CLICKS))
+        return [{"product": product, "views": index + 1} for product, total in totals.items() for index in range(total)]
+
+    def flush(self) -> None:
+        """Every update is emitted at once."""
+
+
+def await_progress(processor: Processor) -> None:
+    """Waits until output is committed beyond all that has been written so far."""
+    cluster = processor.cluster
+    before = set(map(canonical, cluster.read(processor.output, "read_uncommitted")))
+
+    def has_progressed() -> bool:
+        check_running(cluster.root)
+        return any(canonical(event) not in before for event in cluster.read(processor.output))
+
+    wait_until("new committed output", has_progressed, interval=2)
+
+
+def inject_faults(processor: Processor, mode: str) -> None:
+    """Kills each broker in turn, and with it every leader and coordinator. Then switches the mode."""
+    for broker in (1, 2, 3):
+        print(f"killing broker {broker}", flush=True)
+        processor.cluster.janus(f"kill broker {broker}")
+        await_progress(processor)
+        processor.cluster.janus(f"start broker {broker}")
+        wait_until("the replicas to catch up", processor.cluster.is_in_sync, interval=1)
+    other = "raft" if mode == "zookeeper" else "zookeeper"
+    print(f"switching to {other} mode", flush=True)
+    processor.cluster.janus(f"mode switch --to {other}")
+    await_progress(processor)
+
+
+def verify(processor: Processor) -> bool:
+    cluster = processor.cluster
+    expected = Counter(map(canonical, processor.batch()))
+
+    def committed() -> Counter[str]:
+        return Counter(map(canonical, cluster.read(processor.output)))
+
+    def is_complete() -> bool:
+        check_running(cluster.root)
+        processor.flush()
+        return committed().total() >= expected.total() and "Ongoing" not in cluster.janus("transactions list")
+
+    try:
+        wait_until("the complete output and the end of all transactions", is_complete, interval=3)
+    finally:
+        actual = committed()
+        missing, unexpected = expected - actual, actual - expected
+        for label, results in (("result", actual), ("MISSING", missing), ("UNEXPECTED", unexpected)):
+            for result in list(results)[:3]:
+                print(f"{label}: {result}")
+        aborted = len(cluster.read(processor.output, "read_uncommitted")) - actual.total()
+        print(
+            f"{processor.output}: {actual.total()} committed and {aborted} aborted records; "
+            f"compared with the batch computation, {missing.total()} missing and {unexpected.total()} unexpected"
+        )
+    return actual == expected
+
+
+def main() -> int:
+    processors: dict[str, type[Flink | Streams]] = {"flink": Flink, "streams": Streams}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("processor", choices=processors)
+    parser.add_argument("classpath")
+    parser.add_argument("out", type=Path, help="directory for data and logs")
+    parser.add_argument("--mode", choices=("raft", "zookeeper"), default="raft")
+    parser.add_argument("--faults", action="store_true", help="kill the brokers and the processor, and switch the mode")
+    options = parser.parse_args()
+    root = empty_directory(options.out.resolve() / f"{options.processor}-{options.mode}")
+    cluster = Cluster(root)
+    processor = processors[options.processor](cluster, options.classpath)
+    print(f"starting Janus in {options.mode} mode and {options.processor}; logs are in {root}", flush=True)
+    started = cluster.janus(f"up --detach --port 0 --mode {options.mode} --output json")
+
+    with ExitStack() as cleanup, ExitStack() as job:
+        cleanup.callback(cluster.janus, "down")
+        cluster.bootstrap = json.loads(started)["bootstrap"]
+
+        def start_job() -> None:
+            job.enter_context(daemon(root / "job", *JAVA, "-cp", processor.classpath, *processor.arguments()))
+            await_progress(processor)
+
+        for topic in (CLICKS, PURCHASES, processor.output):
+            cluster.janus(f"topics create {topic} --partitions {PARTITIONS}")
+        shop = ("demo", "--bootstrap", cluster.bootstrap, "--seconds=3600", "--rate=200")
+        with daemon(root / "shop", location("JANUS_BIN_DIR") / "janus", *shop):
+            start_job()
+            if options.faults:
+                inject_faults(processor, options.mode)
+                print(f"killing {options.processor}", flush=True)
+                job.close()
+                start_job()
+        return 0 if verify(processor) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
