@@ -1,6 +1,7 @@
 """Runs Janus or Apache Kafka from the same properties, on the fixed ports that the suites expect."""
 
 import os
+import secrets
 import shlex
 import shutil
 import signal
@@ -144,6 +145,11 @@ def cluster(
 ) -> Iterator[None]:
     """A new cluster with one controller. `brokers` holds each broker's own properties, including `listeners`."""
     shared = common_properties(len(brokers)) | shared
+    if system != "kafka":
+        secret = root / "secret"
+        secret.touch(mode=0o600)
+        secret.write_text(secrets.token_hex())
+        shared |= {"janus.cluster.secret.file": str(secret), "janus.sasl.oauthbearer.allow.unsigned": "true"}
     users = [f"--add-scram={user}" for user in scram_users]
 
     def start(name: str, program: str, properties: Properties) -> None:

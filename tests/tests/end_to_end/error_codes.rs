@@ -20,7 +20,7 @@ fn describe(broker: &mut TcpStream, topic: &MetadataRequestTopic) -> MetadataRes
 
 #[test]
 fn a_missing_partition_is_told_from_a_remote_one() {
-    with_any_cluster(&["default.replication.factor=1"], |cluster| {
+    with_any_cluster(&["default.replication.factor=1", "min.insync.replicas=1"], |cluster| {
         let addresses: Vec<&str> = cluster.bootstrap.split(',').collect();
         let connect =
             |index: usize| TcpStream::connect(addresses[index % addresses.len()]).unwrap();
