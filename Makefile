@@ -42,7 +42,7 @@ SIMULATED = memory raft zookeeper
 BUILD_PACKAGES = gcc g++ make cmake pkg-config libclang-dev librocksdb-dev libssl-dev zlib1g-dev
 CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-containernetworking-plugin-dnsname \
     kcat podman podman-compose runc
-TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven python3-venv zookeeper iproute2 procps systemd
+TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven openssl python3-venv zookeeper iproute2 procps systemd
 
 .PHONY: all-tests audit bench build build-test-programs campaigns check check-histories check-tests containers demo \
     doc-tests e2e fix gaps install lint mistakes mutants scale simulation soak soak-model soak-seeds soak-tests \
@@ -114,6 +114,7 @@ soak-model: build-test-programs
 	$(CARGO_TARGET_DIR)/release/switch-model --deep
 
 soak-tests: build tools-test
+	go -C tests/go/secure-client mod download
 	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
 	cargo build --locked --workspace --bins --tests
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'

@@ -67,8 +67,11 @@ impl<'a> Scope<'a> {
 
     pub(crate) fn mechanisms(&self) -> Result<Vec<Mechanism>, ConfigError> {
         let key = "sasl.enabled.mechanisms";
-        let parsed: Result<_, _> =
-            self.properties[key].split_terminator(',').map(str::parse::<Mechanism>).collect();
+        let parsed: Result<_, _> = self.properties[key]
+            .trim_end_matches(',')
+            .split(',')
+            .map(str::parse::<Mechanism>)
+            .collect();
         parsed.map_err(|error| self.error(key, error, UnsupportedMechanism::SUGGESTION))
     }
 

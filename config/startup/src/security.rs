@@ -217,5 +217,16 @@ fn read_jaas_file(settings: &Settings) -> Result<jaas::File, ConfigError> {
         return Err(invalid("not a regular file of at most 16 MiB".into()));
     }
     let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
-    jaas::parse_file(&text).map_err(|error| invalid(error.to_string()))
+    let file = jaas::parse_file(&text).map_err(|error| invalid(error.to_string()))?;
+    // Java would expand it. Taken literally, the reference itself would become a password.
+    let zookeeper = settings.str("janus.zookeeper.sasl.jaas.section");
+    let sections =
+        file.iter().filter(|(name, _)| name.ends_with("KafkaServer") || *name == zookeeper);
+    let mut options = sections.flat_map(|(_, entries)| entries).flat_map(|entry| &entry.options);
+    if let Some((name, _)) = options.find(|(_, value)| value.contains("${") && value.contains('}'))
+    {
+        let reason = format!("{JAAS_FILE}: {path}: option {name} refers to a Java system property");
+        return Err(settings.error(JAAS_FILE, reason, "write the value itself"));
+    }
+    Ok(file)
 }

@@ -3,6 +3,7 @@
 mod access;
 mod answers;
 mod apache;
+mod authentication;
 mod batches;
 mod bench;
 mod big_file;

@@ -1,0 +1,100 @@
+//! A configuration that asks for protection either gets it, or is rejected with the key named.
+
+use config::{ConfigErrors, Role, Server};
+use startup::{ListenerSecurity, Security};
+
+const SASL: &str = "listeners=SASL_PLAINTEXT://127.0.0.1:2,PLAINTEXT://127.0.0.1:1";
+const PLAIN: &str =
+    "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"hunter2\";";
+
+/// Loads a broker's first listener. Settings are variables if they start with `KAFKA_`, and else overrides.
+fn load(settings: &[&str]) -> Result<(Security, ListenerSecurity), ConfigErrors> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(
+        &file,
+        "node.id=1\nlisteners=PLAINTEXT://127.0.0.1:1\ncontroller.quorum.voters=9@127.0.0.1:9",
+    )
+    .unwrap();
+    let (variables, overrides): (Vec<_>, Vec<_>) =
+        settings.iter().map(ToString::to_string).partition(|it| it.starts_with("KAFKA_"));
+    let variables = variables
+        .iter()
+        .filter_map(|it| it.split_once('='))
+        .map(|(name, value)| (name.into(), value.into()));
+    let server = Server::load(Role::Broker, file.path(), &overrides, variables)?;
+    assert!(!format!("{server:?} {:?}", server.settings.warnings()).contains("hunter2"));
+    let security = Security::load(Role::Broker, &server)?;
+    let listener = security.listener(&server.settings, &server.listeners.listeners[0], None)?;
+    Ok((security, listener))
+}
+
+#[test]
+fn what_cannot_be_honored_is_rejected_without_showing_passwords() {
+    let scram = "sasl.enabled.mechanisms=SCRAM-SHA-512";
+    let cases: &[(&[&str], &str)] = &[
+        (
+            &["security.inter.broker.protocol=SASL_SSL"],
+            "security.inter.broker.protocol is SASL_SSL",
+        ),
+        (
+            &["listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_SSL"],
+            "janus.cluster.secret.file",
+        ),
+        (&["listeners=SSL://127.0.0.1:1"], "ssl.keystore.location: TLS requires"),
+        (&["janus.metrics.ssl.enable=true"], "ssl.keystore.location: TLS requires"),
+        (
+            &["listeners=SASL_PLAINTEXT://127.0.0.1:1", scram],
+            "sasl.mechanism.inter.broker.protocol",
+        ),
+        (&[SASL], "sasl.enabled.mechanisms: SASL mechanism GSSAPI"),
+        (&[SASL, "sasl.enabled.mechanisms="], "sasl.enabled.mechanisms"),
+        (&[SASL, "sasl.enabled.mechanisms=PLAIN"], "PLAIN has no users"),
+        (&[SASL, "sasl.enabled.mechanisms=OAUTHBEARER"], "sasl.oauthbearer.jwks.endpoint.url"),
+        (&[SASL, scram, "delegation.token.secret.key=hunter2"], "delegation tokens"),
+        (&[SASL, scram, "principal.builder.class=a.B"], "principal.builder.class: Janus cannot"),
+        (&[SASL, scram, "sasl.server.callback.handler.class=a.B"], "handler.class: Janus cannot"),
+        (&[SASL, scram, "sasl.jaas.config=a.Ldap required p=hunter2;"], "login module a.Ldap"),
+        (&[SASL, scram, "listener.name.typo.ssl.client.auth=required"], "unknown listener"),
+        (&[SASL, scram, "listener.name.sasl_plaintext.sasl.typo=hunter2"], "unknown key"),
+        (&["ssl.key.pasword=hunter2"], "did you mean"),
+        (&["zookeeper.set.acl=true"], "zookeeper.set.acl: this server has no"),
+        (
+            &["zookeeper.ssl.client.enable=true", "zookeeper.ssl.crl.enable=true"],
+            "crl.enable: this value",
+        ),
+        (&["KAFKA_CLIENT_PASSWORDS=hunter2"], "KAFKA_CLIENT_PASSWORDS"),
+        (&["KAFKA_OPTS=-Djava.security.auth.login.config=/missing"], "KAFKA_OPTS: janus.jaas.file"),
+    ];
+    for (settings, expected) in cases {
+        let error =
+            load(settings).err().unwrap_or_else(|| panic!("accepted {settings:?}")).to_string();
+        assert!(error.contains(expected) && !error.contains("hunter2"), "{settings:?}: {error}");
+    }
+}
+
+#[test]
+fn variables_jaas_files_and_the_controller_protocol_take_effect() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let client =
+        "org.apache.zookeeper.server.auth.DigestLoginModule required username=u password=p;";
+    std::fs::write(
+        &file,
+        format!("sasl_plaintext.KafkaServer {{ {PLAIN} }}; Client {{ {client} }};"),
+    )
+    .unwrap();
+    let (security, listener) = load(&[
+        SASL,
+        "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SSL",
+        "sasl.oauthbearer.assertion.private.key.passphrase=hunter2",
+        "KAFKA_LISTENER_NAME_SASL__PLAINTEXT_SASL_ENABLED_MECHANISMS=PLAIN,SCRAM-SHA-256",
+        "KAFKA_CFG_LISTENER_NAME_SASL_PLAINTEXT_SCRAM_SHA_256_CONNECTIONS_MAX_REAUTH_MS=7",
+        &format!("KAFKA_OPTS=-Xmx1g -Djava.security.auth.login.config={}", file.path().display()),
+    ])
+    .unwrap();
+    assert_eq!(
+        listener.mechanisms.iter().map(|it| it.session_ms_max).collect::<Vec<_>>(),
+        [None, Some(7)]
+    );
+    assert_eq!(security.zookeeper.login, Some(("u".into(), "p".into())));
+    assert!(security.controllers.connector.is_some());
+}

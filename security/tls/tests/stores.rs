@@ -1,0 +1,182 @@
+//! Handshakes on loopback, with stores that openssl and keytool wrote.
+
+use std::process::Command;
+use std::time::Duration;
+use std::{fs, io};
+
+use tempfile::TempDir;
+use tls::{Acceptor, Connector, Handshakes, Properties};
+use tokio::net::{TcpListener, TcpStream};
+
+struct Files(TempDir);
+
+impl Files {
+    fn new(set: &str) -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let script = include_str!("stores.sh");
+        let output = Command::new("sh")
+            .args(["-c", script, "stores", set])
+            .current_dir(&directory)
+            .output()
+            .unwrap();
+        assert!(
+            output.status.success(),
+            "{}",
+            String::from_utf8_lossy(&[output.stdout, output.stderr].concat())
+        );
+        Self(directory)
+    }
+
+    fn path(&self, name: &str) -> String {
+        self.0.path().join(name).display().to_string()
+    }
+
+    fn text(&self, name: &str) -> String {
+        fs::read_to_string(self.path(name)).unwrap()
+    }
+
+    fn properties(
+        &self,
+        key_store: &str,
+        trust_store: &str,
+        changes: &[(&str, &str)],
+    ) -> Properties {
+        let (key_store, trust_store) = (self.path(key_store), self.path(trust_store));
+        let base = [
+            ("keystore.location", &*key_store),
+            ("truststore.location", &*trust_store),
+            ("keystore.password", "store-secret"),
+            ("truststore.password", "store-secret"),
+            ("key.password", "key-secret"),
+            ("client.auth", "required"),
+        ];
+        base.iter()
+            .chain(changes)
+            .map(|(key, value)| (format!("ssl.{key}"), value.to_string()))
+            .collect()
+    }
+}
+
+/// Returns the client's name as the server sees it.
+async fn handshake(
+    server: &Properties,
+    client: &Properties,
+    host: &str,
+) -> io::Result<Option<String>> {
+    let (acceptor, connector) = (Acceptor::new(server).unwrap(), Connector::new(client).unwrap());
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let near = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+    let far = listener.accept().await.unwrap().0;
+    let (accepted, _connected) =
+        tokio::try_join!(acceptor.accept(far), connector.connect(host, near))?;
+    Ok(accepted.peer_certificate().map(|it| it.subject))
+}
+
+#[tokio::test]
+async fn every_format_opens_and_yields_the_name_that_java_prints() {
+    let files = Files::new("formats");
+    let [key, chain, ca] =
+        ["key.pem", "leaf.crt", "ca.crt"].map(|it| files.text(it).replace('\n', " "));
+    let inline = [
+        ("keystore.location", ""),
+        ("truststore.location", ""),
+        ("keystore.key", &key),
+        ("keystore.certificate.chain", &chain),
+        ("truststore.certificates", &ca),
+    ];
+    fs::write(
+        files.path("windows.pem"),
+        format!("\u{feff}{}", files.text("plain.pem").replace('\n', "\r\n")),
+    )
+    .unwrap();
+    for both in [
+        files.properties("windows.pem", "ca.crt", &[("cipher.suites", "TLS_AES_128_GCM_SHA256")]),
+        files.properties("pkcs1.pem", "trust.jks", &[("truststore.password", "")]),
+        files.properties("encrypted.pem", "trust.p12", &[("enabled.protocols", "TLSv1.1,TLSv1.2")]),
+        files.properties("openssl.p12", "trust-pkcs12.jks", &[]),
+        files.properties("legacy.p12", "ca.crt", &[]),
+        files.properties("keytool.jks", "trust.jks", &[]),
+        files.properties("", "", &inline),
+    ] {
+        assert_eq!(
+            handshake(&both, &both, "localhost").await.unwrap(),
+            Some(files.text("java-name"))
+        );
+    }
+    let pinned = files.properties("self-signed.jks", "self-signed.jks", &[]);
+    assert_eq!(handshake(&pinned, &pinned, "localhost").await.unwrap().unwrap(), "CN=localhost");
+    errors_name_the_key(&files);
+}
+
+fn errors_name_the_key(files: &Files) {
+    for (store, key) in [
+        ("keytool.jks", "keystore.password"),
+        ("keytool.jks", "key.password"),
+        ("openssl.p12", "keystore.password"),
+        ("encrypted.pem", "key.password"),
+        ("plain.pem", "truststore.password"),
+        ("plain.pem", "cipher.suites"),
+        ("plain.pem", "enabled.protocols"),
+    ] {
+        let error = Acceptor::new(&files.properties(store, "trust.jks", &[(key, "hunter2")]))
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.starts_with(&format!("ssl.{key}: ")) && !error.contains("hunter2"),
+            "{error}"
+        );
+    }
+    for store in ["keytool.jks", "openssl.p12", "plain.pem"] {
+        let whole = fs::read(files.path(store)).unwrap();
+        for length in (0..whole.len() - 30).step_by(23) {
+            fs::write(files.path("corrupt"), [&whole[..length], &[0xff; 24]].concat()).unwrap();
+            assert!(
+                Acceptor::new(&files.properties("corrupt", "ca.crt", &[])).is_err(),
+                "{store} {length}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn peers_are_verified() {
+    let files = Files::new("peers");
+    let no_hostname = [("endpoint.identification.algorithm", "")];
+    for (store, trusted, host, is_trusted, is_host) in [
+        ("plain.pem", "ca.crt", "localhost", true, true),
+        ("plain.pem", "ca.crt", "cn.test", true, false),
+        ("common-name.pem", "ca.crt", "localhost", true, true),
+        ("common-name.pem", "ca.crt", "other.test", true, false),
+        ("self-signed.pem", "self-signed.pem", "localhost", true, true),
+        ("self-signed.pem", "ca.crt", "localhost", false, false),
+        ("expired.pem", "ca.crt", "localhost", false, false),
+        ("expired.pem", "expired.pem", "localhost", false, false),
+        ("by-leaf.pem", "leaf.crt", "localhost", false, false),
+    ] {
+        let peer = files.properties(store, "ca.crt", &[]);
+        let [strict, lax] =
+            [&[][..], &no_hostname].map(|it| files.properties("plain.pem", trusted, it));
+        assert_eq!(handshake(&peer, &strict, host).await.is_ok(), is_host, "{store} as {host}");
+        assert_eq!(handshake(&peer, &lax, host).await.is_ok(), is_trusted, "{store} as any server");
+        assert_eq!(
+            handshake(&strict, &peer, "localhost").await.is_ok(),
+            is_trusted,
+            "{store} as a client"
+        );
+    }
+    let anonymous = files.properties("", "ca.crt", &[("keystore.location", "")]);
+    for (mode, expected) in [("required", None), ("requested", Some(None))] {
+        let server = files.properties("plain.pem", "ca.crt", &[("client.auth", mode)]);
+        assert_eq!(handshake(&server, &anonymous, "localhost").await.ok(), expected);
+    }
+    assert!(
+        Acceptor::new(&files.properties("plain.pem", "", &[("truststore.location", "")])).is_err()
+    );
+}
+
+#[tokio::test]
+async fn a_new_handshake_evicts_the_oldest_stalled_one() {
+    let mut slots = Handshakes::new(2, Duration::from_secs(600));
+    let (oldest, _second, _third) = (slots.begin().await, slots.begin().await, slots.begin().await);
+    assert_eq!(oldest.await.to_string(), "too many handshakes are pending");
+}

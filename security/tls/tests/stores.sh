@@ -1,0 +1,42 @@
+#!/bin/sh
+# Writes key stores and trust stores into the working directory, with openssl and keytool.
+set -eu
+export LC_ALL=C.UTF-8
+keytool() { command keytool -J-XX:TieredStopAtLevel=1 -J-XX:+UseSerialGC -noprompt "$@"; }
+request() { openssl req -new -utf8 -key key.pem -subj "$@"; }
+sign() { openssl x509 -req -CA ca.crt -CAkey ca.key -copy_extensions copy "$@"; }
+
+openssl req -x509 -newkey ed25519 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
+openssl genrsa -out key.pem 2048
+request '/DC=org/O=Müller, "Inc."/OU=a\+b=c /CN=cn.test/emailAddress=a@b' -addext subjectAltName=DNS:localhost | sign >leaf.crt
+cat key.pem leaf.crt >plain.pem
+case $1 in
+formats)
+    openssl rsa -in key.pem -traditional | cat leaf.crt - >pkcs1.pem
+    openssl pkcs8 -topk8 -in key.pem -passout pass:key-secret | cat - leaf.crt >encrypted.pem
+    openssl pkcs12 -export -in plain.pem -certfile ca.crt -name key -passout pass:store-secret -out openssl.p12
+    openssl pkcs12 -export -in plain.pem -legacy -passout pass:store-secret -out legacy.p12
+    openssl pkcs12 -export -nokeys -in ca.crt -passout pass:store-secret -out trust.p12
+    keytool -importkeystore -srckeystore openssl.p12 -srcstorepass store-secret -srcalias key \
+        -destkeystore keytool.jks -deststoretype JKS -deststorepass store-secret -destkeypass key-secret
+    keytool -importcert -file ca.crt -keystore trust.jks -storetype JKS -storepass store-secret
+    keytool -importcert -file ca.crt -keystore trust-pkcs12.jks -storepass store-secret
+    keytool -genkeypair -keyalg EC -dname CN=localhost -keystore self-signed.jks -storepass store-secret
+    cat >Name.java <<'JAVA'
+import java.security.cert.*;
+class Name {
+    public static void main(String[] none) throws Exception {
+        var parsed = (X509Certificate) CertificateFactory.getInstance("X.509").generateCertificate(System.in);
+        System.out.print(parsed.getSubjectX500Principal().getName());
+    }
+}
+JAVA
+    java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC Name.java <leaf.crt >java-name
+    ;;
+peers)
+    request /CN=localhost -addext keyUsage=digitalSignature | sign | cat key.pem - >common-name.pem
+    request /CN=x -addext subjectAltName=DNS:localhost | sign -days -1 | cat key.pem - >expired.pem
+    request /CN=x -addext subjectAltName=DNS:localhost | sign -CA leaf.crt -CAkey key.pem | cat key.pem - >by-leaf.pem
+    request /CN=localhost -x509 | cat key.pem - >self-signed.pem
+    ;;
+esac

@@ -1,0 +1,35 @@
+"""scenario.py NAME MODE: runs one security scenario on its own cluster, then checks the servers' logs."""
+
+import contextlib
+import sys
+import tempfile
+from pathlib import Path
+
+from libraries import franz_go, java, native
+from migration import migrate
+from pki import PASSWORD
+from reconfiguration import dynamic
+from rejections import credentials, stalled
+from servers import Cluster
+
+SCENARIOS = {it.__name__: it for it in (native, java, franz_go, credentials, stalled, dynamic, migrate)}
+
+
+def main(name: str, mode: str) -> None:
+    with tempfile.TemporaryDirectory() as directory, contextlib.chdir(directory):
+        cluster = Cluster(mode)
+        try:
+            SCENARIOS[name](cluster)
+            for server in cluster.servers:
+                for line in server.log().splitlines():
+                    assert not any(text in line for text in (PASSWORD, "panicked", " ERROR ")), line
+        except BaseException:
+            for log in [*sorted(Path().glob("*.log")), *Path().glob("*.out")]:
+                print(f"--- {log}", *log.read_text().splitlines()[-12:], sep="\n", file=sys.stderr)
+            raise
+        finally:
+            cluster.stop()
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
