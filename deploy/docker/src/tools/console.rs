@@ -76,6 +76,9 @@ pub(super) struct Consumer {
     /// Exit after this number of records
     #[arg(long)]
     max_messages: Option<String>,
+    /// Whether to print open and aborted transactions [default: read_committed, unlike in Kafka]
+    #[arg(long, value_parser = ["read_committed", "read_uncommitted"])]
+    isolation_level: Option<String>,
     /// Exit if no record arrives within this time
     #[arg(long)]
     timeout_ms: Option<u64>,
@@ -100,8 +103,14 @@ impl Consumer {
         let group = self.group.as_deref().or(find(&self.consumer_property, "group.id"));
         let max = self.max_messages.as_deref();
         let partition = self.partition.as_deref();
-        let flags =
-            [("--offset", offset), ("--group", group), ("--max", max), ("--partition", partition)];
+        let isolation = self.isolation_level.as_deref().and_then(|it| it.strip_prefix("read_"));
+        let flags = [
+            ("--offset", offset),
+            ("--group", group),
+            ("--max", max),
+            ("--partition", partition),
+            ("--isolation", isolation),
+        ];
         for (flag, value) in flags {
             arguments.extend(value.into_iter().flat_map(|value| [flag, value]));
         }
@@ -182,6 +191,10 @@ mod tests {
                 "{line} --property print.key=true --property print.offset=true --group g --property key.separator=%"
             )),
             "--bootstrap k:1 consume t --format Offset:%o%%%k%%%v --group g"
+        );
+        assert_eq!(
+            run(&format!("{line} --isolation-level read_uncommitted")),
+            "--bootstrap k:1 consume t --format %v --isolation uncommitted"
         );
         let until = translate(
             &format!("{line} --offset earliest --partition 0 --timeout-ms 500"),
