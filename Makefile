@@ -45,7 +45,7 @@ CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-conta
 TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven openssl python3-venv zookeeper iproute2 procps systemd
 
 .PHONY: all-tests audit bench build build-test-programs campaigns check check-histories check-tests containers demo \
-    doc-tests e2e fix gaps install lint mistakes mutants scale simulation soak soak-model soak-seeds soak-tests \
+    doc-tests e2e fix fuzz gaps install lint mistakes mutants scale simulation soak soak-model soak-seeds soak-tests \
     switch-kills switch-model switches test tools tools-check tools-test
 
 # The three programs, the helpers of the container image, and the library with which the lab injects disk faults.
@@ -139,6 +139,14 @@ mutants: build build-test-programs tools-test
 
 mistakes: mutants
 
+# Fuzzes each parser for FUZZ_SECONDS. Resumes from FUZZ, which keeps the corpus; FUZZ_TARGETS selects targets.
+FUZZ ?= $(HOME)/.cache/janus/fuzz
+FUZZ_SECONDS ?= 600
+fuzz: tools
+	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/fuzz/instrument CARGO_INCREMENTAL=0 \
+	    cargo build --locked --workspace --features fuzz/engine --bin fuzzer
+	tests/fuzz/run $(CARGO_TARGET_DIR)/debug/fuzzer $(FUZZ) $(FUZZ_SECONDS) $(FUZZ_TARGETS)
+
 # What 1,000, 10,000 and 100,000 partitions cost in each mode, and how long they are without leaders: 20 minutes.
 scale: build
 	@tests/setup/packages openjdk-17-jre-headless zookeeper
@@ -170,7 +178,7 @@ bench: build tools-test
 # Read-only checks; `make fix` is the twin that changes files.
 lint: tools-check
 	cargo fmt --all -- --check
-	cargo clippy --locked --workspace --all-targets --features mutant-servers/servers -- -D warnings
+	cargo clippy --locked --workspace --all-targets --features mutant-servers/servers,fuzz/fuzzer -- -D warnings
 	$(TOOLS_HOME)/bin/cargo-deny --locked --workspace check licenses bans sources
 	tests/setup/lint-scripts
 

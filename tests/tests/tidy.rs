@@ -5,8 +5,8 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// What runs whole clusters.
-const MAY_USE_ALL: [&str; 3] = ["tests", "simulation", "mutant-servers"];
+/// Test programs.
+const MAY_USE_ALL: [&str; 4] = ["tests", "fuzz", "simulation", "mutant-servers"];
 
 /// Leaf crates that any other may use.
 const USABLE_BY_ALL: [&str; 6] =

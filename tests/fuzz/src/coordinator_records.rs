@@ -1,0 +1,57 @@
+//! Logs of `__consumer_offsets` and `__transaction_state`: a coordinator that loads one must be able to run on it.
+
+use coordinator::Record;
+use kafka::Data;
+use kafka::messages::transaction_log::PartitionsSchema;
+use kafka::messages::{TransactionLogKey, TransactionLogValue};
+
+use crate::shard::{Running, TOPIC};
+use crate::{framing, groups};
+
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
+    let of_groups =
+        groups::seeds().into_iter().map(|requests| groups::serve(&requests).unwrap().0.written);
+    let of_transactions =
+        (0..6).flat_map(|status| [0, 1].map(|version| vec![transaction(status, version)]));
+    let encode = |log: Vec<Record>| {
+        let parts =
+            log.into_iter().flat_map(|record| [record.key, record.value.unwrap_or_default()]);
+        framing::join(&parts.collect::<Vec<_>>())
+    };
+    of_groups.chain(of_transactions).map(encode).collect()
+}
+
+fn transaction(transaction_status: i8, version: i16) -> Record {
+    let key = TransactionLogKey { transactional_id: "t".into() };
+    let value = TransactionLogValue {
+        transaction_status,
+        transaction_timeout_ms: 60_000,
+        transaction_partitions: Some(vec![PartitionsSchema {
+            topic: TOPIC.into(),
+            partition_ids: vec![0, 1],
+        }]),
+        client_transaction_version: 2 * version,
+        ..Default::default()
+    };
+    Record { key: key.to_versioned(0).unwrap(), value: Some(value.to_versioned(version).unwrap()) }
+}
+
+/// Keys and values alternate. An empty value is a tombstone.
+pub(crate) fn parse(input: &[u8]) -> Option<()> {
+    let parts = framing::split(input);
+    let log = parts.chunks(2).map(|pair| Record {
+        key: pair[0].clone(),
+        value: pair.get(1).filter(|it| !it.is_empty()).cloned(),
+    });
+    let log: Vec<Record> = log.collect();
+    let config = transaction::Config {
+        max_timeout_ms: 900_000,
+        id_expiration_ms: 86_400_000,
+        expiration_interval_ms: 600_000,
+        queue_timeout_ms: 100,
+        state_bytes_max: 1 << 20,
+    };
+    let transactions =
+        Running::<transaction::Coordinator>::load(config, &log, |_| None).map(Running::finish);
+    groups::load(&log).map(Running::finish).or(transactions).map(drop)
+}

@@ -1,0 +1,161 @@
+//! Sequences of group requests, with their embedded subscriptions, assignments and regular expressions.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordinator::{Cluster, Record, ReplyToken, Shard};
+use group::{Config, Coordinator, Request, TopicSearch, wire};
+use kafka::messages::*;
+use kafka::{ApiKey, Data, Decoder, ErrorCode, Message, RequestHeader, Str};
+use uuid::Uuid;
+
+use crate::framing;
+use crate::requests::frame;
+use crate::shard::{Running, TOPIC, cluster};
+
+const REQUESTS_MAX: usize = 32;
+
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
+    let requests = migration();
+    (1..=requests.len()).map(|count| framing::join(&requests[..count])).collect()
+}
+
+/// A classic member commits an offset, and then a member of the consumer protocol joins and leaves.
+fn migration() -> Vec<Vec<u8>> {
+    let (group_id, member_id) = (|| Str::from("g"), || Str::from(format!("c-{}", Uuid::nil())));
+    let subscription =
+        ConsumerProtocolSubscription { topics: vec![TOPIC.into()], ..Default::default() };
+    let protocol = join_group::JoinGroupRequestProtocol {
+        name: "range".into(),
+        metadata: subscription.to_versioned(3).unwrap(),
+    };
+    let join = JoinGroupRequest {
+        group_id: group_id(),
+        group_instance_id: Some("c".into()),
+        session_timeout_ms: 60_000,
+        rebalance_timeout_ms: 60_000,
+        protocol_type: "consumer".into(),
+        protocols: vec![protocol],
+        ..Default::default()
+    };
+    let partitions = consumer_protocol_assignment::TopicPartition {
+        topic: TOPIC.into(),
+        partitions: vec![0, 1, 2, 3],
+    };
+    let assignment =
+        ConsumerProtocolAssignment { assigned_partitions: vec![partitions], user_data: None };
+    let assignment = sync_group::SyncGroupRequestAssignment {
+        member_id: member_id(),
+        assignment: assignment.to_versioned(3).unwrap(),
+    };
+    let sync = SyncGroupRequest {
+        group_id: group_id(),
+        generation_id: 1,
+        member_id: member_id(),
+        assignments: vec![assignment],
+        ..Default::default()
+    };
+    let offsets = offset_commit::OffsetCommitRequestTopic {
+        name: TOPIC.into(),
+        partitions: vec![Default::default()],
+        ..Default::default()
+    };
+    let commit = OffsetCommitRequest {
+        group_id: group_id(),
+        generation_id_or_member_epoch: 1,
+        member_id: member_id(),
+        topics: vec![offsets],
+        ..Default::default()
+    };
+    let heartbeat = HeartbeatRequest {
+        group_id: group_id(),
+        generation_id: 1,
+        member_id: member_id(),
+        ..Default::default()
+    };
+    let consumer = |member_epoch| ConsumerGroupHeartbeatRequest {
+        group_id: group_id(),
+        member_id: "m".into(),
+        member_epoch,
+        instance_id: Some("i".into()),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_regex: Some(r"\Qord\E.*".into()),
+        server_assignor: Some("uniform".into()),
+        topic_partitions: Some(Vec::new()),
+        ..Default::default()
+    };
+    let leave =
+        LeaveGroupRequest { group_id: group_id(), member_id: member_id(), ..Default::default() };
+    let frames = [
+        frame(&join, 9),
+        frame(&sync, 4),
+        frame(&commit, 9),
+        frame(&consumer(0), 1),
+        frame(&heartbeat, 4),
+        frame(&JoinGroupRequest { member_id: member_id(), ..join }, 9),
+        frame(&consumer(1), 1),
+        frame(&consumer(-1), 1),
+        frame(&leave, 2),
+    ];
+    frames.map(Option::unwrap).into()
+}
+
+pub(crate) fn parse(input: &[u8]) -> Option<()> {
+    let (running, requests) = serve(input)?;
+    assert_eq!(running.finish(), requests, "every request gets one reply");
+    Some(())
+}
+
+pub(crate) fn load(log: &[Record]) -> Option<Running<Coordinator>> {
+    Running::<Coordinator>::load(Config::kafka(), log, |job| Some(job.run()))
+}
+
+/// Also returns the number of requests.
+pub(crate) fn serve(input: &[u8]) -> Option<(Running<Coordinator>, usize)> {
+    let frames = (0..).zip(framing::split(input)).take(REQUESTS_MAX);
+    let requests: Vec<Request> = frames
+        .map(|(index, frame)| decode(frame, Uuid::from_u128(index)))
+        .collect::<Option<_>>()?;
+    let (mut running, count) = (load(&[])?, requests.len());
+    for (token, request) in (0..).map(ReplyToken).zip(requests) {
+        running.step(|shard, moment| shard.handle(token, request, moment));
+        running.advance(3_000);
+    }
+    Some((running, count))
+}
+
+fn decode(frame: Bytes, uuid: Uuid) -> Option<Request> {
+    let body = &mut Decoder::new(frame);
+    let RequestHeader { api_key, api_version: version, .. } = RequestHeader::decode(body).ok()?;
+    let client = wire::Client { id: "c", host: "/127.0.0.1" };
+    Some(match api_key {
+        ApiKey::JoinGroup => {
+            Request::Join(wire::join(&read(body, version)?, version, client, uuid))
+        }
+        ApiKey::SyncGroup => Request::Sync(wire::sync(&read(body, version)?, version)),
+        ApiKey::Heartbeat => Request::Heartbeat(wire::heartbeat(&read(body, version)?)),
+        ApiKey::LeaveGroup => Request::Leave(wire::leave(&read(body, version)?, version)),
+        ApiKey::OffsetCommit => {
+            let resolve =
+                |name: &str, _| cluster().topic(name).ok_or(ErrorCode::UnknownTopicOrPartition);
+            Request::CommitOffsets(wire::commit_offsets(&read(body, version)?, version, resolve).0)
+        }
+        ApiKey::ConsumerGroupHeartbeat => {
+            let search = TopicSearch(Arc::new(|pattern| {
+                pattern.matches(TOPIC).then(|| TOPIC.into()).into_iter().collect()
+            }));
+            Request::ConsumerHeartbeat(wire::consumer_heartbeat(
+                &read(body, version)?,
+                version,
+                client,
+                || uuid,
+                search,
+            ))
+        }
+        _ => return None,
+    })
+}
+
+fn read<M: Message>(body: &mut Decoder, version: i16) -> Option<M> {
+    M::decode(body, version).ok()
+}

@@ -1,0 +1,92 @@
+//! Fuzz targets for the parsers that read untrusted input. `make fuzz` runs them under libFuzzer.
+//!
+//! A target fails if it panics, overflows, breaks a round trip, or allocates more than its limit.
+
+mod batches;
+mod coordinator_records;
+mod framing;
+mod groups;
+mod jaas;
+mod properties;
+mod requests;
+mod sasl;
+mod shard;
+
+const MIB: u64 = 1 << 20;
+/// Parsed values and error messages are larger than their input.
+const HEAP_PER_INPUT_BYTE: u64 = 512;
+
+pub struct Target {
+    pub name: &'static str,
+    /// Valid inputs to start from.
+    pub seeds: fn() -> Vec<Vec<u8>>,
+    /// Returns `None` if the input was rejected.
+    parse: fn(&[u8]) -> Option<()>,
+    /// The peak heap usage that is allowed for an input of any size.
+    heap_bytes: u64,
+}
+
+pub static TARGETS: [Target; 7] = [
+    Target {
+        name: "requests",
+        seeds: requests::seeds,
+        parse: requests::parse,
+        heap_bytes: 4 * MIB,
+    },
+    Target { name: "batches", seeds: batches::seeds, parse: batches::parse, heap_bytes: 32 * MIB },
+    Target {
+        name: "coordinator-records",
+        seeds: coordinator_records::seeds,
+        parse: coordinator_records::parse,
+        heap_bytes: 16 * MIB,
+    },
+    Target { name: "groups", seeds: groups::seeds, parse: groups::parse, heap_bytes: 16 * MIB },
+    Target { name: "sasl", seeds: sasl::seeds, parse: sasl::parse, heap_bytes: MIB },
+    Target { name: "jaas", seeds: jaas::seeds, parse: jaas::parse, heap_bytes: MIB },
+    Target {
+        name: "properties",
+        seeds: properties::seeds,
+        parse: properties::parse,
+        heap_bytes: MIB,
+    },
+];
+
+impl Target {
+    /// Returns whether the input was accepted.
+    pub fn run(&self, input: &[u8]) -> bool {
+        let mut is_accepted = false;
+        let peak =
+            allocation_counter::measure(|| is_accepted = (self.parse)(input).is_some()).bytes_max;
+        let limit = self.heap_bytes + HEAP_PER_INPUT_BYTE * input.len() as u64;
+        assert!(
+            peak <= limit,
+            "{} bytes of input allocated {peak} bytes; the limit is {limit}",
+            input.len()
+        );
+        is_accepted
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A seed that is rejected would leave the fuzzer at the first check.
+    #[test]
+    fn every_seed_is_accepted() {
+        for target in &TARGETS {
+            let seeds = (target.seeds)();
+            assert!(!seeds.is_empty(), "{}", target.name);
+            for seed in seeds {
+                assert!(target.run(&seed), "{}: {}", target.name, seed.escape_ascii());
+            }
+        }
+    }
+
+    #[test]
+    #[should_panic(expected = "the limit is")]
+    fn an_allocation_above_the_limit_fails() {
+        let parse = |_: &[u8]| std::hint::black_box(vec![0_u8; 2 << 20]).first().map(|_| ());
+        Target { name: "greedy", seeds: Vec::new, parse, heap_bytes: MIB }.run(b"x");
+    }
+}

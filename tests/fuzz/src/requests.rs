@@ -1,0 +1,59 @@
+//! A request header and a body, of every API and version. The body is also read as the response.
+
+use bytes::Bytes;
+use kafka::messages::*;
+use kafka::{ApiKey, Decoder, Encoder, Message, Request, RequestHeader};
+use strays::StraysRequest;
+
+/// The request without its length prefix; `None` if the version cannot express it.
+pub(crate) fn frame(request: &impl Request, version: i16) -> Option<Vec<u8>> {
+    Some(
+        kafka::encode_request(1, Some("fuzz".into()), request, version).ok()?.to_bytes()[4..]
+            .to_vec(),
+    )
+}
+
+pub(crate) fn seeds() -> Vec<Vec<u8>> {
+    let mut seeds = Vec::new();
+    macro_rules! defaults {
+        ($($request:ident $response:ident;)*) => {
+            $(seeds.extend($request::VERSIONS.filter_map(|version| frame(&$request::default(), version)));)*
+        };
+    }
+    kafka::with_every_api!(defaults);
+    seeds
+}
+
+pub(crate) fn parse(input: &[u8]) -> Option<()> {
+    let frame = Bytes::copy_from_slice(input);
+    let mut decoder = Decoder::new(frame.clone());
+    let RequestHeader { api_key, api_version, .. } = RequestHeader::decode(&mut decoder).ok()?;
+    let body = frame.slice(frame.len() - decoder.remaining()..);
+    macro_rules! dispatch {
+        ($($request:ident $response:ident;)*) => {
+            match api_key.code() {
+                $($request::API_KEY => both::<$request>(body, api_version),)*
+                _ if api_key == ApiKey::JanusStrays => both::<StraysRequest>(body, api_version),
+                _ => None,
+            }
+        };
+    }
+    kafka::with_every_api!(dispatch)
+}
+
+fn both<R: Request>(body: Bytes, version: i16) -> Option<()> {
+    round_trip(recode::<R::Response>, body.clone(), version);
+    round_trip(recode::<R>, body, version)
+}
+
+fn round_trip(recode: fn(Bytes, i16) -> Option<Bytes>, body: Bytes, version: i16) -> Option<()> {
+    let canonical = recode(body, version)?;
+    assert_eq!(recode(canonical.clone(), version), Some(canonical));
+    Some(())
+}
+
+fn recode<M: Message>(body: Bytes, version: i16) -> Option<Bytes> {
+    let mut encoder = Encoder::new();
+    M::decode(&mut Decoder::new(body), version).ok()?.encode(&mut encoder, version).ok()?;
+    Some(encoder.finish().to_bytes())
+}

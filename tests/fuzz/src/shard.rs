@@ -1,0 +1,87 @@
+//! Runs a coordinator shard whose writes all succeed at once.
+
+use std::collections::VecDeque;
+
+use coordinator::{EffectsOf, FixedCluster, Moment, Record, Replayed, Shard, Topic};
+use uuid::Uuid;
+
+pub(crate) const TOPIC: &str = "orders";
+pub(crate) const TOPIC_ID: Uuid = Uuid::from_u128(1);
+const WALL_CLOCK_START_MS: i64 = 1_800_000_000_000;
+
+pub(crate) fn cluster() -> FixedCluster {
+    let topics = vec![Topic { name: TOPIC.into(), id: TOPIC_ID, partitions: 4 }];
+    let features = [("transaction.version".into(), 2)].into();
+    FixedCluster { topics, features, ..FixedCluster::default() }
+}
+
+pub(crate) struct Running<S: Shard> {
+    shard: S,
+    /// Replays what `shard` writes, which must be readable.
+    follower: S,
+    /// `None`: the call never finishes.
+    call: fn(S::Call) -> Option<S::Outcome>,
+    cluster: FixedCluster,
+    now_ms: i64,
+    pub(crate) written: Vec<Record>,
+    replies: usize,
+}
+
+impl<S: Shard> Running<S> {
+    /// Returns `None` if a record of the log is rejected.
+    pub(crate) fn load(
+        config: S::Config,
+        log: &[Record],
+        call: fn(S::Call) -> Option<S::Outcome>,
+    ) -> Option<Self> {
+        let (mut shard, follower) = (S::new(config.clone()), S::new(config));
+        replay(&mut shard, log).ok()?;
+        let mut running = Self {
+            shard,
+            follower,
+            call,
+            cluster: cluster(),
+            now_ms: 0,
+            written: Vec::new(),
+            replies: 0,
+        };
+        running.step(S::loaded);
+        Some(running)
+    }
+
+    pub(crate) fn step(&mut self, step: impl FnOnce(&mut S, &Moment<'_>) -> EffectsOf<S>) {
+        let wall_ms = WALL_CLOCK_START_MS + self.now_ms;
+        let moment =
+            Moment { monotonic_ms: self.now_ms, wall_ms, leader_epoch: 0, cluster: &self.cluster };
+        let mut queue = VecDeque::from([step(&mut self.shard, &moment)]);
+        while let Some(effects) = queue.pop_front() {
+            self.replies += effects.replies.len();
+            for write in effects.writes {
+                replay(&mut self.follower, &write.records).unwrap();
+                self.written.extend(write.records);
+                queue.push_back(self.shard.written(write.id, Ok(()), &moment));
+            }
+            for outcome in effects.calls.into_iter().filter_map(self.call) {
+                queue.push_back(self.shard.called(outcome, &moment));
+            }
+        }
+    }
+
+    pub(crate) fn advance(&mut self, ms: i64) {
+        self.now_ms += ms;
+        self.step(S::tick);
+    }
+
+    /// Lets sessions and stored state expire, and returns the number of replies.
+    pub(crate) fn finish(mut self) -> usize {
+        for ms in [45_000, 600_000, 30 * 86_400_000] {
+            self.advance(ms);
+        }
+        self.replies + self.shard.unload().len()
+    }
+}
+
+fn replay<S: Shard>(shard: &mut S, log: &[Record]) -> Result<(), S::ReplayError> {
+    log.iter()
+        .try_for_each(|record| shard.replay(Replayed::plain(0, &record.key, record.value.as_ref())))
+}
