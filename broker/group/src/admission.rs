@@ -4,12 +4,14 @@ use crate::Name;
 use crate::config::Config;
 use crate::reply::GroupError;
 use crate::request::{
-    CommitOffsets, ConsumerHeartbeat, JOIN_EPOCH, Join, Request, STATIC_LEAVE_EPOCH,
+    CommitOffsets, ConsumerHeartbeat, JOIN_EPOCH, Join, Request, STATIC_LEAVE_EPOCH, Sync,
 };
 
 /// Names are stored with two bytes of length, and a member id is a name and a UUID.
 pub(crate) const NAME_BYTES_MAX: usize =
     i16::MAX as usize - "-01234567-89ab-cdef-0123-456789abcdef".len();
+/// From this version on, SyncGroup must name its protocol (KIP-559).
+const PROTOCOL_REQUIRED_VERSION: i16 = 5;
 
 /// Whether the request can be served at all.
 pub(crate) fn admit(
@@ -22,7 +24,7 @@ pub(crate) fn admit(
     }
     match request {
         Request::Join(join) => admit_join(join, config),
-        Request::Sync(sync) => admit_group(&sync.group_id),
+        Request::Sync(sync) => admit_sync(sync),
         Request::Heartbeat(heartbeat) => admit_group(&heartbeat.group_id),
         Request::Leave(leave) => admit_group(&leave.group_id),
         Request::DeleteOffsets(delete) => admit_group(&delete.group_id),
@@ -62,6 +64,14 @@ fn admit_join(join: &Join, config: &Config) -> Result<(), GroupError> {
         return Err(GroupError::MessageTooLarge);
     }
     Ok(())
+}
+
+fn admit_sync(sync: &Sync) -> Result<(), GroupError> {
+    let is_protocol_missing = sync.protocol_type.is_none() || sync.protocol_name.is_none();
+    if sync.api_version >= PROTOCOL_REQUIRED_VERSION && is_protocol_missing {
+        return Err(GroupError::InconsistentGroupProtocol);
+    }
+    admit_group(&sync.group_id)
 }
 
 fn admit_heartbeat(request: &ConsumerHeartbeat, config: &Config) -> Result<(), GroupError> {

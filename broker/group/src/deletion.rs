@@ -1,5 +1,7 @@
 //! Removes offsets and groups: on request, when they expire (KIP-211), and with their topics.
 
+use std::collections::BTreeSet;
+
 use coordinator::Cluster;
 use tracing::info;
 
@@ -63,7 +65,8 @@ impl Coordinator {
     pub(crate) fn delete_groups(&mut self, group_ids: &[Name], token: ReplyToken) {
         let mut results = Vec::with_capacity(group_ids.len());
         let mut tombstones = Tombstones::default();
-        for group_id in group_ids {
+        let mut seen = BTreeSet::new();
+        for group_id in group_ids.iter().filter(|id| seen.insert(*id)) {
             let result = self.remove_empty_group(group_id).map(|group| {
                 tombstones.offsets.extend(self.offsets.keys_of(group_id));
                 tombstones.groups.push(group);

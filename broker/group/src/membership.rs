@@ -16,8 +16,6 @@ use crate::{Name, ReplyToken, records, subscription};
 pub(crate) const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
 /// From this version on, the leader can be told to keep the present assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
-/// From this version on, a sync must say what protocol it is about (KIP-559).
-const PROTOCOL_REQUIRED_VERSION: i16 = 5;
 
 impl Group {
     /// Serves a join.
@@ -239,10 +237,6 @@ impl Group {
     }
 
     fn validate_sync(&self, sync: &Sync) -> Result<(), GroupError> {
-        let is_protocol_missing = sync.protocol_type.is_none() || sync.protocol_name.is_none();
-        if sync.api_version >= PROTOCOL_REQUIRED_VERSION && is_protocol_missing {
-            return Err(GroupError::InconsistentGroupProtocol);
-        }
         self.validate_member(&sync.member_id, sync.group_instance_id.as_deref())?;
         let differs = |theirs: &Option<Name>, ours: &Option<Name>| {
             theirs.is_some() && ours.is_some() && theirs != ours

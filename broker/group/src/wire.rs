@@ -115,7 +115,7 @@ pub fn join_response(reply: &JoinReply, api_version: i16) -> JoinGroupResponse {
     match &reply.result {
         Err(error) => {
             response.error_code = code(Err(*error));
-            response.protocol_name = Some(Str::new());
+            response.protocol_name = (api_version < 7).then(Str::new);
         }
         Ok(joined) => {
             response.generation_id = joined.generation_id;

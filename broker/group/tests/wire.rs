@@ -269,6 +269,22 @@ fn fetches_of_all_versions() {
 }
 
 #[test]
+fn offset_delete_reports_unknown_partitions_with_their_topic() {
+    let partitions = [0, 2]
+        .map(|partition_index| offset_delete::OffsetDeleteRequestPartition { partition_index });
+    let topic =
+        offset_delete::OffsetDeleteRequestTopic { name: "t".into(), partitions: partitions.into() };
+    let request = OffsetDeleteRequest { group_id: "g".into(), topics: vec![topic] };
+    let (delete, rejected) = wire::delete_offsets(&request, |name| known(name, Uuid::nil()));
+    assert_eq!(delete.topics[0].partitions, [0]);
+    let partitions = vec![PartitionResult { partition: 0, result: Ok(()) }];
+    let reply = Ok(vec![TopicPartitions { topic: "t".into(), topic_id: Uuid::nil(), partitions }]);
+    let response = wire::delete_offsets_response(&reply, rejected);
+    let codes = response.topics[0].partitions.iter().map(|it| (it.partition_index, it.error_code));
+    assert_eq!(codes.collect::<Vec<_>>(), [(2, ErrorCode::UnknownTopicOrPartition.code()), (0, 0)]);
+}
+
+#[test]
 fn administration_of_all_versions() {
     let request = OffsetDeleteRequest {
         group_id: "g".into(),

@@ -9,7 +9,7 @@ use kafka::messages::consumer_group_describe::{
 use super::ConsumerGroup;
 use crate::config::Config;
 use crate::records::string;
-use crate::{PartitionId, by_topic};
+use crate::{Partitions, by_topic};
 
 const CLASSIC_MEMBER: i8 = 0;
 const CONSUMER_MEMBER: i8 = 1;
@@ -42,8 +42,8 @@ impl ConsumerGroup {
                 subscribed_topic_regex: Some(
                     member.pattern.as_ref().map(string).unwrap_or_default(),
                 ),
-                assignment: assignment(current.assigned.keys(), cluster),
-                target_assignment: assignment(self.state.target(id).iter(), cluster),
+                assignment: assignment(&current.partitions().copied().collect(), cluster),
+                target_assignment: assignment(&self.state.target(id), cluster),
                 member_type: if member.classic.is_some() {
                     CLASSIC_MEMBER
                 } else {
@@ -63,10 +63,7 @@ impl ConsumerGroup {
     }
 }
 
-fn assignment<'a>(
-    partitions: impl Iterator<Item = &'a PartitionId>,
-    cluster: &dyn Cluster,
-) -> Assignment {
+fn assignment(partitions: &Partitions, cluster: &dyn Cluster) -> Assignment {
     let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
         let topic_name = string(&cluster.topic_by_id(topic_id)?.name);
         Some(TopicPartitions { topic_id, topic_name, partitions })

@@ -42,9 +42,11 @@ impl ConsumerGroup {
             let epoch = classic.generation_id.max(initial.epoch);
             group.adopt_members(classic, cluster)?;
             group.change(Change::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
-            // An interrupted rebalance is completed in the next epoch.
-            let epoch = epoch.saturating_add(i32::from(!group.is_fully_assigned(classic, cluster)));
-            initial = GroupEpoch { epoch, metadata_hash: group.metadata_hash(cluster) };
+            // A hash that does not match forces a new assignment, which completes an interrupted rebalance.
+            let hash = group.metadata_hash(cluster);
+            let metadata_hash =
+                if group.is_fully_assigned(classic, cluster) { hash } else { !hash };
+            initial = GroupEpoch { epoch, metadata_hash };
         }
         group.change(Change::GroupEpoch(Some(initial)));
         Ok(group)

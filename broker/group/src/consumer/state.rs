@@ -129,7 +129,7 @@ impl Change {
 }
 
 impl Current {
-    fn partitions(&self) -> impl Iterator<Item = &PartitionId> {
+    pub(super) fn partitions(&self) -> impl Iterator<Item = &PartitionId> {
         self.assigned.keys().chain(self.revoking.keys())
     }
 }

@@ -231,7 +231,7 @@ pub fn fetch_offsets_response(
     response
 }
 
-/// OffsetDelete, and those of its topics that `resolve` refuses.
+/// OffsetDelete, and the results for its topics and partitions that do not exist.
 pub fn delete_offsets(
     request: &OffsetDeleteRequest,
     mut resolve: impl FnMut(&str) -> Result<Topic, ErrorCode>,
@@ -240,21 +240,25 @@ pub fn delete_offsets(
     let mut refused = Vec::new();
     for topic in &request.topics {
         let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
-        match resolve(&topic.name) {
-            Ok(Topic { name, id, .. }) => topics.push(TopicPartitions {
-                topic: name,
-                topic_id: id,
-                partitions: partitions.collect(),
-            }),
-            Err(error) => refused.push(OffsetDeleteResponseTopic {
+        let (rejected, error): (Vec<i32>, _) = match resolve(&topic.name) {
+            Ok(Topic { name, id, partitions: count }) => {
+                let (known, unknown): (Vec<i32>, _) =
+                    partitions.partition(|index| (0..count).contains(index));
+                if !known.is_empty() {
+                    topics.push(TopicPartitions { topic: name, topic_id: id, partitions: known });
+                }
+                (unknown, ErrorCode::UnknownTopicOrPartition)
+            }
+            Err(error) => (partitions.collect(), error),
+        };
+        if !rejected.is_empty() {
+            let partitions = rejected.into_iter().map(|partition_index| {
+                OffsetDeleteResponsePartition { partition_index, error_code: error.code() }
+            });
+            refused.push(OffsetDeleteResponseTopic {
                 name: topic.name.clone(),
-                partitions: partitions
-                    .map(|partition_index| OffsetDeleteResponsePartition {
-                        partition_index,
-                        error_code: error as i16,
-                    })
-                    .collect(),
-            }),
+                partitions: partitions.collect(),
+            });
         }
     }
     (DeleteOffsets { group_id: name(&request.group_id), topics }, refused)
@@ -285,6 +289,15 @@ pub fn delete_offsets_response(
                 .collect(),
         }
     }));
+    // Clients look a topic up by name, so it must appear once.
+    topics.sort_by(|a, b| a.name.cmp(&b.name));
+    topics.dedup_by(|next, first| {
+        let is_same = next.name == first.name;
+        if is_same {
+            first.partitions.append(&mut next.partitions);
+        }
+        is_same
+    });
     OffsetDeleteResponse { topics, ..Default::default() }
 }
 

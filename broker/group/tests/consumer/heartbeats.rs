@@ -28,6 +28,7 @@ fn a_partition_moves_only_after_its_revocation() {
     it.fail_over();
     assert_eq!(it.heartbeat(beat("b", 3, &[])), Ok((3, vec![])));
     assert_eq!(it.list(), [("consumer", "Reconciling")]);
+    assert_eq!(it.describe().unwrap().members[0].assignment.topic_partitions[0].partitions, ALL);
     assert_eq!(it.heartbeat(beat("a", 2, &[0, 1])), Ok((3, vec![0, 1])));
     assert_eq!(it.heartbeat(beat("b", 3, &[])), Ok((3, vec![2, 3])));
     assert_eq!(it.list(), [("consumer", "Stable")]);

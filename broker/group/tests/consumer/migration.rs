@@ -56,7 +56,7 @@ fn an_upgrade_respects_partitions_that_are_being_revoked() {
     let mut it = Harness::new();
     let (id, ..) = rebalance(&mut it, join("", &[]), everything());
     rebalance(&mut it, join(&id, &[0, 1, 2, 3]), assignment(vec![0, 1], None));
-    assert!(it.heartbeat(beat("new", 0, &[])).unwrap().1.is_empty());
+    assert_eq!(it.heartbeat(beat("new", 0, &[])), Ok((3, vec![])));
 }
 
 #[test]
