@@ -80,7 +80,8 @@ impl Coordinator {
             (_, Some(_)) => return Err(GroupError::NotAConsumerGroup),
         }
         let context = &mut self.context;
-        let mut group = ConsumerGroup::create(id, classic, &context.config, cluster)?;
+        let mut group = ConsumerGroup::create(id, classic, &context.config, cluster)
+            .inspect_err(|error| info!(group = &**id, %error, "rejected a member"))?;
         let status = group.heartbeat(context, cluster, request)?;
         if let Some(mut classic) = self.groups.remove(id) {
             info!(group = &**id, "converting the classic group to a consumer group");

@@ -14,6 +14,9 @@ use crate::records::{encode, name, string};
 use crate::reply::GroupError;
 use crate::{Name, Partitions, TopicNames, by_topic};
 
+/// These need no user data in assignments, although librdkafka copies that of the subscription into them.
+const BUILT_IN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
 pub(super) struct Subscription {
     pub(super) topics: TopicNames,
     pub(super) rack_id: Option<Name>,
@@ -34,13 +37,19 @@ pub(super) fn subscription(metadata: &Bytes, cluster: &dyn Cluster) -> Option<Su
     })
 }
 
-pub(super) fn assignment(bytes: &Bytes, cluster: &dyn Cluster) -> Result<Partitions, GroupError> {
+pub(super) fn assignment(
+    bytes: &Bytes,
+    assignor: &str,
+    cluster: &dyn Cluster,
+) -> Result<Partitions, GroupError> {
     if bytes.is_empty() {
         return Ok(Partitions::new());
     }
     let decoded = ConsumerProtocolAssignment::from_versioned_or_newer(bytes.clone())
         .map_err(|_| GroupError::CannotUpgrade("a member's assignment is malformed"))?;
-    if decoded.user_data.is_some_and(|data| !data.is_empty()) {
+    if decoded.user_data.is_some_and(|data| !data.is_empty())
+        && !BUILT_IN_ASSIGNORS.contains(&assignor)
+    {
         return Err(GroupError::CannotUpgrade(
             "its assignor attaches user data to assignments; switch to a built-in assignor first",
         ));

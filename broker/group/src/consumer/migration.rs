@@ -62,6 +62,7 @@ impl ConsumerGroup {
     }
 
     fn adopt_members(&mut self, classic: &Group, cluster: &dyn Cluster) -> Result<(), GroupError> {
+        let assignor = classic.protocol_name.as_deref().unwrap_or_default();
         let mut adopted = Vec::new();
         let mut taken = Partitions::new();
         // A new member has no partitions, and may not know its id. It joins again.
@@ -69,7 +70,7 @@ impl ConsumerGroup {
             let subscription = (member.protocols.first())
                 .and_then(|protocol| embedded::subscription(&protocol.metadata, cluster))
                 .ok_or(GroupError::CannotUpgrade("a member's subscription is malformed"))?;
-            let mut target = embedded::assignment(&member.assignment, cluster)?;
+            let mut target = embedded::assignment(&member.assignment, assignor, cluster)?;
             target.retain(|partition| taken.insert(*partition));
             adopted.push((member, subscription, target));
         }

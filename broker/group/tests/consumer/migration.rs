@@ -71,11 +71,22 @@ fn a_static_member_changes_its_protocol_in_place() {
 }
 
 #[test]
+fn user_data_of_a_built_in_assignor_does_not_block_an_upgrade() {
+    let mut it = Harness::new();
+    let mut sticky = join("", &[]);
+    sticky.protocols[0].name = "cooperative-sticky".into();
+    rebalance(&mut it, sticky, assignment(vec![0, 1, 2, 3], Some(Bytes::from("echo"))));
+    assert_eq!(it.heartbeat(beat("new", 0, &[])), Ok((2, vec![])));
+}
+
+#[test]
 fn a_rejected_or_failed_upgrade_leaves_the_classic_group_running() {
     let with_user_data = assignment(vec![0], Some(Bytes::from("tasks")));
     for (allowed, own) in [(false, everything()), (true, with_user_data)] {
         let mut it = Harness::with(|config| config.consumer.allows_upgrade = allowed);
-        let (id, ..) = rebalance(&mut it, join("", &[]), own);
+        let mut custom = join("", &[]);
+        custom.protocols[0].name = "stream".into();
+        let (id, ..) = rebalance(&mut it, custom, own);
         assert!(matches!(it.heartbeat(beat("new", 0, &[])), Err(GroupError::CannotUpgrade(_))));
         assert_eq!(it.call(classic_beat(&id, 1)), Reply::Heartbeat(Ok(())));
     }
