@@ -3,8 +3,10 @@
 //! Wherever a broker completes work after it has responded, a step waits for that work, so that
 //! no response depends on timing.
 
+use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
@@ -30,6 +32,10 @@ pub(crate) struct Request {
 #[derive(Serialize, Deserialize)]
 pub(crate) enum Step {
     Call(Request),
+    /// Sends a request as a SASL/PLAIN user whose password is its name, on the next port.
+    CallAs(String, Request),
+    /// Runs the shell command in `DIFFERENTIAL_SWITCH`, if that is set.
+    SwitchMode,
     /// Sends a JoinGroup request on a second connection. The result is whether it waits for the
     /// group's other member.
     BeginJoin(Request),
@@ -42,7 +48,9 @@ impl Step {
     /// The request whose response is the result of this step.
     pub(crate) fn completes(&self) -> Option<&Request> {
         match self {
-            Self::Call(request) | Self::FinishJoin(request) => Some(request),
+            Self::Call(request) | Self::CallAs(_, request) | Self::FinishJoin(request) => {
+                Some(request)
+            }
             _ => None,
         }
     }
@@ -66,6 +74,8 @@ pub(crate) struct Session {
     pub(crate) normalizer: Normalizer,
     address: String,
     idle: Vec<TcpStream>,
+    /// Authenticated connections. They stay open while the ACLs change.
+    users: HashMap<String, TcpStream>,
     joining: Option<TcpStream>,
     barriers: u64,
 }
@@ -74,8 +84,15 @@ impl Session {
     /// Waits until the coordinators of a new cluster are ready.
     pub(crate) fn open(codec: Codec, address: &str) -> Result<Self> {
         let (normalizer, address) = (Normalizer::default(), address.to_owned());
-        let mut session =
-            Self { codec, normalizer, address, idle: Vec::new(), joining: None, barriers: 0 };
+        let mut session = Self {
+            codec,
+            normalizer,
+            address,
+            idle: Vec::new(),
+            users: HashMap::new(),
+            joining: None,
+            barriers: 0,
+        };
         let topic = json!({"Name": BARRIER, "NumPartitions": 1, "ReplicationFactor": 1});
         let created = session.call("CreateTopics", 4, json!({"Topics": [topic]}))?;
         ensure!(created["Topics"][0]["ErrorCode"] == 0, "expected a new cluster: {created}");
@@ -104,6 +121,8 @@ impl Session {
     pub(crate) fn execute(&mut self, step: &Step) -> Result<Value> {
         let mut result = match step {
             Step::Call(request) => self.call_and_retry(request)?,
+            Step::CallAs(user, request) => self.call_as(user, request)?,
+            Step::SwitchMode => switch_mode()?.into(),
             Step::BeginJoin(request) => json!({"Waits": self.begin_join(request)?}),
             Step::FinishJoin(request) => {
                 let stream = self.joining.take().context("no JoinGroup request is in flight")?;
@@ -124,6 +143,33 @@ impl Session {
         }
         self.await_markers()?;
         self.call(&request.api, request.version, request.body.clone())
+    }
+
+    fn call_as(&mut self, user: &str, request: &Request) -> Result<Value> {
+        let anonymous = std::mem::replace(&mut self.idle, Vec::from_iter(self.users.remove(user)));
+        let response = self
+            .log_in(user)
+            .and_then(|()| self.call(&request.api, request.version, request.body.clone()));
+        let stream = std::mem::replace(&mut self.idle, anonymous).pop();
+        self.users.extend(stream.map(|it| (user.to_owned(), it)));
+        response
+    }
+
+    fn log_in(&mut self, user: &str) -> Result<()> {
+        if self.idle.is_empty() {
+            let address: SocketAddr = self.address.parse()?;
+            let stream = TcpStream::connect((address.ip(), address.port() + 1))?;
+            stream.set_read_timeout(Some(TIMEOUT))?;
+            self.idle.push(stream);
+            self.call("SaslHandshake", 1, json!({"Mechanism": "PLAIN"}))?;
+            let response = self.call(
+                "SaslAuthenticate",
+                1,
+                json!({"AuthBytes": format!("\0{user}\0{user}")}),
+            )?;
+            ensure!(response["ErrorCode"] == 0, "cannot log in as {user}: {response}");
+        }
+        Ok(())
     }
 
     fn await_markers(&mut self) -> Result<()> {
@@ -246,4 +292,14 @@ impl Session {
         }
         layout.decode(&mut d)
     }
+}
+
+fn switch_mode() -> Result<()> {
+    if let Some(command) = std::env::var_os("DIFFERENTIAL_SWITCH") {
+        ensure!(
+            Command::new("sh").arg("-c").arg(command).status()?.success(),
+            "the mode switch failed"
+        );
+    }
+    Ok(())
 }
