@@ -6,7 +6,7 @@
 
 use super::{
     Client, Fault, History, Operation, Partition, Place, Producer, Setting, Step, Topic, Trouble,
-    incidents, situations, switches, upgrades,
+    incidents, situations, switches, upgrades, workloads,
 };
 use crate::kernel::Random;
 
@@ -92,6 +92,7 @@ const FEATURES: [Feature; 12] = [
 pub fn generate(seed: u64) -> History {
     let mut draw = Draw(Random::new(seed ^ 0x6a09_e667_f3bc_c908));
     let mut history = draw.steps_and_faults(seed);
+    let mut random_clients = history.clients.len();
     if draw.one_in(2) {
         // Only a few of the random steps and faults are left beside the situation, often none.
         history.clients.truncate(draw.below(3) as usize);
@@ -99,8 +100,14 @@ pub fn generate(seed: u64) -> History {
         if history.clients.is_empty() {
             history.topics.clear();
         }
+        random_clients = history.clients.len();
         situations::add(&mut draw, &mut history);
     }
+    workloads::add(
+        &mut Draw(Random::new(seed ^ 0x9b05_688c_2b3e_6c1f)),
+        &mut history,
+        random_clients,
+    );
     // From a source of its own: whether or not the mode is switched, everything else is the same.
     let mut draw = Draw(Random::new(seed ^ 0xbb67_ae85_84ca_a73b));
     if draw.one_in(SWITCHES_ONE_IN) {
@@ -114,6 +121,7 @@ pub fn generate(seed: u64) -> History {
     if draw.one_in(UPGRADES_ONE_IN) {
         upgrades::add(&mut draw, &mut history);
     }
+    workloads::add_security(&mut Draw(Random::new(seed ^ 0x1f83_d9ab_fb41_bd6b)), &mut history);
     history
 }
 

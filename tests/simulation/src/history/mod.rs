@@ -11,6 +11,7 @@ mod situations;
 mod switches;
 mod text;
 mod upgrades;
+mod workloads;
 
 pub use applications::{
     Consumer, DelayedConnections, Member, MemberKind, REPLICA_SELECTOR, TransactionalProducer,
