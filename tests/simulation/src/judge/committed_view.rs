@@ -48,6 +48,12 @@ pub(super) fn add_replica_views(cluster: &Cluster, evidence: &mut Evidence) {
                     format!("broker {broker} has no marker for offset {offset} of {partition}");
                 evidence.object("hanging", "transaction", what);
             }
+            if let Some(number) = evidence.transactions.resurrected(log, &view.visible) {
+                let what = format!(
+                    "broker {broker} has record {number} of {partition} as the value of a deleted key"
+                );
+                evidence.object("compaction", "transaction", what);
+            }
             let (mut visible, end) = (view.visible, view.offsets.end.max(log_start));
             let (records, offsets, unstable) =
                 (visible.split_off(&log_start), log_start..end, Some(0..0));

@@ -113,6 +113,24 @@ impl Transactions {
         committed.filter_map(|it| it.input).map(|(_, offset, _)| offset + 1).max()
     }
 
+    /// A record in `visible` whose key was deleted by a committed tombstone that `visible` lacks.
+    pub(super) fn resurrected(&self, log: LogId, visible: &BTreeMap<i64, u64>) -> Option<u64> {
+        let is_visible = |write: &Write| write.offset.is_some_and(|it| visible.contains_key(&it));
+        let mut deletions = self
+            .writes_to(log)
+            .filter(|(it, write)| write.tombstone && it.committed && !it.may_tear);
+        let value = deletions.find_map(|(_, tombstone)| {
+            let values = self
+                .writes_to(log)
+                .map(|it| it.1)
+                .filter(|it| it.key == tombstone.key && is_visible(it));
+            values
+                .max_by_key(|it| it.offset)
+                .filter(|it| !it.tombstone && it.offset < tombstone.offset)
+        });
+        value.filter(|_| !self.state_lost).map(|it| it.number)
+    }
+
     fn committed_reads(&self) -> impl Iterator<Item = &Read> {
         self.reads.iter().filter(|it| it.unstable.is_some())
     }

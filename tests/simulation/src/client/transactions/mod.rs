@@ -98,11 +98,18 @@ impl Producer<'_> {
                 0 => End::Abort,
                 _ => End::Commit,
             };
+            if self.random.below(6) == 0 {
+                self.pause().await;
+            }
             let started = now();
             let result = self.run_transaction(end).await;
             if let Err(failure) = &result {
                 self.tell(format!("failed: {failure}"));
                 self.check_failure(failure, started);
+                if is_fenced(failure) {
+                    // Otherwise twins would only ever fence each other.
+                    self.pause().await;
+                }
                 self.recover().await?;
             } else if self.is_classic()
                 && self.config.input.is_some()
@@ -134,7 +141,7 @@ impl Producer<'_> {
         if let Some(offset) = next_input {
             self.commit_offset(offset, retries).await?;
         }
-        sleep(Duration::from_millis(self.random.below(self.config.hold_ms))).await;
+        self.pause().await;
         self.tell(format!(
             "{end:?} with producer id {} and epoch {}",
             self.session.id, self.session.epoch
@@ -232,6 +239,10 @@ impl Producer<'_> {
                 format!("transaction {} failed without a reason: {failure}", self.transaction);
             self.client.evidence.borrow_mut().object("fenced", "transaction", what);
         }
+    }
+
+    async fn pause(&mut self) {
+        sleep(Duration::from_millis(self.random.below(self.config.hold_ms))).await;
     }
 
     fn is_classic(&self) -> bool {
