@@ -119,8 +119,9 @@ pub fn id_of(node: NodeId) -> i32 {
 }
 
 /// The listeners on which a fault delays `api`.
-pub fn ports_of(api: kafka::ApiKey) -> &'static [u16] {
+pub fn ports_of(api: kafka::ApiKey, responses: bool) -> &'static [u16] {
     match api {
+        kafka::ApiKey::AddPartitionsToTxn if responses => &[REPLICATION_PORT],
         kafka::ApiKey::Fetch => &[REPLICATION_PORT],
         _ => &[CLIENT_PORT, REPLICATION_PORT],
     }

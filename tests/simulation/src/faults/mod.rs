@@ -262,7 +262,7 @@ impl Faults {
                 api_key: it.api as i16,
                 responses: it.responses,
                 server: it.on.as_ref().map(place),
-                ports: ports_of(it.api),
+                ports: ports_of(it.api, it.responses),
                 until,
             }),
             Trouble::Losses { per_mille } => cluster.world.lose_packets(*per_mille),

@@ -73,7 +73,7 @@ impl Member {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct DelayedConnections {
     pub count: u32,
-    /// `Fetch` means replication.
+    /// `Fetch`, and responses to `AddPartitionsToTxn`, match only between brokers.
     pub api: ApiKey,
     /// Whether the response is delayed instead of the request.
     pub responses: bool,

@@ -26,7 +26,6 @@ pub(super) fn add(draw: &mut Draw, history: &mut History, random_clients: usize)
 
 fn transactions(draw: &mut Draw, history: &mut History) {
     history.set("transaction.state.log.num.partitions", draw.between(1, 2));
-    history.set("transaction.abort.timed.out.transaction.cleanup.interval.ms", 1_000);
     if draw.one_in(4) {
         compact_internal_topics(history);
     }
@@ -36,7 +35,7 @@ fn transactions(draw: &mut Draw, history: &mut History) {
     }
     let replicated = history.topics.iter().filter(|it| it.replicas.len() > 1);
     let shared: Vec<Partition> = replicated.map(|it| partition(&it.name, 0)).collect();
-    let settings = output_settings(draw);
+    let settings = output_settings(draw, history);
     let outputs = add_topic(draw, history, "x", 2, settings);
     for id in ["p", "q"].into_iter().take(draw.between(1, 2) as usize) {
         let other = shared.get(draw.below(3) as usize);
@@ -47,22 +46,27 @@ fn transactions(draw: &mut Draw, history: &mut History) {
     let consumer = Consumer { from, stay_ms: ACTIVE_MS + 500, read_committed: true, rack };
     add_application(history, vec![once(Operation::Poll(consumer))]);
     let at_ms = draw.between(200, ACTIVE_MS - 500);
-    match draw.below(6) {
-        0..2 => delay_request(draw, history, at_ms),
-        2..4 => lose_log_end(draw, history, at_ms),
-        4 => add_fault(history, at_ms, draw.between(100, 4_000), Trouble::Kill(any_broker(draw))),
+    match draw.below(9) {
+        0..3 => delay_request(draw, history, at_ms),
+        3 => delay_marker(draw, history, at_ms / 2),
+        4..7 => lose_log_end(draw, history, at_ms),
+        7 => {
+            add_fault(history, at_ms / 2, draw.between(500, 4_000), Trouble::Kill(any_broker(draw)))
+        }
         _ => {}
     }
 }
 
-fn output_settings(draw: &mut Draw) -> Vec<Setting> {
+fn output_settings(draw: &mut Draw, history: &mut History) -> Vec<Setting> {
     let mut settings = Vec::new();
     if draw.one_in(2) {
         settings.push(setting("internal.segment.bytes", draw.between(300, 1_000)));
         if !draw.one_in(4) {
             settings.push(setting("cleanup.policy", "compact"));
             settings.push(setting("min.cleanable.dirty.ratio", "0.01"));
-            settings.push(setting("delete.retention.ms", draw.below(300)));
+            settings.push(setting("delete.retention.ms", draw.below(200)));
+            // A marker is removed by the third compaction at the earliest.
+            history.set("log.cleaner.backoff.ms", draw.between(100, 300));
         }
     }
     settings
@@ -121,15 +125,30 @@ fn delay_request(draw: &mut Draw, history: &mut History, at_ms: u64) {
         (ApiKey::AddPartitionsToTxn, false, 1_500),
         (ApiKey::AddPartitionsToTxn, true, 1_500),
         (ApiKey::AddPartitionsToTxn, true, 1_000),
-        (ApiKey::WriteTxnMarkers, false, 2_000),
-        (ApiKey::WriteTxnMarkers, false, 8_000),
+        (ApiKey::AddPartitionsToTxn, true, 1_100),
+        (ApiKey::WriteTxnMarkers, false, 8_500),
     ]);
     let delayed = DelayedConnections { count: draw.between(1, 2) as u32, api, responses, on: None };
-    add_fault(history, at_ms, draw.between(700, longest_ms), Trouble::DelayConnections(delayed));
-    if api == ApiKey::WriteTxnMarkers {
-        // The next coordinator repeats the marker at once.
-        add_fault(history, at_ms + 400, 200, Trouble::Kill(any_broker(draw)));
-    }
+    add_fault(
+        history,
+        at_ms,
+        draw.between(longest_ms * 3 / 4, longest_ms),
+        Trouble::DelayConnections(delayed),
+    );
+}
+
+/// The coordinator dies while its marker is delayed, so the next one repeats it at once.
+fn delay_marker(draw: &mut Draw, history: &mut History, at_ms: u64) {
+    let brokers = draw.some_of(&[1, 2, 3].map(Place::Broker), 3);
+    let delayed = DelayedConnections {
+        count: 1,
+        api: ApiKey::WriteTxnMarkers,
+        responses: false,
+        on: Some(brokers[0]),
+    };
+    add_fault(history, at_ms, draw.between(1_000, 1_800), Trouble::DelayConnections(delayed));
+    add_fault(history, at_ms + 400, 50, Trouble::Kill(brokers[1]));
+    add_fault(history, at_ms + 700, 50, Trouble::Kill(brokers[2]));
 }
 
 /// A leader dies with records that no follower has, or that only its successor has, which then dies too.

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use records::{ControlRecord, RecordIter, batches};
+use records::{BatchHeader, ControlRecord, Record, RecordIter, batches};
 
 use super::transactions::Read;
 use super::{Evidence, now};
@@ -70,39 +70,52 @@ pub(super) fn add_replica_views(cluster: &Cluster, evidence: &mut Evidence) {
     }
 }
 
-impl View {
-    /// None: the replica has a corrupt block that its broker has not read yet.
-    fn read(directory: &Path) -> Option<Self> {
-        let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
-        let mut segments: Vec<PathBuf> =
-            files.filter(|it| it.extension().is_some_and(|it| it == "log")).collect();
-        segments.sort();
-        let start = segments.first()?.file_stem()?.to_str()?.parse().ok()?;
-        let mut view = Self { offsets: start..start, ..Self::default() };
-        for segment in segments {
-            let bytes = Bytes::from(std::fs::read(segment).ok()?);
-            for batch in batches(&bytes) {
-                let (range, header) = batch.ok()?;
-                let batch = bytes.slice(range);
-                header.check_crc(&batch).ok()?;
-                view.offsets.end = header.next_offset();
-                for record in RecordIter::new(&batch, BATCH_BYTES_MAX).ok()? {
-                    let record = record.ok()?;
-                    if header.is_control() {
-                        view.complete(
-                            header.producer_id,
-                            record.offset,
-                            ControlRecord::parse(&record).ok()?,
-                        );
-                        continue;
-                    }
-                    let records = match header.is_transactional() {
-                        true => view.open.entry(header.producer_id).or_default(),
-                        false => &mut view.visible,
-                    };
-                    records.insert(record.offset, decode(&record)?.number);
-                }
+pub(super) struct StoredLog {
+    offsets: Range<i64>,
+    pub records: Vec<(BatchHeader, Record)>,
+}
+
+/// None: the replica has a corrupt block that its broker has not read yet.
+pub(super) fn read_log(directory: &Path) -> Option<StoredLog> {
+    let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
+    let mut segments: Vec<PathBuf> =
+        files.filter(|it| it.extension().is_some_and(|it| it == "log")).collect();
+    segments.sort();
+    let start = segments.first()?.file_stem()?.to_str()?.parse().ok()?;
+    let mut log = StoredLog { offsets: start..start, records: Vec::new() };
+    for segment in segments {
+        let bytes = Bytes::from(std::fs::read(segment).ok()?);
+        for batch in batches(&bytes) {
+            let (range, header) = batch.ok()?;
+            let batch = bytes.slice(range);
+            header.check_crc(&batch).ok()?;
+            log.offsets.end = header.next_offset();
+            for record in RecordIter::new(&batch, BATCH_BYTES_MAX).ok()? {
+                log.records.push((header, record.ok()?));
             }
+        }
+    }
+    Some(log)
+}
+
+impl View {
+    fn read(directory: &Path) -> Option<Self> {
+        let StoredLog { offsets, records } = read_log(directory)?;
+        let mut view = Self { offsets, ..Self::default() };
+        for (header, record) in records {
+            if header.is_control() {
+                view.complete(
+                    header.producer_id,
+                    record.offset,
+                    ControlRecord::parse(&record).ok()?,
+                );
+                continue;
+            }
+            let records = match header.is_transactional() {
+                true => view.open.entry(header.producer_id).or_default(),
+                false => &mut view.visible,
+            };
+            records.insert(record.offset, decode(&record)?.number);
         }
         Some(view)
     }

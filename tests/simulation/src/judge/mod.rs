@@ -4,6 +4,7 @@
 //! judges the rest when the history is over.
 
 mod committed_view;
+mod decisions;
 mod evidence;
 mod last_copy;
 mod ownership;

@@ -9,6 +9,7 @@ use lab::history::{Action, FinalRead, Operation, Outcome, Poll, Send, Span, Step
 use metadata::Uuid;
 
 use super::committed_view::add_replica_views;
+use super::decisions::check_decisions;
 use super::{Evidence, Policy};
 use crate::cluster::Cluster;
 use crate::history::History;
@@ -81,6 +82,7 @@ pub struct Read {
 
 /// Runs after the final read.
 pub fn check_transactions(history: &History, cluster: &Cluster, evidence: &mut Evidence) {
+    check_decisions(history, cluster, evidence);
     add_replica_views(cluster, evidence);
     let mut transactions = std::mem::take(&mut evidence.transactions);
     let seen: BTreeSet<u64> =
