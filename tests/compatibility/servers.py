@@ -92,7 +92,9 @@ def daemon(directory: Path, *command: str | Path) -> Iterator[None]:
 
 def is_running(directory: Path) -> bool:
     try:
-        return "zombie" not in Path("/proc", (directory / "pid").read_text().strip(), "status").read_text()
+        status = Path("/proc", (directory / "pid").read_text().strip(), "status").read_text()
+        # The ports stay bound until the last thread has exited.
+        return "zombie" not in status or "Threads:\t1\n" not in status
     except OSError:
         return False
 

@@ -7,7 +7,6 @@ use security::ResourceType::Group;
 
 use super::{Access, Gate, Verdict, amend, append, message, remove_denied, require, requires};
 
-requires!(JoinGroupRequest, |it, gate| gate.group(Read, &it.group_id));
 requires!(SyncGroupRequest, |it, gate| gate.group(Read, &it.group_id));
 requires!(HeartbeatRequest, |it, gate| gate.group(Read, &it.group_id));
 requires!(LeaveGroupRequest, |it, gate| gate.group(Read, &it.group_id));
@@ -16,6 +15,16 @@ requires!(ConsumerGroupHeartbeatRequest, |it, gate| {
     gate.group(Read, &it.group_id)
         .and_then(|()| topics.try_for_each(|name| gate.topic(Describe, name)))
 });
+
+impl Access for JoinGroupRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<JoinGroupResponse> {
+        require(gate.group(Read, &self.group_id), |error| JoinGroupResponse {
+            error_code: error.code(),
+            protocol_name: (gate.context.version < 7).then(Str::new),
+            ..Default::default()
+        })
+    }
+}
 
 impl Access for FindCoordinatorRequest {
     fn authorize(&mut self, gate: &Gate) -> Verdict<FindCoordinatorResponse> {
