@@ -7,6 +7,10 @@ export KAFKA_CLIENTS_LIBS ?= $(KAFKA_HOME)/libs
 # The last version with ZooKeeper.
 export KAFKA_ZOOKEEPER_HOME ?= $(HOME)/.cache/janus/kafka-3.9.1
 PYTHON_HOME ?= $(HOME)/.cache/janus/python
+LINTERS_HOME ?= $(HOME)/.cache/janus/linters
+SUITES_HOME ?= $(HOME)/.cache/janus/client-suites
+FLINK_BUILD ?= $(HOME)/.cache/janus/flink
+STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
 # The release that the upgrade tests start from.
 RELEASED = a5ebc50
 export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
@@ -44,9 +48,10 @@ CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-conta
     kcat podman podman-compose runc
 TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven openssl python3-venv zookeeper iproute2 procps systemd
 
-.PHONY: all-tests audit bench build build-test-programs campaigns check check-histories check-tests containers demo \
-    doc-tests e2e fix fuzz gaps install lint mistakes mutants scale simulation soak soak-model soak-seeds soak-tests \
-    switch-kills switch-model switches test tools tools-check tools-test
+.PHONY: all-tests audit bench build build-test-programs campaigns check check-histories check-tests compatibility \
+    containers demo differential doc-tests e2e fix flink flink-job fuzz gaps install lint lint-clients lint-quick \
+    mistakes mutants scale simulation soak soak-model soak-seeds soak-tests stream-processors switch-kills \
+    switch-model switches test tools tools-check tools-compatibility tools-java tools-test
 
 # The three programs, the helpers of the container image, and the library with which the lab injects disk faults.
 build: tools
@@ -64,7 +69,7 @@ demo: build
 
 # The quick loop, from one debug build: no JVM, cluster or root.
 check:
-	@$(STAGES) lint check-tests check-histories
+	@$(STAGES) lint-quick check-tests check-histories
 
 check-tests: tools-check
 	$(NEXTEST) --profile check -E '$(SELECTED)'
@@ -101,7 +106,7 @@ switch-model: build-test-programs
 
 # New seeds, full sizes and repetition: hours.
 soak:
-	@$(STAGES) soak-seeds soak-model switch-kills soak-tests doc-tests
+	@$(STAGES) soak-seeds soak-model switch-kills soak-tests doc-tests stream-processors
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-test-programs
@@ -175,12 +180,52 @@ bench: build tools-test
 	$(CARGO_TARGET_DIR)/release/janus bench run --out docs/benchmarks/$(MODE).md $(BENCH_FLAGS) \
 	    --mode $(if $(filter modes,$(MODE)),zookeeper --peer raft,$(MODE))
 
+# Results and logs of the targets below; see docs/internals/compatibility-tests.md. FLAGS=--help lists their options.
+RESULTS ?= $(HOME)/.cache/janus/compatibility
+ISOLATED_PYTHON = JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release tests/setup/isolate python3
+FLINK = tests/compatibility/processors.py flink '$(FLINK_BUILD)/build/shop-job.jar:$(FLINK_BUILD)/libs/*' $(RESULTS)
+STREAMS = tests/compatibility/processors.py streams '$(STREAMS_LIBS)/*' $(RESULTS)
+
+# The own test suites of librdkafka, franz-go, Sarama and kafka-go; as root. Resumes on the same commit.
+# MODE=kafka runs them against Apache Kafka.
+compatibility: build tools-compatibility
+	@tests/setup/packages libzstd-dev openssl rapidjson-dev
+	tests/setup/client-suites $(SUITES_HOME)
+	$(ISOLATED_PYTHON) tests/compatibility/clients.py $(SUITES_HOME) $(RESULTS)/clients-$(JANUS_BUILD) --system $(MODE) $(FLAGS)
+
+# Sends 20,000 requests to Apache Kafka and to Janus in both modes, and compares the responses; as root.
+differential: build tools-compatibility
+	cargo build --locked --release -p janus -p differential --bin differential
+	$(ISOLATED_PYTHON) tests/compatibility/differential.py $(CARGO_TARGET_DIR)/release/differential $(RESULTS)/differential $(FLAGS)
+
+# Runs the Flink job on the shop's events, and compares its output with a batch computation.
+flink: build flink-job
+	$(ISOLATED_PYTHON) $(FLINK) --mode $(MODE) $(FLAGS)
+
+flink-job: tools-compatibility
+	mvn -q -B -f deploy/flink package -Doutput.directory=$(FLINK_BUILD)/build
+
+# Flink and Kafka Streams, through kills and a switch from each mode.
+stream-processors: build flink-job
+	status=0; for mode in raft zookeeper; do \
+	    $(ISOLATED_PYTHON) $(FLINK) --mode $$mode --faults || status=1; \
+	    $(ISOLATED_PYTHON) $(STREAMS) --mode $$mode --faults || status=1; \
+	done; exit $$status
+
 # Read-only checks; `make fix` is the twin that changes files.
-lint: tools-check
+lint: lint-quick lint-clients
+
+# The Go and Java programs.
+lint-clients: tools-java
+	tests/setup/lint-sources go
+	tests/setup/lint-sources java '$(KAFKA_CLIENTS_LIBS)/*:$(STREAMS_LIBS)/*:$(FLINK_BUILD)/libs/*'
+
+lint-quick: tools-check
 	cargo fmt --all -- --check
 	cargo clippy --locked --workspace --all-targets --features mutant-servers/servers,fuzz/fuzzer -- -D warnings
 	$(TOOLS_HOME)/bin/cargo-deny --locked --workspace check licenses bans sources
 	tests/setup/lint-scripts
+	tests/setup/lint-sources python $(LINTERS_HOME)
 
 audit: tools-check
 	$(TOOLS_HOME)/bin/cargo-deny --locked --workspace check advisories
@@ -199,8 +244,17 @@ tools:
 	@tests/setup/rust
 
 tools-check: tools
-	@tests/setup/packages shellcheck
+	@tests/setup/packages python3-venv shellcheck
 	@tests/setup/cargo-tools $(TOOLS_HOME)
+
+tools-java:
+	@tests/setup/packages maven openjdk-17-jdk-headless
+	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
+	@tests/setup/jars deploy/flink/pom.xml $(FLINK_BUILD)/libs
+	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)
+
+tools-compatibility: tools-java
+	@tests/setup/packages iproute2 kcat python3 zookeeper
 
 tools-test: tools-check
 	@tests/setup/packages $(TEST_PACKAGES)

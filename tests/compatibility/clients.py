@@ -18,7 +18,7 @@ import librdkafka
 from servers import SYSTEMS, Properties, check_running, empty_directory, require_private_network
 from suite import HERE, KAFKA_VERSION, Outcomes, Suite
 
-TEST_TIMEOUT = 1200
+TEST_TIMEOUT = 1800
 KNOWN_FAILURES = HERE / "known-failures.txt"
 
 

@@ -35,7 +35,9 @@ class Librdkafka(Suite):
         return [path.stem for path in files if re.search(self.pattern, path.read_text())]
 
     def command(self, test: str) -> list[str]:
-        return ["./test-runner", "-p1", "-L", "-Q", "-s", self.scenario, test[:4]]
+        # Quick mode uses less data, but would also skip these subtests.
+        quick = [] if "SUB_TEST(" in next(self.source.glob(f"{test}.c*")).read_text() else ["-Q"]
+        return ["./test-runner", "-p1", "-L", *quick, "-s", self.scenario, test[:4]]
 
     def outcomes(self, output: str) -> Outcomes:
         rows = re.findall(r"^\|\S* (\d{4}_\w+) +\| +(PASS|FAIL|SKIP)\w+ \|(.*)", output, re.MULTILINE)
@@ -120,7 +122,7 @@ def suites(home: Path) -> list[Suite]:
         Librdkafka("librdkafka-noautocreate", source, scenario="noautocreate"),
         Librdkafka("librdkafka-kip848", source, r"subscribe\(", group_protocol="consumer"),
         Librdkafka("librdkafka-ssl", source, "main_(0012|0097)", client={"security.protocol": "SSL"}),
-        Librdkafka("librdkafka-plain", source, "main_(0012|0135)", client=login | {"sasl.mechanism": "PLAIN"}),
+        Librdkafka("librdkafka-plain", source, "main_(0012|0097|0135)", client=login | {"sasl.mechanism": "PLAIN"}),
         Librdkafka("librdkafka-scram", source, "main_(0135|0142)", client=login | {"sasl.mechanism": "SCRAM-SHA-512"}),
         Librdkafka("librdkafka-oauth", source, "main_0142", client=token | {"sasl.mechanism": "OAUTHBEARER"}),
     ]
