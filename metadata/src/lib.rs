@@ -31,6 +31,7 @@ mod store;
 pub mod switch;
 pub mod target;
 pub mod tombstone;
+pub mod unclean_recovery;
 
 pub use codec::BATCH_BYTES_MAX;
 pub use commit::{CommitError, ControllerEpoch, Offset, Position};

@@ -120,10 +120,21 @@ impl Partition {
         self.leader.is_none() && self.isr.is_empty() && self.elr.is_empty()
     }
 
+    /// The last eligible replica, if it may lead only after a comparison of the logs ([`crate::unclean_recovery`]).
+    pub fn unverified_replica(&self) -> Option<BrokerId> {
+        let [last] = *self.elr else { return None };
+        (self.isr.is_empty() && self.last_known_leader.is_none()).then_some(last)
+    }
+
+    /// Whether the next election needs the reports of the replicas.
+    pub fn needs_log_reports(&self) -> bool {
+        self.awaits_log_ends() || self.unverified_replica().is_some()
+    }
+
     /// The same partition, awaiting log ends. The caller raises the epochs.
     pub fn without_isr(&self) -> Self {
         Self {
-            last_known_leader: self.leader.or(self.last_known_leader),
+            last_known_leader: self.leader.or(self.last_known_leader).or(self.unverified_replica()),
             leader: None,
             isr: BrokerIds::new(),
             elr: BrokerIds::new(),
@@ -155,8 +166,13 @@ impl LogReport {
 impl ClusterImage {
     /// The partitions that await log ends, with their topic ids.
     pub fn awaiting_log_ends(&self) -> impl Iterator<Item = (Uuid, &Arc<Partition>)> {
+        self.needing_log_reports().filter(|(_, it)| it.awaits_log_ends())
+    }
+
+    /// The partitions that need log reports, with their topic ids.
+    pub fn needing_log_reports(&self) -> impl Iterator<Item = (Uuid, &Arc<Partition>)> {
         self.leaderless.iter().filter_map(|id| {
-            let partition = self.partitions.get(id).filter(|it| it.awaits_log_ends())?;
+            let partition = self.partitions.get(id).filter(|it| it.needs_log_reports())?;
             Some((self.topics.get(&id.topic)?.id, partition))
         })
     }
@@ -241,7 +257,7 @@ pub fn elect(
     })
 }
 
-fn most_complete(mut logs: Vec<(BrokerId, OpenLog)>) -> BrokerIds {
+pub(crate) fn most_complete(mut logs: Vec<(BrokerId, OpenLog)>) -> BrokerIds {
     // A restored store may have let a stale replica lead in a later epoch before it was rejected.
     let committed = logs.iter().map(|(_, log)| log.committed).max().unwrap_or_default();
     logs.retain(|(_, log)| log.committed == committed || !log.lacks(committed));

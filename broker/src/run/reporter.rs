@@ -68,7 +68,7 @@ pub(super) async fn report_log_ends(broker: Arc<Broker>, checkpoint: MetadataChe
         if !broker.image().leaderless.is_empty() {
             sleep(REPORT_DELAY).await;
         }
-        if broker.image().awaiting_log_ends().next().is_none() {
+        if broker.image().needing_log_reports().next().is_none() {
             changes.changed().await.ok();
             continue;
         }
@@ -85,7 +85,7 @@ async fn report(broker: &Arc<Broker>, checkpoint: &MetadataCheckpoint) -> Result
     let (image, mut report) = (broker.image(), read(broker, checkpoint).await?.0);
     report.logs.retain(|(_, index), log| {
         matches!(log.state, LogState::Stray(_))
-            || image.partition(&log.topic, *index).is_none_or(|it| it.awaits_log_ends())
+            || image.partition(&log.topic, *index).is_none_or(|it| it.needs_log_reports())
     });
     let logs = Some(Arc::new(report));
     let copy = ImageCopy { logs, ..copy_of(broker, Origin::Broker, &Published::default()) };

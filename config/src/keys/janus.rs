@@ -22,6 +22,10 @@ table! {
     /// Whether to fence a broker immediately when its connection closes and its port refuses
     /// connections, without waiting for the session timeout.
     "janus.fence.on.process.death": boolean = "true", controller;
+    /// How long a partition waits for replicas that are down, after its last eligible replica has
+    /// returned from an unclean shutdown. The most complete log then leads. With 0, that replica
+    /// leads at once, even if it lost records.
+    "janus.unclean.recovery.timeout.ms": int = "15000", at_least(0), controller;
     /// Whether a newly elected controller probes brokers that have not reconnected.
     "janus.probe.brokers.on.takeover": boolean = "true", controller;
     /// Whether a broker fences itself when it cannot renew its lease before it expires.

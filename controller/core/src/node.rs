@@ -141,8 +141,8 @@ impl Node {
             builds: Builds::new(options.build.clone(), &options.pinned_features, peers.clone()),
             store_guard: store_guard.clone(),
             sought: Sought::new(session_timeout),
-            collection: Collection::default(),
             access: AccessControl::new(options.access.clone(), options.defaults.clone()),
+            collection: Collection::new(options.defaults.unclean_recovery_timeout),
         };
         let guard = Guard::new(secret.clone(), &cluster_id);
         let routes = server::routes(quorum.routes(), service, guard);

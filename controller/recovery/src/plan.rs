@@ -262,7 +262,7 @@ fn blockers(
     if !is_blocked {
         return Vec::new();
     }
-    let is_in_doubt = partition.leader.or(partition.last_known_leader).is_none();
+    let is_in_doubt = partition.without_isr().last_known_leader.is_none();
     let others = image.brokers.keys().filter(|_| is_in_doubt);
     let needed: BTreeSet<BrokerId> = partition.replicas.iter().chain(others).copied().collect();
     needed.into_iter().filter(is_gone).collect()

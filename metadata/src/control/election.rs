@@ -11,13 +11,13 @@
 //! - Beyond that, and only where the topic allows an unclean election: the last known leader, or
 //!   else the first active replica. It is alone in the ISR then, and recovering.
 //! - A replica that stopped uncleanly leaves ISR and ELR, but never as the last member of their
-//!   union: it is the best copy there is. After all brokers were killed, the last one leads again.
+//!   union: that one waits for a comparison of the logs (`crate::unclean_recovery`).
 //! - Without ELR the last member of an ISR is never dropped.
 //! - After a recovery ISR and ELR are empty, and `crate::log_report` elects. The topic's configuration does not override
 //!   that; only a requested unclean election does.
 
 use super::state::State;
-use crate::{BrokerId, BrokerIds, Partition};
+use crate::{BrokerId, BrokerIds, Partition, unclean_recovery};
 
 /// Who may do what while a partition is settled, and how far an election may go.
 #[derive(Clone, Copy)]
@@ -73,6 +73,17 @@ impl<'a> Rules<'a> {
         Self { election: Election::Unclean, ..self }
     }
 
+    /// Whether the only replica that could lead a partition may have lost records that others have.
+    fn doubts_last_replica(&self, partition: &Partition) -> bool {
+        self.stopped_uncleanly.is_some_and(|id| *partition.elr == [id])
+            && partition.isr.is_empty()
+            && partition.replicas.len() > 1
+            && !partition.recovering
+            && self.state.image.level() >= unclean_recovery::LEVEL
+            && !self.state.defaults.unclean_recovery_timeout.is_zero()
+            && !self.state.unclean_leader_election(&partition.id.topic)
+    }
+
     /// May become the leader.
     fn may_lead(&self, id: BrokerId) -> bool {
         self.leaving != Some(id) && (self.joining == Some(id) || self.state.image.is_active(id))
@@ -98,14 +109,17 @@ pub(super) fn change(
     let min_insync_replicas =
         rules.state.min_insync_replicas(&before.id.topic).min(after.replicas.len());
     keep_eligible(before, &mut after, rules, min_insync_replicas);
-    elect(&mut after, rules);
+    let unverified = before.unverified_replica();
+    elect(&mut after, rules, unverified);
     if after.isr.len() >= min_insync_replicas {
         after.elr.clear();
     }
     after.last_known_leader = match (after.leader, before.leader) {
         (Some(_), _) => None,
+        (None, _) if unverified.is_some() || rules.doubts_last_replica(&after) => None,
         (None, Some(lost)) => Some(lost),
-        (None, None) => before.last_known_leader,
+        // Kafka's znodes name none, which must not look like an unverified replica.
+        (None, None) => before.last_known_leader.or(after.elr.first().copied()),
     };
     if after == *before {
         return None;
@@ -144,9 +158,11 @@ fn keep_eligible(before: &Partition, after: &mut Partition, rules: Rules<'_>, mi
     after.elr = elr;
 }
 
-fn elect(after: &mut Partition, rules: Rules<'_>) {
-    let is_clean =
-        |it: BrokerId| after.isr.contains(&it) || (after.isr.is_empty() && after.elr.contains(&it));
+fn elect(after: &mut Partition, rules: Rules<'_>, unverified: Option<BrokerId>) {
+    let is_clean = |it: BrokerId| {
+        after.isr.contains(&it)
+            || (after.isr.is_empty() && after.elr.contains(&it) && unverified.is_none())
+    };
     let clean = |it: &BrokerId| is_clean(*it) && rules.may_lead(*it);
     let leaving = |it: &BrokerId| is_clean(*it) && rules.is_there(*it);
     let current = after.leader;
@@ -170,7 +186,8 @@ fn elect(after: &mut Partition, rules: Rules<'_>) {
     }
     let unclean = rules.election == Election::Unclean
         || (rules.state.unclean_leader_election(&after.id.topic) && !after.awaits_log_ends());
-    let last_known = after.last_known_leader.or(current).filter(|it| after.replicas.contains(it));
+    let last_known =
+        after.last_known_leader.or(current).or(unverified).filter(|it| after.replicas.contains(it));
     let unclean_leader = last_known
         .filter(|it| rules.may_lead(*it))
         .or_else(|| after.replicas.iter().copied().find(|it| rules.may_lead(*it)))

@@ -6,15 +6,18 @@ use super::state::State;
 use super::{Outcome, topic};
 use crate::log_report::{self, LogReports, LogState, OpenLog, Retention, Verdict};
 use crate::recovery::{RestoreTopic, Step};
-use crate::{BrokerId, Config, ConfigResource, ControlError, Record};
+use crate::{BrokerId, Config, ConfigResource, ControlError, Record, unclean_recovery};
 
 pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
     let image = state.image;
     match step {
         Step::Elect { partitions, reports, accept_data_loss } => {
             let changed = partitions.iter().filter_map(|(topic_id, index)| {
-                let partition = image.partition(image.topic_names.get(topic_id)?, *index);
-                let partition = partition.filter(|it| it.awaits_log_ends())?;
+                let partition = image.partition(image.topic_names.get(topic_id)?, *index)?;
+                if !partition.awaits_log_ends() {
+                    return unclean_recovery::elect(image, *topic_id, partition, reports)
+                        .map(Record::from);
+                }
                 match log_report::elect(image, *topic_id, partition, reports, *accept_data_loss) {
                     Verdict::Change(after) => Some(Record::from(after)),
                     Verdict::Pending(_) | Verdict::Blocked(_) => None,

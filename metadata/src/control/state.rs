@@ -1,6 +1,7 @@
 //! What a decision rests on: the image, and the configuration behind it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::{BrokerId, ClusterImage, ConfigResource, ControlError};
 
@@ -16,6 +17,8 @@ pub struct Defaults {
     pub unclean_leader_election: bool,
     /// Keep eligible leader replicas (KIP-966).
     pub elr_enabled: bool,
+    /// Zero disables [`crate::unclean_recovery`].
+    pub unclean_recovery_timeout: Duration,
 }
 
 impl Defaults {
@@ -28,6 +31,9 @@ impl Defaults {
             min_insync_replicas: settings.i32(MIN_INSYNC_REPLICAS),
             unclean_leader_election: settings.bool(UNCLEAN_LEADER_ELECTION),
             elr_enabled: true,
+            unclean_recovery_timeout: Duration::from_millis(
+                settings.i32("janus.unclean.recovery.timeout.ms").unsigned_abs().into(),
+            ),
         }
     }
 }

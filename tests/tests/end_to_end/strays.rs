@@ -142,7 +142,7 @@ fn strays_of_an_earlier_version_return_or_can_be_restored() {
 
 #[test]
 fn followers_halt_when_their_leader_lacks_committed_records() {
-    with_cluster(&SETTINGS, |cluster| {
+    with_cluster(&[SETTINGS[0], SETTINGS[1], "janus.unclean.recovery.timeout.ms=0"], |cluster| {
         cluster.expect_error("stopped replicating");
         let topics = ["kept", "dropped"];
         let log = |topic| cluster.log_dir(1).join(format!("{topic}-0"));

@@ -15,7 +15,17 @@ const COPIES_MAX: usize = 4096;
 #[derive(Debug, Default)]
 pub(crate) struct Collection {
     round: Mutex<Option<Round>>,
-    reports: Mutex<(ControllerEpoch, LogReports)>,
+    reports: Mutex<Reports>,
+    /// `janus.unclean.recovery.timeout.ms`
+    timeout: Duration,
+}
+
+#[derive(Debug, Default)]
+struct Reports {
+    epoch: ControllerEpoch,
+    latest: LogReports,
+    /// When the current process of each broker first reported.
+    since: BTreeMap<BrokerId, Instant>,
 }
 
 /// One request for the copies of all brokers.
@@ -27,6 +37,10 @@ struct Round {
 }
 
 impl Collection {
+    pub(crate) fn new(timeout: Duration) -> Self {
+        Self { timeout, ..Self::default() }
+    }
+
     /// Starts or extends a round.
     pub(super) fn open(&self, id: u64, duration: Duration) {
         let mut round = self.round();
@@ -61,16 +75,28 @@ impl Collection {
         broker: BrokerId,
         report: Arc<LogReport>,
     ) -> LogReports {
-        let mut reports = self.reports.lock().unwrap_or_else(PoisonError::into_inner);
-        if reports.0 != epoch {
-            *reports = (epoch, LogReports::new());
+        let mut reports = self.reports();
+        if reports.epoch != epoch {
+            *reports = Reports { epoch, ..Reports::default() };
         }
-        reports.1.insert(broker, report);
-        reports.1.clone()
+        let broker_epoch = report.broker_epoch;
+        if reports.latest.insert(broker, report).is_none_or(|it| it.broker_epoch != broker_epoch) {
+            reports.since.insert(broker, Instant::now());
+        }
+        reports.latest.clone()
+    }
+
+    /// Whether the unverified replicas of a broker have waited long enough for brokers that are down.
+    pub(super) fn has_timed_out(&self, broker: BrokerId) -> bool {
+        self.reports().since.get(&broker).is_some_and(|it| it.elapsed() >= self.timeout)
     }
 
     pub(super) fn clear_reports(&self) {
-        self.reports.lock().unwrap_or_else(PoisonError::into_inner).1.clear();
+        *self.reports() = Reports::default();
+    }
+
+    fn reports(&self) -> MutexGuard<'_, Reports> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn round(&self) -> MutexGuard<'_, Option<Round>> {

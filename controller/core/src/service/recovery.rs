@@ -1,14 +1,16 @@
 //! The controller's side of a recovery: it collects copies, abandons the old store, bootstraps a new quorum, and
 //! elects leaders from log ends. The crate `recovery` drives these steps.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
+use metadata::log_report::LogReports;
 use metadata::recovery::{Step, carry_on, position};
 use metadata::switch::Hint;
-use metadata::{Command, Mode, Record, Uuid, codec};
+use metadata::{BrokerId, ClusterImage, Command, Mode, Record, Uuid, codec};
 use recovery::copy::{ImageCopy, Origin};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, Streaming};
@@ -125,13 +127,9 @@ impl ControllerService {
         let report = logs.filter(|it| Some(it.broker_epoch) == registered);
         let report =
             report.ok_or_else(|| Status::failed_precondition("the broker epoch is stale"))?;
-        let awaiting = published.image.awaiting_log_ends();
-        let step = Step::Elect {
-            partitions: awaiting.map(|(topic_id, it)| (topic_id, it.id.partition)).collect(),
-            reports: self.collection.report(published.epoch, node, report),
-            accept_data_loss: false,
-        };
-        let decided = self.decide(&self.requests, vec![Command::Recover(step)]).await;
+        let reports = self.collection.report(published.epoch, node, report);
+        let decided =
+            self.decide(&self.requests, self.elections(&published.image, node, reports)).await;
         let records = decided.map_err(|_| unavailable())?.outcomes.into_iter().flatten().flatten();
         let mut elected = 0;
         for record in records {
@@ -144,7 +142,8 @@ impl ControllerService {
                 _ => {}
             }
         }
-        let left = self.publication.current().map_or(0, |it| it.image.awaiting_log_ends().count());
+        let left =
+            self.publication.current().map_or(0, |it| it.image.needing_log_reports().count());
         if elected > 0 {
             info!(
                 "Elected leaders for {elected} partitions from their replicas' log ends; {left} remain"
@@ -154,6 +153,35 @@ impl ControllerService {
             self.collection.clear_reports();
         }
         Ok(())
+    }
+
+    /// The elections that a report of `sender` may complete.
+    fn elections(
+        &self,
+        image: &ClusterImage,
+        sender: BrokerId,
+        mut reports: LogReports,
+    ) -> Vec<Command> {
+        let elect = |partitions, reports| {
+            Command::Recover(Step::Elect { partitions, reports, accept_data_loss: false })
+        };
+        // An empty report makes an election wait for its broker.
+        for id in image.brokers.keys() {
+            reports.entry(*id).or_default();
+        }
+        let has_timed_out = self.collection.has_timed_out(sender);
+        let (mut waiting, mut overdue) = (BTreeSet::new(), BTreeSet::new());
+        for (topic_id, partition) in image.needing_log_reports() {
+            let is_overdue = has_timed_out && partition.unverified_replica() == Some(sender);
+            let partitions = if is_overdue { &mut overdue } else { &mut waiting };
+            partitions.insert((topic_id, partition.id.partition));
+        }
+        // A connected broker may still be recovering its logs, and will report.
+        let mut connected = reports.clone();
+        connected.retain(|id, _| {
+            image.brokers.get(id).is_some_and(|it| self.connections.is_connected(*id, it.epoch))
+        });
+        vec![elect(waiting, reports), elect(overdue, connected)]
     }
 
     async fn receive_from_broker(

@@ -182,11 +182,10 @@ impl Client {
         overdue
     }
 
-    /// Whether an operator fault explains that `broker` lacks committed records of a topic.
-    fn may_lack_records(&self, broker: i32, topic: Uuid) -> bool {
+    /// Whether an operator fault explains that a leader lacks committed records of a topic.
+    fn may_lack_records(&self, topic: Uuid) -> bool {
         let evidence = self.evidence.borrow();
-        evidence.restored_broker == Some(broker)
-            || evidence.metadata_lost && self.metadata.was_deleted(topic)
+        evidence.unverified_disk || evidence.metadata_lost && self.metadata.was_deleted(topic)
     }
 
     /// The id of the topic that has this name now.

@@ -138,7 +138,7 @@ impl Client {
                 cursor.offset = data.log_start_offset;
                 return Ok(BTreeMap::new());
             }
-            if !self.may_lack_records(broker, log.0) {
+            if !self.may_lack_records(log.0) {
                 let what = format!(
                     "broker {broker} reports that offset {offset} of {from} is out of range"
                 );
@@ -251,7 +251,7 @@ impl Client {
         let listed = first(response.topics.into_iter().flat_map(|it| it.partitions))?;
         accept(listed.error_code)?;
         // The request names the topic, so the response may be about another topic with that name.
-        if !self.history.deletes(&of.topic) && !self.may_lack_records(leader, topic) {
+        if !self.history.deletes(&of.topic) && !self.may_lack_records(topic) {
             let mut evidence = self.evidence.borrow_mut();
             evidence.log(topic, of);
             evidence.transactions.stable_offsets.push((

@@ -69,7 +69,7 @@ impl Client {
         let fetched = self.fetch(topic, leader, from, position).await?;
         if let Some(first) = fetched.out_of_range {
             if position >= first && known.is_some() {
-                if self.may_lack_records(leader, topic) {
+                if self.may_lack_records(topic) {
                     return Err(Failure::Refused(ErrorCode::OffsetOutOfRange));
                 }
                 let what = format!(
@@ -176,9 +176,9 @@ impl Client {
         let told = self.insist(&wish, &of.topic, async |it: &mut Self| {
             let before = it.topic_id(&of.topic);
             let least = before.map(|topic| it.evidence.borrow_mut().least_end(topic, of));
-            let (id, leader) = it.wire.leader(of).await?;
+            let (id, _) = it.wire.leader(of).await?;
             let end = it.latest(of).await?;
-            if Some(end) < least && it.may_lack_records(leader, id) {
+            if Some(end) < least && it.may_lack_records(id) {
                 return Err(Failure::Refused(ErrorCode::OffsetNotAvailable));
             }
             // The request names the topic, not its id: the answer counts only if the name had the same topic all the

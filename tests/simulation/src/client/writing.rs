@@ -65,6 +65,9 @@ impl Client {
         let written = self
             .insist(&wish, &to.topic, async |it: &mut Self| {
                 let (topic, leader) = it.wire.leader(to).await?;
+                if it.evidence.borrow().unverified_disk {
+                    return Err(Failure::Silence("producers are paused for the runbook".into()));
+                }
                 if let Some(other) = doubtful.take_if(|doubtful| *doubtful != topic) {
                     it.evidence.borrow_mut().sent(
                         it.number,
@@ -184,7 +187,7 @@ impl Client {
         match accept(answer.error_code) {
             Ok(()) | Err(Failure::Refused(ErrorCode::DuplicateSequenceNumber)) => {}
             Err(Failure::Refused(code @ ErrorCode::OutOfOrderSequenceNumber))
-                if !self.may_lack_records(leader, topic) =>
+                if !self.may_lack_records(topic) =>
             {
                 let what = format!(
                     "broker {leader} rejected a batch of client {} for {to} with {}, although every earlier batch \

@@ -186,7 +186,11 @@ impl Known {
         for (before, after) in changed {
             self.note_since(after);
             let Some(before) = before else { continue };
-            if before.replicas != after.replicas || !before.removing_replicas.is_empty() {
+            // An unclean election replaces the whole ISR.
+            if after.recovering
+                || before.replicas != after.replicas
+                || !before.removing_replicas.is_empty()
+            {
                 continue;
             }
             let left = before.isr.iter().filter(|it| !after.isr.contains(it));

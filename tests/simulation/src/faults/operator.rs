@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use metadata::{ClusterImage, Position};
+use metadata::{ClusterImage, Position, unclean_recovery};
 
 use super::{Faults, node_of, process_of};
 use crate::client::Runbook;
@@ -38,6 +38,7 @@ pub(super) struct Incident {
     /// Controllers whose raft log is corrupt, or may conflict with that of a corrupt leader.
     corrupt: BTreeSet<NodeId>,
     last_topic: Option<String>,
+    unclean_recovery_disabled: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -51,7 +52,11 @@ enum Stage {
 impl Incident {
     pub(super) fn new(history: &History, foreign: Option<Backup>) -> Self {
         let last_topic = history.topics.last().map(|it| it.name.clone());
-        Self { foreign, last_topic, ..Self::default() }
+        let unclean_recovery_disabled = history
+            .settings
+            .iter()
+            .any(|it| it.key == "janus.unclean.recovery.timeout.ms" && it.value == "0");
+        Self { foreign, last_topic, unclean_recovery_disabled, ..Self::default() }
     }
 
     pub(super) fn is_open(&self) -> bool {
@@ -88,7 +93,7 @@ impl Faults {
             Stage::Repairing if !is_busy => {
                 incident.stage = Stage::Closed;
                 incident.corrupt.clear();
-                evidence.restored_broker = None;
+                evidence.unverified_disk = false;
                 cluster.metadata.set_tampered(false);
             }
             _ if now() > incident.last_fault + RUNBOOK_TIMEOUT => {
@@ -140,12 +145,13 @@ impl Faults {
         let runbook = &mut self.incident.runbook;
         match broker {
             Some(broker) => {
-                if matches!(fault, OperatorFault::Replace { with: Contents::Backup, .. }) {
-                    evidence.restored_broker = Some(broker);
-                }
+                let has_other_logs = matches!(fault, OperatorFault::Replace { with, .. } | OperatorFault::Exchange { with, .. } if with != Contents::Empty);
+                let is_trusted = self.incident.unclean_recovery_disabled
+                    || cluster.metadata.with(ClusterImage::level) < unclean_recovery::LEVEL;
+                evidence.unverified_disk |= has_other_logs && is_trusted;
                 self.lossy = true;
                 self.bad_disks.insert(broker);
-                runbook.broker_disk_lost |= is_permanent;
+                runbook.broker_disk_lost |= is_permanent || evidence.unverified_disk;
             }
             None => {
                 cluster.metadata.set_tampered(true);

@@ -6,7 +6,8 @@
 use super::generate::Draw;
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    Contents, Disks, History, Operation, OperatorFault, Partition, Place, Producer, Topic, Trouble,
+    Contents, Disks, History, Operation, OperatorFault, Partition, Place, Producer, Setting, Topic,
+    Trouble,
 };
 
 const TOPIC: &str = "o";
@@ -159,6 +160,13 @@ impl Incident<'_> {
             _ => OperatorFault::MissingDirectory { number: self.draw.between(1, 2) as usize, on },
         };
         self.fault(self.at_ms, self.lasts_ms, fault);
+        // Otherwise followers would hardly ever have to halt.
+        if self.draw.one_in(3) {
+            self.history.settings.push(Setting {
+                key: "janus.unclean.recovery.timeout.ms".into(),
+                value: "0".into(),
+            });
+        }
     }
 
     fn swap_addresses(&mut self) {

@@ -54,9 +54,9 @@ pub struct Evidence {
     pub metadata_lost: bool,
     /// An operator fault has altered a store, and may have left another cluster's tree in the ensemble.
     pub store_tampered: bool,
-    /// A broker that runs on a restored disk, until the runbook is complete. As the last member of an ISR it leads with
-    /// an outdated log while its followers halt, so clients retry when it contradicts what they have seen.
-    pub restored_broker: Option<i32>,
+    /// A broker runs on a restored or foreign disk while unclean recovery is off, and the runbook is not complete. As
+    /// the last member of an ISR it leads with an outdated log while its followers halt.
+    pub unverified_disk: bool,
     /// A broker stays fenced beyond the end of its fault if no controller is active.
     pub longest_fencing_ms: u64,
     /// Every id that a broker has assigned.
@@ -230,7 +230,7 @@ impl Evidence {
 
     /// Whether the cluster has yet to recover from lost metadata or a restored broker disk.
     pub fn is_repairing_loss(&self) -> bool {
-        self.restored_broker.is_some() || self.metadata_lost && self.calm_since.is_none()
+        self.unverified_disk || self.metadata_lost && self.calm_since.is_none()
     }
 
     /// Whether a client may have deleted this topic.

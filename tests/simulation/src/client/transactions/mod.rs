@@ -199,7 +199,7 @@ impl Producer<'_> {
     ) -> Result<T, Failure> {
         let (since, mut backoff) = (now(), PAUSE);
         loop {
-            while self.client.evidence.borrow().restored_broker.is_some() {
+            while self.client.evidence.borrow().unverified_disk {
                 // The runbook for a restored disk pauses the producers.
                 sleep(BACKOFF_MAX).await;
             }

@@ -103,7 +103,7 @@ impl Client {
         accept(fetched.error_code)?;
         self.depends_on(OFFSETS_TOPIC);
         let (offset, mut evidence) = (fetched.committed_offset, self.evidence.borrow_mut());
-        if evidence.restored_broker.is_some() {
+        if evidence.unverified_disk {
             // The coordinator may run on the restored disk, and the runbook stops applications.
             return Err(Failure::Refused(ErrorCode::UnstableOffsetCommit));
         }

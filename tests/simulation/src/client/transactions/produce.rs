@@ -141,7 +141,7 @@ impl Producer<'_> {
             .operations()
             .any(|it| matches!(it, Operation::Trim { of, .. } if of == to))
             || history.topic(&to.topic).is_some_and(|it| it.setting("retention.bytes").is_some());
-        if !loses_records && !self.client.may_lack_records(leader, log.0) {
+        if !loses_records && !self.client.may_lack_records(log.0) {
             let what = format!(
                 "broker {leader} rejected the next batch of transaction {} for {to} as out of order",
                 self.transaction

@@ -1,0 +1,114 @@
+//! The election after the last eligible replica has returned from an unclean shutdown (KIP-966).
+//!
+//! That replica may have lost the end of its log in a power failure, or run on a restored disk. It stays in the ELR, and
+//! the partition loses its last known leader, which marks it as unverified. All replicas then report their log ends.
+
+use uuid::Uuid;
+
+use crate::features::Level;
+use crate::log_report::{LogReports, LogState, OpenLog, most_complete};
+use crate::{BrokerId, BrokerIds, ClusterImage, Partition, TombstoneCause};
+
+/// Brokers of earlier levels do not report the logs of an unverified partition.
+pub const LEVEL: Level = 3;
+
+/// Elects the unverified replica, unless another one has a more complete log. `None`: the partition has to wait.
+///
+/// It waits for that replica, and for all others that have an entry in `reports`, even an empty one.
+pub fn elect(
+    image: &ClusterImage,
+    topic_id: Uuid,
+    partition: &Partition,
+    reports: &LogReports,
+) -> Option<Partition> {
+    let last = partition.unverified_replica().filter(|it| reports.contains_key(it))?;
+    let mut logs = Vec::new();
+    for id in &partition.replicas {
+        let Some((report, broker)) = reports.get(id).zip(image.brokers.get(id)) else { continue };
+        match report.logs.get(&(topic_id, partition.id.partition))?.state {
+            _ if report.broker_epoch != broker.epoch => return None,
+            LogState::Open(log) if log.leader_epoch >= partition.leader_epoch => {
+                logs.push((*id, log))
+            }
+            LogState::Offline => {}
+            _ => return None,
+        }
+    }
+    let epoch = logs.iter().map(|(_, log)| log.leader_epoch).max().unwrap_or(0);
+    let best =
+        candidates(last, logs, || last_unclean_epoch(image, topic_id, partition.id.partition));
+    let leader = best.into_iter().find(|it| image.is_active(*it))?;
+    Some(Partition {
+        leader: Some(leader),
+        isr: BrokerIds::from_iter([leader]),
+        elr: BrokerIds::new(),
+        ..partition.after_epoch(epoch)
+    })
+}
+
+fn candidates(
+    last: BrokerId,
+    mut logs: Vec<(BrokerId, OpenLog)>,
+    unclean_epoch: impl FnOnce() -> Option<i32>,
+) -> BrokerIds {
+    let only_last = BrokerIds::from_iter([last]);
+    // Only an operator may give up a log that is offline.
+    let Some(&(_, own)) = logs.iter().find(|(id, _)| *id == last) else { return only_last };
+    if own.end.epoch.is_none() {
+        // An empty log has no epoch that would expose a diverged tail of another one.
+        let end = own.end.offset;
+        logs.retain(|(id, log)| *id == last || log.committed.offset >= end && log.end.offset > end);
+    }
+    if most_complete(logs.clone()).contains(&last) {
+        return only_last;
+    }
+    // Records that an unclean election gave up must not come back.
+    let unclean_epoch = unclean_epoch();
+    logs.retain(|(id, log)| *id == last || log.end.epoch >= unclean_epoch);
+    Some(most_complete(logs)).filter(|best| !best.contains(&last)).unwrap_or(only_last)
+}
+
+fn last_unclean_epoch(image: &ClusterImage, topic_id: Uuid, index: i32) -> Option<i32> {
+    let tombstones = image.tombstones.values().filter(|it| it.topic_id == topic_id);
+    let epochs = tombstones.filter_map(|it| match it.cause {
+        TombstoneCause::UncleanElection { partition, leader_epoch } if partition == index => {
+            Some(leader_epoch)
+        }
+        _ => None,
+    });
+    epochs.max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log_report::LogEnd;
+
+    fn log(epoch: impl Into<Option<i32>>, high_watermark: i64, offset: i64) -> OpenLog {
+        let end = LogEnd { epoch: epoch.into(), offset };
+        OpenLog { end, committed: LogEnd { offset: high_watermark, ..end }, ..OpenLog::default() }
+    }
+
+    #[test]
+    fn the_last_replica_leads_unless_another_one_has_more() {
+        let deposed =
+            OpenLog { epoch_start_offset: 5, committed: log(1, 5, 5).end, ..log(2, 5, 30) };
+        for (case, own, other, unclean_epoch, leader) in [
+            ("equal", log(1, 5, 10), log(1, 10, 10), None, 1),
+            ("lost tail", log(1, 10, 10), log(1, 10, 11), None, 2),
+            ("restored", log(1, 10, 30), log(2, 20, 20), None, 2),
+            ("lost everything", log(None, 0, 0), log(0, 0, 1), None, 2),
+            ("tail of an earlier leader", log(2, 10, 10), log(1, 5, 30), None, 1),
+            ("tail of a later leader", log(1, 10, 10), deposed, None, 1),
+            ("emptied by retention", log(None, 10, 10), log(1, 5, 30), None, 1),
+            ("given up", log(1, 10, 10), log(1, 20, 20), Some(2), 1),
+        ] {
+            assert_eq!(
+                *candidates(1, vec![(2, other), (1, own)], || unclean_epoch),
+                [leader],
+                "{case}"
+            );
+        }
+        assert_eq!(*candidates(1, vec![(2, log(1, 10, 10))], || None), [1], "offline");
+    }
+}
