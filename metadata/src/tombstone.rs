@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{ClusterImage, Partition, Record, Tombstone, TombstoneCause};
+use crate::{ClusterImage, Partition, Record, Tombstone, TombstoneCause, Uuid};
 
 /// A broker that misses more keeps the affected logs as strays.
 pub const TOMBSTONES_MAX: usize = 10_000;
@@ -23,6 +23,12 @@ impl Assignments {
             false => Self::MayHaveChanged,
         }
     }
+}
+
+/// The ids of the topics whose deletion an image proves.
+pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
+    let deletions = image.tombstones.values().filter(|it| it.cause == TombstoneCause::TopicDeleted);
+    deletions.map(|it| it.topic_id).collect()
 }
 
 /// The tombstones for `records`, which one active controller must have decided starting from `before`. The difference
@@ -81,8 +87,8 @@ pub(crate) fn append(before: &ClusterImage, records: &mut Vec<Record>, assignmen
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Topic;
     use crate::contract::partition;
-    use crate::{Topic, Uuid};
 
     const ID: Uuid = Uuid::from_u128(7);
 

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::Position;
 use metadata::log_report::{LogReport, LogState};
+use metadata::{ClusterImage, Position, tombstone};
 use recovery::copy::{ImageCopy, Origin};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -102,15 +102,30 @@ async fn read(
     checkpoint.flush(&broker.membership.images).await;
     let replicas = broker.replicas.clone();
     let read = blocking::run(move || {
-        let mut logs = replicas.inventory(&image).map_err(internal)?;
+        let logs = replicas.inventory(&image).map_err(internal)?;
+        let mut report = LogReport { broker_epoch, logs };
         let superseded =
             MetadataCheckpoint::superseded(replicas.directories().iter().map(|it| &*it.path));
         if let Some(superseded) = &superseded {
-            replicas.compare_retention(&image, &superseded.image, &mut logs);
+            replicas.compare_retention(&image, &superseded.image, &mut report.logs);
+            mark_deleted_logs(&image, &superseded.image, &mut report);
         }
-        Ok((LogReport { broker_epoch, logs }, superseded))
+        Ok((report, superseded))
     });
     read.await.map_err(internal)?
+}
+
+/// A recovery from an older copy brings deleted topics back. Their new, empty logs must not count as complete, or the
+/// topic would assign its offsets a second time.
+fn mark_deleted_logs(image: &ClusterImage, superseded: &ClusterImage, report: &mut LogReport) {
+    let deleted = tombstone::deleted_topics(superseded);
+    for (id, partition) in image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id)) {
+        if let Some(log) = report.logs.get_mut(&(id, partition.id.partition))
+            && matches!(log.state, LogState::Open(open) if open.end.offset == 0)
+        {
+            log.state = LogState::Offline;
+        }
+    }
 }
 
 fn copy_of(broker: &Broker, origin: Origin, published: &Published) -> ImageCopy {

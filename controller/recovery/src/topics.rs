@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use metadata::log_report::{LogReports, LogState};
 use metadata::recovery::RestoreTopic;
-use metadata::{BrokerId, ClusterImage, ConfigResource, TombstoneCause, Uuid};
+use metadata::tombstone::deleted_topics;
+use metadata::{BrokerId, ClusterImage, ConfigResource, Uuid};
 use serde::Serialize;
 
 use crate::copy::{ImageCopy, Origin};
@@ -55,9 +56,7 @@ pub(crate) fn missing(
 ) -> (Vec<RestoredTopic>, Vec<OmittedTopic>) {
     let (image, reports) = (&source.image, survey.reports());
     let on_disk = logs_by_topic(&reports);
-    let tombstones =
-        image.tombstones.values().filter(|it| it.cause == TombstoneCause::TopicDeleted);
-    let deleted: BTreeSet<Uuid> = tombstones.map(|it| it.topic_id).collect();
+    let deleted = deleted_topics(image);
     let was_recovered =
         survey.quorum.hints().any(|it| (1..=it.generation).contains(&it.lost_before));
     let (mut restored, mut omitted) = (Vec::<RestoredTopic>::new(), Vec::new());
@@ -125,7 +124,23 @@ pub(crate) fn missing(
             }
         }
     }
+    omitted.extend(deleted_since(survey, image));
     (restored, omitted)
+}
+
+/// The topics that an earlier recovery brought back, and that stay offline because brokers have deleted their logs.
+fn deleted_since(survey: &Survey, image: &ClusterImage) -> Vec<OmittedTopic> {
+    let deleted: BTreeSet<Uuid> =
+        survey.images().flat_map(|it| deleted_topics(&it.image)).collect();
+    let offline = image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id));
+    let names: BTreeSet<&Arc<str>> = offline.map(|(_, it)| &it.id.topic).collect();
+    let omit = |name: &Arc<str>| OmittedTopic {
+        topic: name.clone(),
+        reason: format!(
+            "it was deleted after the recovered copy was made; run `janus topics delete {name}`, or keep what is left with --accept-data-loss"
+        ),
+    };
+    names.into_iter().map(omit).collect()
 }
 
 pub(crate) fn omitted_configs(survey: &Survey, source: &ImageCopy) -> Vec<OmittedConfig> {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 
 use crate::client::Client;
-use crate::cluster::{Backup, Cluster, Leaver, Mode};
+use crate::cluster::{Backup, Cluster, Leaver, Mode, has_slow_ensemble};
 use crate::faults::Faults;
 use crate::history::{History, Kind, Operation, Partition, Place, Producer, Step, Trouble};
 use crate::judge::{
@@ -25,6 +25,8 @@ use crate::system_calls::kernel;
 const START_MAX: Time = 30 * SECOND;
 /// When nothing is wrong any more, every ISR must be full after this: a session, and a second more.
 const RECOVERY_MAX: Time = 4 * SECOND;
+/// On a throttled ensemble, a controller that starts needs this long to check and load the tree.
+const SLOW_ENSEMBLE_LOAD: Time = 4 * SECOND;
 /// A leader or controller that no broker reaches hands over within this time.
 const HANDOVER_MAX: Time = 8 * SECOND;
 /// How often a leader looks whether its followers lag.
@@ -178,6 +180,8 @@ impl Play {
         // Since when nothing is wrong, and since when the cluster has been whole after that.
         let mut recovery = (None, None);
         let began = now();
+        let is_throttled = self.cluster.layout.servers > 0 && has_slow_ensemble(self.history.seed);
+        let recovery_max = RECOVERY_MAX + if is_throttled { SLOW_ENSEMBLE_LOAD } else { 0 };
         loop {
             self.faults.advance(&mut self.cluster, &mut self.evidence.borrow_mut());
             self.start_operator();
@@ -213,7 +217,7 @@ impl Play {
                 self.object("stuck", &what);
                 break;
             }
-            if calm_since.is_some_and(|since| now() > since + RECOVERY_MAX) && recovery.1.is_none()
+            if calm_since.is_some_and(|since| now() > since + recovery_max) && recovery.1.is_none()
             {
                 let image = self.cluster.metadata.image();
                 let deficits = judge::deficits(&image, brokers).join("; ");
@@ -221,7 +225,7 @@ impl Play {
                 let subject = subject.map(|it| it.id.topic.to_string()).unwrap_or_default();
                 let what = format!(
                     "{} s after the last fault the cluster has not recovered: {deficits}",
-                    RECOVERY_MAX / SECOND
+                    recovery_max / SECOND
                 );
                 self.evidence.borrow_mut().object("recovery", subject, what);
                 break;

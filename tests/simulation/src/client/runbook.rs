@@ -144,12 +144,16 @@ impl Client {
         Err(format!("the deletion of topic {} had to be repeated", topic.name).into())
     }
 
-    /// `janus strays restore` for a topic that has records and is missing from the metadata.
+    /// `janus strays restore` for a topic that clients have used and that is missing from the metadata.
     async fn restore_topics(&mut self, reports: &BTreeMap<i32, Report>) -> Result<(), Problem> {
         let image = self.metadata.image();
         let is_missing =
             |id| !image.topic_names.contains_key(&id) && !self.metadata.was_deleted(id);
-        let mut strays = reports.values().flat_map(|it| &it.strays).filter(|it| it.end_offset > 0);
+        let used: BTreeSet<Uuid> = self.evidence.borrow().logs.keys().map(|it| it.0).collect();
+        let mut strays = reports
+            .values()
+            .flat_map(|it| &it.strays)
+            .filter(|it| it.end_offset > 0 || it.topic_id.is_some_and(|id| used.contains(&id)));
         let Some(stray) = strays.find(|it| it.topic_id.is_some_and(is_missing)) else {
             return Ok(());
         };
