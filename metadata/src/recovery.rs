@@ -19,7 +19,7 @@ use crate::{
 };
 
 /// No partition changes this often between the making of a copy and the loss of the store.
-const EPOCHS_SKIPPED: i32 = 100_000;
+pub const EPOCHS_SKIPPED: i32 = 100_000;
 /// A hundred thousand blocks.
 const PRODUCER_IDS_SKIPPED: i64 = 100_000_000;
 /// Where the floor of leader epochs starts: 2026-01-01 in Unix time.

@@ -148,6 +148,7 @@ struct Following {
     told_log_start_offset: i64,
     /// The leader's fetch session includes this partition.
     in_session: bool,
+    fork_check: ForkCheck,
     retry: Duration,
 }
 
@@ -171,6 +172,45 @@ struct Fetcher {
     has_answered: bool,
     requests_sent: u64,
     in_flight: VecDeque<u64>,
+}
+
+/// The comparison of a follower's last batch with the leader's (`partition/fork.rs`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ForkCheck {
+    Due,
+    /// The record at this offset has been requested.
+    Fetching(i64),
+    Done,
+}
+
+impl Following {
+    /// The offset and epoch to fetch in place of the log end, if any.
+    fn begin_fork_check(&mut self) -> Option<(i64, i32)> {
+        if self.fork_check == ForkCheck::Done {
+            return None;
+        }
+        let record = self.partition.record_before_recovery(self.leader_epoch);
+        self.fork_check = record.map_or(ForkCheck::Done, |(offset, _)| ForkCheck::Fetching(offset));
+        record
+    }
+
+    fn finish_fork_check(
+        &mut self,
+        offset: i64,
+        data: &PartitionData,
+    ) -> Result<Taken, ReplicaError> {
+        let fetched = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
+        if fetched.is_empty()
+            && data.error_code == ErrorCode::None.code()
+            && offset < data.high_watermark
+        {
+            // The response had no room for it.
+            return Ok(Taken::Nothing);
+        }
+        let truncated = self.partition.truncate_fork(self.leader_epoch, &fetched)?;
+        self.fork_check = if truncated { ForkCheck::Due } else { ForkCheck::Done };
+        Ok(Taken::Advanced)
+    }
 }
 
 /// Everything that can happen while connected.
@@ -334,6 +374,7 @@ impl Fetcher {
             positioned_by: self.requests_sent + 1,
             told_log_start_offset: UNKNOWN_OFFSET,
             in_session,
+            fork_check: ForkCheck::Due,
             retry: RETRY_MIN,
         };
         self.following.insert(key, following);
@@ -381,6 +422,8 @@ impl Fetcher {
             let Ok(position) = position else {
                 continue;
             };
+            let (fetch_offset, last_fetched_epoch) =
+                following.begin_fork_check().unwrap_or((fetch_offset, last_fetched_epoch));
             if topics.last().is_none_or(|last| last.topic_id != key.0) {
                 topics.push(FetchTopic { topic_id: key.0, ..Default::default() });
             }
@@ -460,6 +503,7 @@ impl Fetcher {
                     // The leader's high watermark does not apply to a log that may still diverge.
                     if data.error_code != ErrorCode::None.code()
                         || data.diverging_epoch.end_offset >= 0
+                        || following.fork_check != ForkCheck::Done
                     {
                         continue;
                     }
@@ -502,11 +546,11 @@ enum Taken {
     },
 }
 
-fn take_data(following: &Following, data: PartitionData, halts: &Halts) -> Taken {
-    let Following { partition, leader_epoch, .. } = following;
-    let leader_epoch = *leader_epoch;
+fn take_data(following: &mut Following, data: PartitionData, halts: &Halts) -> Taken {
+    let (partition, leader_epoch) = (&following.partition.clone(), following.leader_epoch);
     let outcome = match ErrorCode::from(data.error_code) {
         ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
+            following.fork_check = ForkCheck::Due;
             let diverging = data.diverging_epoch;
             tracing::info!(
                 "{}: diverged from the leader, whose epoch {} ends at offset {}",
@@ -517,6 +561,11 @@ fn take_data(following: &Following, data: PartitionData, halts: &Halts) -> Taken
             let truncated =
                 partition.truncate_diverging(leader_epoch, diverging.epoch, diverging.end_offset);
             truncated.map(|()| Taken::Advanced)
+        }
+        ErrorCode::None | ErrorCode::OffsetOutOfRange
+            if let ForkCheck::Fetching(offset) = following.fork_check =>
+        {
+            following.finish_fork_check(offset, &data)
         }
         ErrorCode::None => {
             if data.snapshot_id.end_offset >= 0 {

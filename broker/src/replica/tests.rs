@@ -294,3 +294,24 @@ async fn restoring_a_stray_keeps_what_it_displaces() {
         assert_eq!((broker.ends(), broker.strays()), ((10, 10), vec![(reason, cut, 7)]));
     }
 }
+
+#[tokio::test]
+async fn a_follower_halts_if_the_leader_has_other_records_in_the_same_epoch() {
+    let root = tempdir().unwrap();
+    let mut broker = Broker::filled(root.path(), &[1]).await;
+    let (partition, recovered) = (broker.partition(), metadata::recovery::EPOCHS_SKIPPED);
+    broker.connect(orders(recovered)).await;
+    assert_eq!(partition.record_before_recovery(1), None);
+    assert_eq!(partition.record_before_recovery(recovered), Some((9, 0)));
+    let compare = |offset, value: &[u8]| {
+        let mut batch = BatchBuilder::new(offset);
+        batch.partition_leader_epoch = 0;
+        batch.push_next(0, None, Some(value));
+        partition.truncate_fork(recovered, &batch.build().unwrap())
+    };
+    assert!(!compare(9, b"record").unwrap());
+    assert!(!compare(10, b"after a gap").unwrap());
+    assert!(matches!(compare(9, b"forked"), Err(ReplicaError::Halted)));
+    broker.replicas.resume((ID, 0)).unwrap();
+    assert_eq!(broker.strays(), [(Reason::Truncated, 0, 10)]);
+}

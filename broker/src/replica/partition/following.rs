@@ -26,7 +26,7 @@ pub struct FetchPosition {
 
 impl State {
     /// The log, if this replica follows in `leader_epoch` and is not halted.
-    fn following(&self, leader_epoch: i32) -> Result<FollowerLog, ReplicaError> {
+    pub(super) fn following(&self, leader_epoch: i32) -> Result<FollowerLog, ReplicaError> {
         self.replica.follows(leader_epoch)?;
         match self.halt {
             Some(_) => Err(ReplicaError::Halted),
@@ -34,7 +34,11 @@ impl State {
         }
     }
 
-    fn halt_if(&mut self, leader_epoch: i32, offset: Option<i64>) -> Result<(), ReplicaError> {
+    pub(super) fn halt_if(
+        &mut self,
+        leader_epoch: i32,
+        offset: Option<i64>,
+    ) -> Result<(), ReplicaError> {
         self.halt = offset.map(|offset| Halt { leader_epoch, offset, by_compaction: false });
         self.halt.map_or(Ok(()), |_| Err(ReplicaError::Halted))
     }
@@ -99,7 +103,12 @@ impl Partition {
         self.truncate(&mut state, to, reason)
     }
 
-    fn truncate(&self, state: &mut State, offset: i64, reason: Reason) -> Result<(), ReplicaError> {
+    pub(super) fn truncate(
+        &self,
+        state: &mut State,
+        offset: i64,
+        reason: Reason,
+    ) -> Result<(), ReplicaError> {
         let log = state.log.as_mut().ok_or_else(gone)?;
         let truncated = self.disks.wait(|| log.truncate_to(offset, reason));
         // Records may be gone even if a later step has failed.

@@ -7,6 +7,7 @@
 mod appending;
 mod following;
 mod reading;
+mod fork;
 mod report;
 mod state;
 
