@@ -363,10 +363,19 @@ fn read_topic_id(path: &Path) -> Result<Option<Uuid>, LogError> {
     topic_id.map(Some).ok_or_else(|| unreadable("topic_id is not a UUID in base64url"))
 }
 
-pub(crate) fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageError> {
-    let encoded = URL_SAFE_NO_PAD.encode(topic_id.as_bytes());
-    let text = format!("version: 0\ntopic_id: {encoded}");
-    disk::write_new(&directory.join(METADATA), text.as_bytes())
+/// Whether `partition.metadata` is what an interrupted write of this topic id leaves: a prefix, perhaps padded with zeros.
+pub fn has_torn_topic_id(directory: &Path, topic_id: Uuid) -> bool {
+    let Ok(Some(bytes)) = disk::read_small(&directory.join(METADATA)) else { return false };
+    metadata_text(topic_id).starts_with(String::from_utf8_lossy(&bytes).trim_end_matches('\0'))
+}
+
+/// Overwrites `partition.metadata`.
+pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageError> {
+    disk::write_new(&directory.join(METADATA), metadata_text(topic_id).as_bytes())
+}
+
+fn metadata_text(topic_id: Uuid) -> String {
+    format!("version: 0\ntopic_id: {}", URL_SAFE_NO_PAD.encode(topic_id.as_bytes()))
 }
 
 /// Writes down that the checkpoints of the log directory are right up to `offset` only; durable on

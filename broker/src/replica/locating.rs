@@ -33,6 +33,7 @@ impl Replicas {
         key: ReplicaKey,
         name: &Name,
         chosen: Option<Entry>,
+        is_replicated: bool,
     ) -> (Location, Vec<Departure>) {
         let directories = self.directories();
         let path = |at: usize| directories[at].path_of(name);
@@ -44,6 +45,14 @@ impl Replicas {
                 // The first sync of a log makes its topic id durable. Before that, a directory without one may belong to
                 // a deleted topic that a power loss brought back.
                 Ok(None) if was_synced() => logs.push((at, false)),
+                // The same goes for a torn one. The only replica keeps its log, and completes the file when it opens it.
+                Err(_)
+                    if is_replicated
+                        && !was_synced()
+                        && partition_log::has_torn_topic_id(&path(at), key.0) =>
+                {
+                    departures.push(self.departure(at, name.clone(), Reason::Corrupt));
+                }
                 Err(_) => logs.push((at, false)),
                 Ok(_) => departures.push(self.departure(at, name.clone(), Reason::Unassigned)),
             }

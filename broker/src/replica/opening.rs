@@ -97,7 +97,12 @@ impl Replicas {
         chosen: &BTreeMap<ReplicaKey, Entry>,
     ) {
         let located = on_threads(self.log_threads(), wanted.to_vec(), |(key, state)| {
-            self.locate(key, &name_of(&state.id), chosen.get(&key).cloned())
+            self.locate(
+                key,
+                &name_of(&state.id),
+                chosen.get(&key).cloned(),
+                state.replicas.len() > 1,
+            )
         });
         let (locations, departures): (Vec<_>, Vec<_>) = located.into_iter().unzip();
         self.dispose(image, &departures.into_iter().flatten().collect::<Vec<_>>());
@@ -191,6 +196,12 @@ impl Replicas {
         let path = directory.path_of(&name);
         match location {
             Location::Stray { entry, .. } => self.stray_store.take_back(entry, &path)?,
+            Location::Log { has_topic_id: false, .. }
+                if partition_log::has_torn_topic_id(&path, key.0) =>
+            {
+                tracing::warn!("{id}: completing a partially written partition.metadata");
+                partition_log::write_topic_id(&path, key.0)?;
+            }
             _ if opening.is_new() && path.is_dir() => return Err(OpenError::Occupied(path)),
             _ => {}
         }

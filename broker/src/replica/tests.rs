@@ -315,3 +315,24 @@ async fn a_follower_halts_if_the_leader_has_other_records_in_the_same_epoch() {
     broker.replicas.resume((ID, 0)).unwrap();
     assert_eq!(broker.strays(), [(Reason::Truncated, 0, 10)]);
 }
+
+#[tokio::test]
+async fn a_torn_topic_id_is_completed_unless_the_log_was_never_synced() {
+    let other_topic = "version: 0\ntopic_id: BBB";
+    for (text, is_synced, end_offset) in [
+        ("vers", true, Some(10)),
+        ("version: 0\ntopic_id: AAA\0\0", true, Some(10)),
+        ("\0\0\0", false, Some(0)),
+        (other_topic, true, None),
+    ] {
+        let root = tempdir().unwrap();
+        let broker = Broker::filled(root.path(), &[1]).await;
+        if is_synced {
+            broker.replicas.close(1);
+        }
+        fs::write(root.path().join("1/orders-0/partition.metadata"), text).unwrap();
+        let broker = Broker::start(root.path(), &[1], orders(0)).await;
+        assert_eq!(broker.replicas.find(ID, 0).ok().map(|_| broker.ends().1), end_offset, "{text}");
+        assert_eq!(broker.strays().len(), usize::from(!is_synced));
+    }
+}
