@@ -129,10 +129,16 @@ impl Election {
             let leased = lease::keep(&session.client, |renewal| {
                 standing.set_lease(renewal.is_some());
             });
+            let ensemble = self.ensemble.clone();
             let ended = tokio::select! {
                 ended = self.serve(&session) => ended,
                 error = leased => Err(error),
                 error = session::ended(&session.bulk) => Err(error),
+                () = registration::until_misdirected(&session.client, &ensemble, &config) => {
+                    tracing::warn!("{} led to the wrong ensemble; reconnecting", config.connect);
+                    tree = None;
+                    Err(Error::ClientClosed)
+                }
             };
             standing.end_session();
             match ended {

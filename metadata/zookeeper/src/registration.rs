@@ -1,18 +1,24 @@
 //! Starts a controller's session: verifies which ensemble it reached, creates the base znodes and
 //! registers the controller as a candidate. Nothing is written before the verification.
 
+use std::time::Duration;
+
 use futures::future::join_all;
-use metadata::{ClusterImage, Uuid};
+use metadata::{ClusterImage, Controller, ControllerId, Uuid};
 use zookeeper_client::{Client, Error};
 
 use crate::access::Access;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
-use crate::inspection::{check_tree, check_usable, explain};
 use crate::protection::protect_tree;
 use crate::session::{SessionError, children, chrooted, claim, connect, read, retried};
+use crate::inspection::{self, check_tree, check_usable, explain};
 use crate::znodes::{
-    BASE, CONTROLLER_EPOCH, CONTROLLERS, FEATURE, JANUS, OFFSET, Znode, candidate_path, json, signs,
+    BASE, BROKER_IDS, CONTROLLER_EPOCH, CONTROLLERS, FEATURE, JANUS, OFFSET, Znode, candidate_path,
+    json, signs,
 };
+
+/// How often a controller that may have reached the wrong ensemble resolves the address again.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A controller's session with the ensemble, and a second one.
 pub(crate) struct Session {
@@ -87,6 +93,54 @@ async fn register(
     Ok(Session { client, bulk, registered })
 }
 
+/// Returns when the address leads to a tree that is more likely this cluster's than the one that `client` reached. A
+/// connection outlives the stale DNS record that led to it.
+pub(crate) async fn until_misdirected(
+    client: &Client,
+    ensemble: &Ensemble,
+    config: &ZooKeeperConfig,
+) {
+    loop {
+        tokio::time::sleep(RECHECK_INTERVAL).await;
+        let Ok(current) = Affinity::of(client, config).await else { continue };
+        if current.lists_controller && current.has_brokers {
+            return std::future::pending().await;
+        }
+        let probe = async {
+            ensemble.servers.split(',').for_each(resolver::forget);
+            let other = chrooted(inspection::connect(config).await?.0, ensemble)?;
+            let is_other = tree_id(&other).await? != tree_id(client).await?;
+            Ok::<_, SessionError>(is_other && Affinity::of(&other, config).await? > current)
+        };
+        if probe.await.unwrap_or(false) {
+            return;
+        }
+    }
+}
+
+/// The signs that a tree belongs to this controller's cluster, the strongest first.
+#[derive(PartialEq, PartialOrd)]
+struct Affinity {
+    /// A controller registers its directory only in a store that it accepts.
+    lists_controller: bool,
+    has_brokers: bool,
+}
+
+impl Affinity {
+    async fn of(client: &Client, config: &ZooKeeperConfig) -> Result<Self, Error> {
+        let registered = registration(client, config.controller_id).await?;
+        Ok(Self {
+            lists_controller: registered.is_some_and(|it| it.directory_id == config.directory_id),
+            has_brokers: !children(client, BROKER_IDS).await?.is_empty(),
+        })
+    }
+}
+
+async fn registration(client: &Client, id: ControllerId) -> Result<Option<Controller>, Error> {
+    let path = Znode::Controller(id).path();
+    Ok(read(client, &path).await?.and_then(|data| json::parse_controller(&path, &data, id).ok()))
+}
+
 async fn tree_id(client: &Client) -> Result<Option<TreeId>, Error> {
     retried(|| client.sync("/")).await?;
     let stat = retried(|| client.check_stat(JANUS)).await?;
@@ -101,9 +155,7 @@ async fn check_membership(
     replaced: bool,
 ) -> Result<(), SessionError> {
     let id = config.controller_id;
-    let path = Znode::Controller(id).path();
-    let registered =
-        read(client, &path).await?.and_then(|data| json::parse_controller(&path, &data, id).ok());
+    let registered = registration(client, id).await?;
     if registered.as_ref().is_some_and(|it| it.directory_id == config.directory_id) {
         return Ok(());
     }

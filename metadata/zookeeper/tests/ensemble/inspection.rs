@@ -225,3 +225,18 @@ async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
     ours.leads(epoch).await;
     assert!(ours.load().await.controllers.contains_key(&1));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_controller_that_starts_in_the_wrong_ensemble_leaves_it() {
+    let (right, wrong) = (Server::start(), Server::shared());
+    let cable = Cable::to(right.port).await;
+    let first = cluster(&format!("127.0.0.1:{}/misdirected", cable.port), 1).await;
+    first.store.close().await;
+    cable.redirect(wrong.port);
+    let restarted = Controller::start(first.kill()).await;
+    let epoch = restarted.leads(ANY).await;
+    assert!(restarted.load().await.controllers.is_empty());
+    cable.redirect_new_connections(right.port);
+    restarted.leads(epoch).await;
+    assert!(restarted.load().await.controllers.contains_key(&1));
+}

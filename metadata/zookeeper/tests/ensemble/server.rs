@@ -196,8 +196,12 @@ impl Cable {
 
     /// Closes all connections and leads new ones to another port, as a changed DNS record would.
     pub(crate) fn redirect(&self, target: u16) {
-        self.state.send_modify(|state| state.target = target);
+        self.redirect_new_connections(target);
         self.replace();
+    }
+
+    pub(crate) fn redirect_new_connections(&self, target: u16) {
+        self.state.send_modify(|state| state.target = target);
     }
 
     /// Somebody gives a connection up and opens another one.
