@@ -31,8 +31,8 @@ use startup::Security;
 use crate::{Failure, raft, zookeeper};
 
 const FILE: &str = "coordination.json";
-/// An empty file with this extension keeps the log of the same name from being removed.
-const KEEP_EXTENSION: &str = "keep";
+/// An empty file with this extension proves that a mode switch has copied the log of the same name.
+const COPIED_EXTENSION: &str = "copied";
 
 #[derive(Serialize, Deserialize)]
 struct Remembered {
@@ -226,43 +226,53 @@ fn group_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(groups)
 }
 
-/// A switch has copied the log of the quorum that it left. A recovery may have used an older copy than this log.
+/// Deletes the log of a previous quorum if a mode switch has copied it, and otherwise renames it.
 fn retire(group: &Path) -> io::Result<()> {
-    let marker = group.with_extension(KEEP_EXTENSION);
     // Without this file, the raft store accepts that its directory is gone.
-    match fs::remove_file(group.with_extension("checkpoint")) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
-    if !marker.try_exists()? {
+    remove_if_present(&group.with_extension("checkpoint"))?;
+    let proof = group.with_extension(COPIED_EXTENSION);
+    if proof.try_exists()? {
         fs::remove_dir_all(group)?;
         info!("Removed {}, the log of a previous quorum", group.display());
-        return Ok(());
+        return fs::remove_file(proof);
     }
     let kept = group.with_extension("abandoned");
     fs::rename(group, &kept)?;
-    fs::File::open(kept.parent().unwrap_or(&kept))?.sync_all()?;
     warn!(
-        "Kept the log of a quorum that a recovery replaced as {}; delete it when it is no longer needed",
+        "Kept the log of a previous quorum as {}; delete it when it is no longer needed",
         kept.display()
     );
-    fs::remove_file(marker)
+    Ok(())
 }
 
-/// Marks the existing logs to be kept, if `hint` is the first one on this disk to mention a recovery.
-fn mark_abandoned_groups(directory: &Path, hint: &Hint) -> io::Result<()> {
-    if hint.lost_before == 0 {
-        return Ok(());
+fn remove_if_present(path: &Path) -> io::Result<()> {
+    match fs::remove_file(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
     }
+}
+
+/// Records what the step from the stored hint to `hint` proves. The target of a switch serves only once its copy is
+/// verified. A recovery means that the copies are lost.
+fn update_proofs(directory: &Path, hint: &Hint) -> io::Result<()> {
     let stored = fs::read(directory.join(FILE)).ok();
     let stored = stored.and_then(|bytes| serde_json::from_slice::<Remembered>(&bytes).ok());
-    if stored.is_some_and(|it| it.hint.lost_before >= hint.lost_before) {
-        return Ok(());
+    let Some(before) = stored.map(|it| it.hint).filter(|it| it.lost_before == hint.lost_before)
+    else {
+        let groups = group_directories(directory)?;
+        return groups
+            .iter()
+            .try_for_each(|it| remove_if_present(&it.with_extension(COPIED_EXTENSION)));
+    };
+    if let Store::Raft { group, .. } = before.home
+        && !group.is_nil()
+        && before.lost_before <= before.generation
+        && hint.generation == before.generation + 1
+        && before.target.as_ref() == Some(&hint.home)
+    {
+        fs::File::create(directory.join(format!("metadata-{group}.{COPIED_EXTENSION}")))?;
     }
-    for group in group_directories(directory)? {
-        fs::File::create(group.with_extension(KEEP_EXTENSION))?.sync_all()?;
-    }
-    fs::File::open(directory)?.sync_all()
+    Ok(())
 }
 
 #[async_trait]
@@ -340,7 +350,7 @@ impl Stores for ControllerStores {
 
 /// All or nothing, and on disk before it returns.
 fn write(directory: &Path, remembered: &Remembered) -> io::Result<()> {
-    mark_abandoned_groups(directory, &remembered.hint)?;
+    update_proofs(directory, &remembered.hint)?;
     let text = serde_json::to_string_pretty(remembered).expect("a hint is JSON");
     let (path, draft) = (directory.join(FILE), directory.join("coordination.json.new"));
     let mut file = fs::File::create(&draft)?;
@@ -376,7 +386,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_log_is_kept_after_a_recovery_and_removed_after_a_switch() {
+    fn a_quorum_log_is_removed_only_after_a_witnessed_switch() {
         let root = tempfile::tempdir().unwrap();
         let id = ClusterId::from_random_bytes([7; 16]);
         directory::format(root.path(), id, 101, Uuid::nil()).unwrap();
@@ -391,9 +401,21 @@ mod tests {
             fs::write(path.join("log"), "entries").unwrap();
             path
         };
-        let (lost, recovered, current) = (open(2, 0), open(4, 4), open(6, 4));
-        assert_eq!(fs::read(lost.with_extension("abandoned").join("log")).unwrap(), b"entries");
-        assert!(!recovered.with_extension("abandoned").exists());
+        let switch = || {
+            let (hint, home) =
+                (stores.hint().ok().unwrap(), Store::ZooKeeper { connect: "zk1:2181".into() });
+            stores.write_hint(&Hint { target: Some(home.clone()), ..hint.clone() }).unwrap();
+            stores.write_hint(&Hint { generation: hint.generation + 1, home, ..hint }).unwrap();
+        };
+        let (lost, unexplained, copied) = (open(2, 0), open(4, 4), open(6, 4));
+        switch();
+        let copy_lost = open(8, 4);
+        switch();
+        let current = open(11, 11);
+        for kept in [lost, unexplained, copy_lost] {
+            assert_eq!(fs::read(kept.with_extension("abandoned").join("log")).unwrap(), b"entries");
+        }
+        assert!(!copied.with_extension("abandoned").exists());
         assert_eq!(group_directories(root.path()).unwrap(), [current]);
     }
 
