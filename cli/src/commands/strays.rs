@@ -95,6 +95,23 @@ struct Target {
     yes: bool,
 }
 
+impl Target {
+    /// Fails unless the selection matches something in this part of the reports.
+    async fn survey<T>(
+        &self,
+        common: &Common,
+        noun: &str,
+        part: fn(&Report) -> &Vec<T>,
+    ) -> Result<Survey> {
+        let survey = Survey::take(common, &self.filter.select(self.name.clone())).await?;
+        if survey.all(part).is_empty() {
+            survey.check_complete()?;
+            bail!("no {noun} matches; see `janus strays list`");
+        }
+        Ok(survey)
+    }
+}
+
 #[derive(Debug, Args)]
 struct Filter {
     /// Only on this broker
@@ -375,15 +392,10 @@ async fn wait_for_leaders(client: &mut Client, plan: &Plan) -> Result<()> {
 
 impl Resume {
     async fn run(self, common: &Common) -> Result<()> {
-        let Target { name, filter, yes, .. } = self.target;
-        let survey = Survey::take(common, &filter.select(name)).await?;
+        let survey = self.target.survey(common, "halted replica", |it| &it.halted).await?;
         let halted = survey.all(|it| &it.halted);
-        if halted.is_empty() {
-            survey.check_complete()?;
-            bail!("no halted replica matches; see `janus strays list`");
-        }
         let what = format!("{} replica{}", halted.len(), if halted.len() == 1 { "" } else { "s" });
-        if !yes {
+        if !self.target.yes {
             confirm(&format!("Resume {what}? The records that the leader lacks become strays."))?;
         }
         for (broker, it) in &halted {
@@ -402,18 +414,13 @@ impl Resume {
 
 impl Delete {
     async fn run(self, common: &Common) -> Result<()> {
-        let Target { name, filter, yes, .. } = self.target;
-        let survey = Survey::take(common, &filter.select(name)).await?;
+        let survey = self.target.survey(common, "stray", |it| &it.strays).await?;
         let strays = survey.all(|it| &it.strays);
-        if strays.is_empty() {
-            survey.check_complete()?;
-            bail!("no stray matches; see `janus strays list`");
-        }
         let size =
             HumanBytes(strays.iter().map(|(_, it)| it.size_bytes).fold(0, u64::saturating_add));
         let what =
             format!("{} stray{} ({size})", strays.len(), if strays.len() == 1 { "" } else { "s" });
-        if !yes {
+        if !self.target.yes {
             confirm(&format!("Delete {what}? There may be no other copy of these records."))?;
         }
         for (broker, stray) in &strays {
