@@ -344,7 +344,12 @@ impl Stores for ControllerStores {
         let voters = raft::initial_controllers(&self.settings).unwrap_or_default();
         let address = |it: Voter| self.addresses.get(&it.id).cloned().unwrap_or(it.endpoint);
         let voters = voters.into_iter().map(address);
-        bootstrap.into_iter().map(str::to_owned).chain(voters).collect()
+        bootstrap
+            .into_iter()
+            .map(str::to_owned)
+            .chain(voters)
+            .filter(|it| *it != self.me.endpoint)
+            .collect()
     }
 }
 

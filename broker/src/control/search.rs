@@ -19,6 +19,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// After this many requests a search connects again, because the address may lead elsewhere by then.
+const REQUESTS_PER_CONNECTION: u32 = 8;
 /// Controllers that are remembered from answers.
 const HEARD_MAX: usize = 64;
 
@@ -127,12 +129,16 @@ async fn ask(
     endpoint: String,
     report: Option<grpc::StoreReport>,
     after: Duration,
+    connection: Option<ControllerClient>,
 ) -> Answer {
     tokio::time::sleep(after).await;
     let asked = async {
-        let mut client = connect(&endpoint, CONNECT_TIMEOUT, options.credentials)
-            .await
-            .map_err(|error| Silence::Unknown(error.to_string()))?;
+        let mut client = match connection {
+            Some(client) => client,
+            None => connect(&endpoint, CONNECT_TIMEOUT, options.credentials)
+                .await
+                .map_err(|error| Silence::Unknown(error.to_string()))?,
+        };
         let mut request = tonic::Request::new(grpc::DescribeQuorumRequest {
             cluster_id: options.cluster_id.to_string(),
             seeks_active: true,
@@ -181,7 +187,7 @@ pub(super) async fn find_active(
         for endpoint in controllers.endpoints(received.image()) {
             if !tries.contains_key(&endpoint) {
                 tries.insert(endpoint.clone(), 0);
-                asked.spawn(ask(options.clone(), endpoint, report.clone(), Duration::ZERO));
+                asked.spawn(ask(options.clone(), endpoint, report.clone(), Duration::ZERO, None));
             }
         }
         let Some(answer) = asked.join_next().await else {
@@ -200,9 +206,11 @@ pub(super) async fn find_active(
             options.offers.notice(reply, client, known);
         }
         let is_active = answer.active().is_some_and(|epoch| epoch >= newest);
+        let mut connection = None;
         let problem = match answer.said {
             Ok((client, _)) if is_active => return Ok((answer.endpoint, client)),
-            Ok((_, reply)) => {
+            Ok((client, reply)) => {
+                connection = Some(client);
                 rejection.note(&reply);
                 refusals.remove(&answer.endpoint);
                 format!("{} is not active", answer.endpoint)
@@ -228,7 +236,8 @@ pub(super) async fn find_active(
         let tried = tries.entry(answer.endpoint.clone()).or_default();
         let after = pause(*tried);
         *tried += 1;
-        asked.spawn(ask(options.clone(), answer.endpoint, report.clone(), after));
+        let connection = connection.filter(|_| !tried.is_multiple_of(REQUESTS_PER_CONNECTION));
+        asked.spawn(ask(options.clone(), answer.endpoint, report.clone(), after, connection));
     }
 }
 
@@ -238,7 +247,7 @@ pub(super) async fn is_replaced(
     others: BTreeSet<String>,
     current: ControllerEpoch,
 ) -> bool {
-    let ask_once = |endpoint| ask(options.clone(), endpoint, None, Duration::ZERO);
+    let ask_once = |endpoint| ask(options.clone(), endpoint, None, Duration::ZERO, None);
     let mut asked: JoinSet<Answer> = others.into_iter().map(ask_once).collect();
     while let Some(answer) = asked.join_next().await {
         if answer.is_ok_and(|answer| answer.active().is_some_and(|epoch| epoch > current)) {

@@ -433,7 +433,8 @@ impl Coordination {
                 self.0.stores.iter().flat_map(|stores| stores.controllers()).collect();
             for store in [Some(&known.home), known.target.as_ref()].into_iter().flatten() {
                 if let Store::Raft { voters, .. } = store {
-                    endpoints.extend(voters.iter().map(|it| peers.address(it.id, &it.endpoint)));
+                    let others = voters.iter().filter(|it| it.id != self.0.me);
+                    endpoints.extend(others.map(|it| peers.address(it.id, &it.endpoint)));
                 }
             }
             let mut asked = JoinSet::new();
