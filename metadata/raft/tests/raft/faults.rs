@@ -1,5 +1,8 @@
 //! What a quorum must survive: partitions, lagging and wiped members, damaged files, hand-overs.
 
+use std::fs::File;
+use std::io;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::{Duration, Instant};
@@ -430,4 +433,65 @@ async fn only_who_knows_the_secret_is_heard() {
     cluster.start(4).await;
     let refused = cluster.store(leader).add_voter(voter).await;
     assert!(matches!(refused, Err(QuorumError::Unavailable(_))), "{refused:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn as_root_a_controller_survives_a_disk_that_its_first_snapshot_fills() {
+    let disk = SmallDisk::mount();
+    let mut cluster = Cluster::started([1], |config| {
+        config.directory = disk.0.path().join("metadata");
+        config.snapshot_after_entries = 40;
+    })
+    .await;
+    let (_, epoch) = cluster.leader().await;
+    let store = cluster.store(1);
+    for index in 0..20 {
+        let large = record(&index.to_string(), "x".repeat(50_000));
+        store.commit(epoch, &[large]).await.unwrap();
+    }
+    // The log has room for small entries, but the snapshot needs 1 MB.
+    let filler = disk.fill(256 << 10);
+    for round in 0..200 {
+        store.commit(epoch, &[record("orders", round)]).await.unwrap();
+    }
+    let view = store.describe();
+    assert_eq!((view.snapshot_offset, view.failure), (None, None));
+    drop(filler);
+    for round in 200..300 {
+        store.commit(epoch, &[record("orders", round)]).await.unwrap();
+    }
+    until(|| store.describe().snapshot_offset.is_some()).await;
+    cluster.stop(1).await;
+    cluster.start(1).await;
+    cluster.leader().await;
+    assert_eq!(cluster.store(1).load().await.unwrap().1.configs.len(), 21);
+}
+
+/// A tmpfs, mounted until it is dropped.
+struct SmallDisk(tempfile::TempDir);
+
+impl SmallDisk {
+    fn mount() -> Self {
+        let directory = tempfile::tempdir().unwrap();
+        let arguments = ["-t", "tmpfs", "-o", "size=128m", "janus-test"];
+        assert!(
+            Command::new("mount").args(arguments).arg(directory.path()).status().unwrap().success()
+        );
+        Self(directory)
+    }
+
+    /// A file that takes all but `free_bytes` until it is closed.
+    fn fill(&self, free_bytes: u64) -> File {
+        let mut file = tempfile::tempfile_in(self.0.path()).unwrap();
+        let error = io::copy(&mut io::repeat(0), &mut file).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::StorageFull);
+        file.set_len(file.metadata().unwrap().len() - free_bytes).unwrap();
+        file
+    }
+}
+
+impl Drop for SmallDisk {
+    fn drop(&mut self) {
+        Command::new("umount").arg("-l").arg(self.0.path()).status().ok();
+    }
 }

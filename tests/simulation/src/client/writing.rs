@@ -1,6 +1,7 @@
 //! How a client writes: batches of numbered records, with an idempotent producer or without.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
 use kafka::ErrorCode;
@@ -226,7 +227,11 @@ impl Client {
             let answer = self.wire.ask_any(&request, 4).await?;
             accept(answer.error_code)?;
             let (id, epoch) = (answer.producer_id, answer.producer_epoch);
-            self.check_producer_id(id)?;
+            if let Err(duplicate) = self.check_producer_id(id) {
+                // Quick retries would use up the duplicates, and hide a broker that keeps them after the recovery.
+                tokio::time::sleep(Duration::from_secs(1)).await;
+                return Err(duplicate);
+            }
             self.session = Some(Session { id, epoch, ..Session::default() });
         }
         Ok(self.session.get_or_insert_default())
