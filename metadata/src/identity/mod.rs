@@ -95,7 +95,8 @@ fn was_recovered_since(mark: &Mark, store: StoreState<'_>) -> bool {
     match store.position.epoch.generation.saturating_sub(mark.position.epoch.generation) {
         0 => false,
         1 => skipped,
-        _ => true,
+        // Several mode switches skip generations too, but leave their time in the store.
+        _ => skipped || store.image.mode.as_ref().is_none_or(|it| it.left_at_ms == 0),
     }
 }
 
