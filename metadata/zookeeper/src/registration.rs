@@ -9,9 +9,9 @@ use zookeeper_client::{Client, Error};
 
 use crate::access::Access;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
+use crate::inspection::{self, check_tree, check_usable, explain};
 use crate::protection::protect_tree;
 use crate::session::{SessionError, children, chrooted, claim, connect, read, retried};
-use crate::inspection::{self, check_tree, check_usable, explain};
 use crate::znodes::{
     BASE, BROKER_IDS, CONTROLLER_EPOCH, CONTROLLERS, FEATURE, JANUS, OFFSET, Znode, candidate_path,
     json, signs,

@@ -6,8 +6,8 @@
 
 mod appending;
 mod following;
-mod reading;
 mod fork;
+mod reading;
 mod report;
 mod state;
 
