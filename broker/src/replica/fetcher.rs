@@ -423,7 +423,7 @@ impl Fetcher {
                 continue;
             };
             let (fetch_offset, last_fetched_epoch) =
-                following.begin_fork_check().unwrap_or((fetch_offset, last_fetched_epoch));
+                following.begin_fork_check().unwrap_or((position.offset, position.last_epoch));
             if topics.last().is_none_or(|last| last.topic_id != key.0) {
                 topics.push(FetchTopic { topic_id: key.0, ..Default::default() });
             }
@@ -433,8 +433,8 @@ impl Fetcher {
             topic.partitions.push(FetchPartition {
                 partition: key.1,
                 current_leader_epoch: following.leader_epoch,
-                fetch_offset: position.offset,
-                last_fetched_epoch: position.last_epoch,
+                fetch_offset,
+                last_fetched_epoch,
                 log_start_offset: position.log_start_offset,
                 high_watermark: position.compacted_offset.unwrap_or(i64::MAX),
                 partition_max_bytes: self.options.partition_bytes_max,
