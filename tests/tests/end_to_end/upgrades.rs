@@ -41,6 +41,22 @@ fn a_cluster_of_the_first_version_starts_whole() {
 }
 
 #[test]
+fn a_switched_cluster_at_level_3_starts_whole() {
+    with_old_cluster("level-3", |cluster| {
+        assert_whole(cluster);
+        for (kind, entry) in [("users", "SCRAM-SHA"), ("acls", "orders"), ("quotas", "1048576")] {
+            let listed = cluster.janus(&format!("{kind} list")).success();
+            assert!(listed.contains("app") && listed.contains(entry), "{listed}");
+        }
+        // The next producer with its id aborts the transaction that was left open.
+        cluster.janus("produce ledger --transactional open").input("later\n").success();
+        let committed = cluster.janus("consume ledger --from-beginning --max 2").success();
+        assert_eq!(committed, "committed\nlater\n");
+        assert_eq!(cluster.json("groups describe audit")["offsets"][0]["committed"], 1);
+    });
+}
+
+#[test]
 fn a_switched_cluster_at_level_2_starts_whole() {
     with_old_cluster("level-2", |cluster| {
         assert_whole(cluster);
