@@ -80,7 +80,12 @@ pub(super) async fn describe(
     }
     results.insert(Name::default(), Err(GroupError::InvalidGroupId));
     // The groups keep the order of the request.
-    let groups =
-        ids.iter().filter_map(|id| Some(wire::described_consumer_group(id, results.remove(id)?)));
+    let groups = ids.iter().filter_map(|id| {
+        let mut group = wire::described_consumer_group(id, results.remove(id)?);
+        if request.include_authorized_operations && group.error_code == 0 {
+            group.authorized_operations = super::metadata::GROUP_OPERATIONS;
+        }
+        Some(group)
+    });
     ConsumerGroupDescribeResponse { groups: groups.collect(), ..Default::default() }
 }

@@ -128,7 +128,11 @@ pub(super) async fn describe_groups(
         });
         let reply = context.broker.groups.ask(&first, ask).await;
         for (id, result) in expect_reply!(reply, Reply::DescribeGroups) {
-            groups.push(wire::described_group(&id, &result));
+            let mut group = wire::described_group(&id, &result);
+            if request.include_authorized_operations && group.error_code == 0 {
+                group.authorized_operations = super::metadata::GROUP_OPERATIONS;
+            }
+            groups.push(group);
         }
     }
     DescribeGroupsResponse { groups, ..Default::default() }

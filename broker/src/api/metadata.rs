@@ -21,6 +21,7 @@ use crate::replica::is_internal;
 pub(super) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
 /// Without an authoriser everything is allowed: the bits of Kafka's AclOperation.
 pub(super) const TOPIC_OPERATIONS: i32 = 0b0000_1101_1111_1000;
+pub(super) const GROUP_OPERATIONS: i32 = 0b0000_1101_0100_1000;
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b0001_1111_1010_0000;
 
 /// Earlier versions have the field, but their responses cannot omit the name.
