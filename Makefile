@@ -106,7 +106,7 @@ switch-model: build-test-programs
 
 # New seeds, full sizes and repetition: hours.
 soak:
-	@$(STAGES) soak-seeds soak-model switch-kills soak-tests doc-tests stream-processors
+	@$(STAGES) soak-seeds soak-model switch-kills soak-tests doc-tests differential stream-processors
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-test-programs
@@ -193,10 +193,11 @@ compatibility: build tools-compatibility
 	tests/setup/client-suites $(SUITES_HOME)
 	$(ISOLATED_PYTHON) tests/compatibility/clients.py $(SUITES_HOME) $(RESULTS)/clients-$(JANUS_BUILD) --system $(MODE) $(FLAGS)
 
-# Sends 20,000 requests to Apache Kafka and to Janus in both modes, and compares the responses; as root.
+# Sends 20,000 requests to Apache Kafka and to Janus in both modes, and compares the responses; then the ACL matrix. As root.
 differential: build tools-compatibility
 	cargo build --locked --release -p janus -p differential --bin differential
 	$(ISOLATED_PYTHON) tests/compatibility/differential.py $(CARGO_TARGET_DIR)/release/differential $(RESULTS)/differential $(FLAGS)
+	$(ISOLATED_PYTHON) tests/compatibility/authorization.py $(CARGO_TARGET_DIR)/release/differential $(RESULTS)/authorization
 
 # Runs the Flink job on the shop's events, and compares its output with a batch computation.
 flink: build flink-job

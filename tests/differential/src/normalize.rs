@@ -4,7 +4,7 @@
 use std::ops::Range;
 
 use kafka::ErrorCode;
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use crate::codec::{self, NO_UUID, number, text};
 
@@ -77,6 +77,7 @@ impl Normalizer {
     pub(crate) fn normalize(&mut self, field: &str, value: &mut Value) {
         match value {
             Value::Object(fields) => {
+                trim_aborted_transactions(fields);
                 fields.retain(|name, _| !IGNORED.contains(&name.as_str()));
                 fields.iter_mut().for_each(|(name, it)| self.normalize(name, it));
             }
@@ -156,4 +157,13 @@ fn merge_repeated_topics(items: &mut Vec<Value>) {
         }
         same
     });
+}
+
+/// A broker may also list aborted transactions that start after the records that it returns.
+fn trim_aborted_transactions(partition: &mut Map<String, Value>) {
+    let last_batch = partition.get("Records").and_then(|it| codec::items(it).last());
+    let last_offset = last_batch.map_or(-1, |it| number(&it["LastOffset"]));
+    if let Some(Value::Array(aborted)) = partition.get_mut("AbortedTransactions") {
+        aborted.retain(|it| number(&it["FirstOffset"]) <= last_offset);
+    }
 }

@@ -58,6 +58,28 @@ impl Workload<'_> {
         }
     }
 
+    /// Creates the group by a commit. One that Kafka creates for a join is visible late, and even if the join fails.
+    pub(super) fn create_group(&mut self) -> Result<()> {
+        let topic = json!({"Name": self.name("a"), "Partitions": [{"PartitionIndex": 1}]});
+        self.call_in(
+            "OffsetCommit",
+            2..=9,
+            json!({"GroupId": self.name("group"), "Topics": [topic]}),
+        )
+        .map(drop)
+    }
+
+    /// Starts over after a conversion to the classic protocol, for which Janus chooses another generation.
+    fn recreate_group(&mut self) -> Result<()> {
+        let group = self.name("group");
+        self.call_in("ListGroups", 5..=5, json!({}))?;
+        for member in std::mem::take(&mut self.group.members).into_iter().flatten() {
+            self.call_in("LeaveGroup", 0..=2, json!({"GroupId": group, "MemberId": member.id}))?;
+        }
+        self.call("DeleteGroups", json!({"GroupsNames": [group]}))?;
+        self.create_group()
+    }
+
     /// The identity under which offsets are committed: a member's, or an admin client's.
     pub(super) fn committer(&mut self) -> Value {
         let slot = self.pick(&[0, 1]);
@@ -189,6 +211,9 @@ impl Workload<'_> {
         let group = self.name("group");
         let mut described = self.call("ConsumerGroupDescribe", json!({"GroupIds": [group]}))?;
         if !succeeded(&described["Groups"][0]) {
+            if self.group.members.iter().flatten().any(|it| !it.classic) {
+                return self.recreate_group();
+            }
             described = self.call("DescribeGroups", json!({"Groups": [group]}))?;
         }
         let present = items(&described["Groups"][0]["Members"]);
@@ -221,6 +246,7 @@ impl Workload<'_> {
             body["RebalanceTimeoutMs"] = json!(NEVER_MS);
         }
         if epoch == 0 {
+            body["RackId"] = json!(["rack0", "rack1"][slot]);
             body["TopicPartitions"] = json!([]);
             if member.id.is_null() || instance.is_some() {
                 body["MemberId"] = json!(format!("{CHOSEN_MEMBER}{slot}-{}", self.steps.len()));
@@ -229,10 +255,10 @@ impl Workload<'_> {
         match self.below(60) {
             0 => body["GroupId"] = json!(""),
             1 => body["InstanceId"] = json!(""),
-            2 => body["RackId"] = json!(self.pick(&["", "rack"])),
+            2 => body["RackId"] = json!(""),
             3 => body["ServerAssignor"] = json!("unknown"),
             4 => body["SubscribedTopicRegex"] = json!("("),
-            5 => body["SubscribedTopicNames"] = self.pick(&[json!(null), json!([])]),
+            5 => body["SubscribedTopicNames"] = json!(null),
             6 => body["RebalanceTimeoutMs"] = json!(-1),
             7 => body["TopicPartitions"] = json!(null),
             8 if epoch != 0 => body["MemberId"] = json!(CHOSEN_MEMBER),
@@ -252,7 +278,10 @@ impl Workload<'_> {
             if let Some(assignment) = response["Assignment"].get("TopicPartitions") {
                 member.assignment = assignment.clone();
             }
-            self.group.members[slot] = (member.epoch != -1).then_some(member);
+            self.group.members[slot] = Some(member);
+            if response["MemberEpoch"] == -1 {
+                self.forget_removed_members()?;
+            }
         }
         Ok(())
     }
@@ -283,6 +312,7 @@ impl Workload<'_> {
                 ("ListGroups", json!({"StatesFilter": states, "TypesFilter": types}))
             }
         };
-        self.call(api, body).map(drop)
+        self.call(api, body)?;
+        if api == "DeleteGroups" { self.create_group() } else { Ok(()) }
     }
 }

@@ -36,6 +36,7 @@ struct Workload<'a> {
     steps: Vec<(Step, Value)>,
     topic_ids: BTreeMap<String, Value>,
     end_offsets: BTreeMap<(String, i64), i64>,
+    has_deleted_records: bool,
     /// Id, next epoch and request version.
     fetch_session: Option<(Value, i64, i16)>,
     producers: [producers::Producer; 3],
@@ -65,6 +66,7 @@ pub(crate) fn record(session: &mut Session, seed: u64) -> Result<Episode> {
         steps: Vec::new(),
         topic_ids: BTreeMap::new(),
         end_offsets: BTreeMap::new(),
+        has_deleted_records: false,
         fetch_session: None,
         producers: Default::default(),
     };
@@ -88,6 +90,7 @@ impl Workload<'_> {
             .map(|it| json!({"Name": self.name(it), "NumPartitions": 2, "ReplicationFactor": 1}));
         self.call_in("CreateTopics", 2..=4, json!({"Topics": topics}))?;
         self.refresh_topics()?;
+        self.create_group()?;
         // Each episode stresses a different mix of features.
         let mut operations: Vec<fn(&mut Self) -> Result<()>> = Vec::new();
         operations.extend([Self::produce, Self::read, Self::offset_request].repeat(2));

@@ -64,7 +64,9 @@ impl Workload<'_> {
     fn list_offsets(&mut self) -> Result<()> {
         let topics = self.several(|w| {
             let (target, time) = (w.target(), PAST_MS + w.below(110));
-            let time = w.pick(&[-1, -1, -2, -3, time, time]);
+            // Kafka would find the largest timestamp among deleted records too.
+            let largest = if w.has_deleted_records { -2 } else { -3 };
+            let time = w.pick(&[-1, -1, -2, largest, time, time]);
             let partition = json!({
                 "PartitionIndex": target.index, "CurrentLeaderEpoch": w.leader_epoch(),
                 "Timestamp": w.mostly(time, &[0, -4, -5, -6, -7, i64::MAX]),

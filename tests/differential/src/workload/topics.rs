@@ -58,7 +58,7 @@ impl Workload<'_> {
     }
 
     fn create_topics(&mut self) -> Value {
-        let topics = self.several(|w| {
+        let mut topics = self.several(|w| {
             let mut topic = json!({
                 "Name": w.expendable_topic(), "NumPartitions": w.pick(&[1, 2, 2, 2, -1, 0, -2]),
                 "ReplicationFactor": w.pick(&[1, 1, 1, 1, -1, 0, 2]),
@@ -73,6 +73,10 @@ impl Workload<'_> {
             }
             topic
         });
+        // Kafka overlooks a collision within one request.
+        if topics.iter().any(|it| it["Name"] == self.name("d.e")) {
+            topics.retain(|it| it["Name"] != self.name("d_e"));
+        }
         json!({"Topics": topics, "validateOnly": self.chance(20)})
     }
 
@@ -97,6 +101,7 @@ impl Workload<'_> {
     }
 
     fn delete_records(&mut self) -> Value {
+        self.has_deleted_records = true;
         let topics = self.targets(|w, it| {
             let partition = json!({"PartitionIndex": it.index, "Offset": w.offset(&it)});
             json!({"Name": it.name, "Partitions": [partition]})
@@ -124,8 +129,13 @@ impl Workload<'_> {
     fn describe_topic_partitions(&mut self) -> Value {
         let target = self.target();
         let cursor = json!({"TopicName": target.name, "PartitionIndex": target.index});
+        let mut topics = self.several(|w| json!({"Name": w.topic()}));
+        // Kafka fails all topics for an empty name.
+        if topics.iter().any(|it| it["Name"] == "") {
+            topics.truncate(1);
+        }
         json!({
-            "Topics": self.several(|w| json!({"Name": w.topic()})),
+            "Topics": topics,
             "ResponsePartitionLimit": self.pick(&[2000, 2000, 1, 2, 3, 0]),
             "Cursor": self.chance(40).then_some(cursor),
         })
