@@ -96,13 +96,15 @@ impl fmt::Debug for Secret {
 }
 
 fn read_keys(path: &Path) -> Result<Vec<Key>, SecretError> {
-    let mut keys = vec![read_key(path)?];
+    let mut keys = Vec::new();
     for extension in ["next", "previous"] {
         match read_key(&path.with_added_extension(extension)) {
             Err(SecretError::Read { source, .. }) if source.kind() == io::ErrorKind::NotFound => {}
             key => keys.push(key?),
         }
     }
+    // Read last, so that a concurrent rename of `FILE.next` cannot hide the new secret.
+    keys.insert(0, read_key(path)?);
     Ok(keys)
 }
 

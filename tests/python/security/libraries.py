@@ -5,10 +5,11 @@ import shutil
 import time
 from pathlib import Path
 
-import secured
 from confluent_kafka import Producer
 from kafka import KafkaProducer
 from kafka.net.sasl.oauth import AbstractTokenProvider
+
+import secured
 from pki import PASSWORD, run
 from secured import MECHANISMS, MODULES, librdkafka
 from servers import CACHE, JAVA, Cluster, Server, write_properties
@@ -31,7 +32,7 @@ def confluent(broker: Server, protocol: str, mechanism: str, value: bytes) -> No
     assert producer.flush(60) == 0
 
 
-class FileToken(AbstractTokenProvider):  # type: ignore[misc]
+class FileToken(AbstractTokenProvider):
     def token(self) -> str:
         return Path("token").read_text()
 

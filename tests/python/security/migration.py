@@ -8,6 +8,7 @@ from pathlib import Path
 
 from confluent_kafka import Producer
 from confluent_kafka.admin import AdminClient, ScramCredentialInfo, ScramMechanism, UserScramCredentialUpsertion
+
 from libraries import kcat
 from pki import PASSWORD, authority, issue, replace
 from secured import create_topic, librdkafka

@@ -4,9 +4,10 @@ import select
 import time
 from pathlib import Path
 
-import secured
 from confluent_kafka import KafkaException
 from confluent_kafka.admin import AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource
+
+import secured
 from pki import PASSWORD, issue, replace
 from servers import Cluster, Server, eventually
 from wire import API_VERSIONS, Connection, plain, request, sized

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 from confluent_kafka.admin import AdminClient, NewTopic
+
 from pki import PASSWORD, Provider
 from servers import AUTHORIZER, PROTOCOLS, STORES, ZOOKEEPER_LOGIN, ZOOKEEPER_TLS, Cluster, Server
 
