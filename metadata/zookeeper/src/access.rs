@@ -1,11 +1,14 @@
 //! How a server authenticates to ZooKeeper, and the ACLs that it puts on znodes.
 
-use std::fmt;
+use std::time::Duration;
+use std::{fmt, io};
 
 use zookeeper_client::{
     Acl, Acls, Client, Connector, CreateMode, CreateOptions, Error, Permission, SaslOptions,
     StateWatcher, TlsCa, TlsCerts, TlsDynamicCerts, TlsIdentity, TlsOptions,
 };
+
+const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The subtrees that may contain credentials.
 const PRIVATE_PATHS: [&str; 3] = ["/config/users", "/config/brokers", "/delegation_token/tokens"];
@@ -36,7 +39,14 @@ impl Security {
         let Some(tls) = &self.tls else { return connector.connect(servers).await };
         let current = TlsDynamicCerts::new(certificates(tls)?);
         let connector = connector.with_tls(TlsOptions::new().with_certs(current.clone()));
-        let client = Box::pin(connector.secure_connect(servers)).await?;
+        let client = Box::pin(connector.secure_connect(servers)).await.inspect_err(|_| {
+            for server in servers.split(',') {
+                tokio::spawn(tokio::time::timeout(
+                    DIAGNOSIS_TIMEOUT,
+                    diagnose(tls.clone(), server.into()),
+                ));
+            }
+        })?;
         tokio::spawn(follow_reloads(tls.clone(), current, client.state_watcher()));
         Ok(client)
     }
@@ -50,6 +60,15 @@ impl fmt::Debug for Security {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Security").field("set_acl", &self.set_acl).finish_non_exhaustive()
     }
+}
+
+/// Logs why a handshake fails. The client library reports a rejected certificate only as a timeout.
+async fn diagnose(tls: tls::Connector, server: String) -> io::Result<()> {
+    let host = server.rsplit_once(':').map_or("", |(host, _)| host);
+    if let Err(error) = tls.connect(host, resolver::connect(&server).await?).await {
+        tracing::warn!("ZooKeeper {server}: {error}; check the zookeeper.ssl.* settings");
+    }
+    Ok(())
 }
 
 async fn follow_reloads(tls: tls::Connector, current: TlsDynamicCerts, mut session: StateWatcher) {
