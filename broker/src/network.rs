@@ -1,10 +1,10 @@
 //! The listeners, their security and the connection limits, under the dynamic configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 
-use config::{ConfigErrors, Listener, Listeners, Settings};
+use config::{ConfigErrors, Listener, Listeners, SecurityProtocol, Settings};
 use metadata::control::AlterConfigs;
 use metadata::{ClusterImage, ConfigResource};
 use startup::{ListenerSecurity, Security};
@@ -134,6 +134,31 @@ impl Network {
         Ok(())
     }
 
+    /// For a start with values that [`Self::apply`] rejects. Applies them without the dynamic listeners, which an edit
+    /// of the configuration file may have outdated. If that fails too, returns the listeners that must not serve,
+    /// because the file alone may protect them less. Blocks.
+    pub fn fall_back(&self, mut dynamic: Dynamic) -> BTreeSet<String> {
+        for values in &mut dynamic {
+            values.remove("listeners");
+            values.remove("listener.security.protocol.map");
+        }
+        if self.apply(&dynamic).is_ok() {
+            return BTreeSet::new();
+        }
+        let wanted = self.settings.with_dynamic(&dynamic[0], &dynamic[1]);
+        let security = |settings: &Settings, name: &str| {
+            let mut properties = settings.listener_properties(name, None);
+            properties.retain(|key, _| !key.starts_with("max.connection"));
+            // SASL_SSL ignores the same value without a prefix.
+            (properties, settings.listener_override(name, "ssl.client.auth").is_some())
+        };
+        let affected = self.registered.listeners.iter().filter(|it| {
+            it.security_protocol != SecurityProtocol::Plaintext
+                && security(&wanted, &it.name) != security(&self.settings, &it.name)
+        });
+        affected.map(|it| it.name.clone()).collect()
+    }
+
     fn prepare(&self, [default, own]: &Dynamic) -> Result<(Settings, NetworkConfig), ConfigErrors> {
         let settings = self.settings.with_dynamic(default, own);
         let wanted = Listeners::of_broker(&settings, &config::host_name())?;
@@ -235,4 +260,37 @@ fn per_ip_overrides(settings: &Settings) -> Result<BTreeMap<IpAddr, usize>, Conf
         }
     }
     Ok(overrides)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Starts with one of two mechanisms disabled dynamically, next to a value that cannot be applied.
+    fn start_with(invalid: (&str, &str)) -> (Network, BTreeSet<String>) {
+        let text = "node.id=1\nsasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512\n\
+                    listeners=PLAINTEXT://127.0.0.1:1,SASL_PLAINTEXT://127.0.0.1:2";
+        let settings = Settings::from_text(text, "test", &[]).unwrap();
+        let listeners = Listeners::of_broker(&settings, "localhost").unwrap();
+        let network = Network::new(Arc::new(settings), listeners, Security::default()).unwrap();
+        let own = [("sasl.enabled.mechanisms", "SCRAM-SHA-512"), invalid];
+        let own = own.map(|(key, value)| (key.to_owned(), value.to_owned()));
+        let dynamic = [BTreeMap::new(), BTreeMap::from(own)];
+        assert!(network.apply(&dynamic).is_err());
+        let withheld = network.fall_back(dynamic);
+        (network, withheld)
+    }
+
+    #[test]
+    fn outdated_dynamic_listeners_do_not_undo_other_dynamic_settings() {
+        let (network, withheld) = start_with(("listeners", "PLAINTEXT://127.0.0.1:3"));
+        assert!(withheld.is_empty());
+        assert_eq!(network.config().listeners["SASL_PLAINTEXT"].security.mechanisms.len(), 1);
+    }
+
+    #[test]
+    fn a_listener_does_not_serve_without_its_dynamic_security_settings() {
+        let (_, withheld) = start_with(("principal.builder.class", "a.B"));
+        assert_eq!(Vec::from_iter(withheld), ["SASL_PLAINTEXT"]);
+    }
 }

@@ -1,6 +1,6 @@
 //! Runs one task per listener, and applies changes of the dynamic configuration.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::io;
 use std::sync::Arc;
@@ -45,15 +45,23 @@ pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
     let mut supervisor =
         Supervisor { broker: broker.clone(), quota, bound, running: BTreeMap::new() };
     let mut images = broker.membership.images.changes();
-    let mut applied = Dynamic::default();
+    let (mut applied, mut is_starting) = (Some(Dynamic::default()), true);
     loop {
         let wanted = broker.network.dynamic(&broker.image());
-        let configured =
-            if wanted == applied { Ok(()) } else { apply(broker.clone(), wanted.clone()).await };
-        if configured.is_ok() {
-            applied = wanted.clone();
-        }
-        let result = configured.and(supervisor.reconcile().await.map_err(Into::into));
+        let configured = if applied.as_ref() == Some(&wanted) {
+            Ok(())
+        } else {
+            apply(broker.clone(), wanted.clone()).await
+        };
+        applied = configured.is_ok().then(|| wanted.clone());
+        // After the first success, a failure leaves the previous dynamic values in place.
+        is_starting &= configured.is_err();
+        let withheld = if is_starting {
+            fall_back(broker.clone(), wanted.clone()).await
+        } else {
+            BTreeSet::new()
+        };
+        let result = configured.and(supervisor.reconcile(&withheld).await.map_err(Into::into));
         if let Err(error) = &result {
             tracing::error!("cannot apply the dynamic configuration of this broker: {error}");
         }
@@ -74,8 +82,15 @@ async fn apply(broker: Arc<Broker>, dynamic: Dynamic) -> Result<(), Box<dyn Erro
     Ok(())
 }
 
+/// Returns the listeners that must not start.
+async fn fall_back(broker: Arc<Broker>, dynamic: Dynamic) -> BTreeSet<String> {
+    let config = broker.network.config();
+    let withheld = blocking::run(move || broker.network.fall_back(dynamic)).await;
+    withheld.unwrap_or_else(|_| config.listeners.keys().cloned().collect())
+}
+
 impl Supervisor {
-    async fn reconcile(&mut self) -> io::Result<()> {
+    async fn reconcile(&mut self, withheld: &BTreeSet<String>) -> io::Result<()> {
         let config = self.broker.network.config();
         for (name, (listener, task)) in std::mem::take(&mut self.running) {
             if config.listeners.get(&name).is_some_and(|it| it.listener == listener) {
@@ -88,7 +103,15 @@ impl Supervisor {
         }
         let mut result = Ok(());
         for wanted in config.listeners.values() {
-            if !self.running.contains_key(&wanted.listener.name) {
+            let name = &wanted.listener.name;
+            if self.running.contains_key(name) {
+                continue;
+            }
+            if withheld.contains(name) {
+                tracing::error!(
+                    "listener {name} serves no connections until its dynamic security settings can be applied"
+                );
+            } else {
                 result = result.and(self.start(&wanted.listener).await);
             }
         }
