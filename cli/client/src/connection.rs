@@ -70,7 +70,7 @@ impl Connection {
                 let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
                 let handshake = Box::pin(tls.connect(host.trim_matches(['[', ']']), stream));
                 within(timeout, handshake).await.map_err(|error| {
-                    let reason = format!("TLS handshake failed: {error}");
+                    let reason = error.to_string();
                     match error.kind() {
                         io::ErrorKind::InvalidData => rejected(address, &reason),
                         kind => unreachable(io::Error::new(kind, reason)),

@@ -10,9 +10,11 @@ use std::sync::OnceLock;
 use authentication::client::{Login, Token};
 
 static INSTALLED: OnceLock<Credentials> = OnceLock::new();
-static NONE: Credentials = Credentials { tls: None, login: None, ignored_keys: Vec::new() };
+static NONE: Credentials =
+    Credentials { tls: None, controller_tls: None, login: None, ignored_keys: Vec::new() };
 
 const PROTOCOL: &str = "security.protocol";
+const CONTROLLER_PROTOCOL: &str = "janus.controller.security.protocol";
 /// Keys of librdkafka, with their equivalents in Java.
 const LIBRDKAFKA_KEYS: [(&str, &str); 4] = [
     ("ssl.ca.location", "ssl.truststore.location"),
@@ -35,6 +37,8 @@ enum Reason {
     File(#[from] config::client_properties::Error),
     #[error("invalid {PROTOCOL}; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL")]
     InvalidProtocol,
+    #[error("invalid {CONTROLLER_PROTOCOL}; use PLAINTEXT or SSL")]
+    InvalidControllerProtocol,
     #[error("ssl.* and sasl.* settings need {PROTOCOL}; set it to SSL, SASL_PLAINTEXT or SASL_SSL")]
     MissingProtocol,
     #[error("{0} is a librdkafka setting; use the properties of the Java client, here {1}")]
@@ -51,6 +55,8 @@ enum Reason {
 #[derive(Debug)]
 pub struct Credentials {
     pub tls: Option<tls::Connector>,
+    /// The controller listener has its own protocol. By default, it uses TLS if the brokers do.
+    pub controller_tls: Option<tls::Connector>,
     pub(crate) login: Option<Login>,
     /// Keys in the file that are not about security.
     pub ignored_keys: Vec<String>,
@@ -88,11 +94,23 @@ impl Credentials {
             Some("SASL_SSL") => (true, true),
             Some(_) => return Err(Reason::InvalidProtocol),
         };
+        let controller_tls =
+            match properties.get(CONTROLLER_PROTOCOL).map(|it| it.to_uppercase()).as_deref() {
+                None => tls,
+                Some("PLAINTEXT") => false,
+                Some("SSL") => true,
+                Some(_) => return Err(Reason::InvalidControllerProtocol),
+            };
+        let connector =
+            (tls || controller_tls).then(|| tls::Connector::new(properties)).transpose()?;
         // A key that looks unlike Kafka's may be the rest of a wrapped password.
         let is_key = |key: &str| key.bytes().all(|it| it.is_ascii_lowercase() || it == b'.');
-        let ignored = properties.keys().filter(|key| !is_security(key) && *key != PROTOCOL);
+        let ignored = properties
+            .keys()
+            .filter(|key| !is_security(key) && *key != PROTOCOL && *key != CONTROLLER_PROTOCOL);
         Ok(Self {
-            tls: tls.then(|| tls::Connector::new(properties)).transpose()?,
+            tls: connector.clone().filter(|_| tls),
+            controller_tls: connector.filter(|_| controller_tls),
             login: sasl.then(|| Login::from_properties(properties)).transpose()?,
             ignored_keys: ignored.filter(|key| is_key(key)).cloned().collect(),
         })
@@ -100,7 +118,7 @@ impl Credentials {
 
     /// Whether connections use TLS or SASL.
     pub fn is_secure(&self) -> bool {
-        self.tls.is_some() || self.login.is_some()
+        self.tls.is_some() || self.controller_tls.is_some() || self.login.is_some()
     }
 
     /// Whether librdkafka needs a callback that calls [`Self::token`].
@@ -164,6 +182,20 @@ mod tests {
         assert!(matches!(load(&[(PROTOCOL, "TLS")]), Err(Reason::InvalidProtocol)));
         let librdkafka = [(PROTOCOL, "ssl"), ("ssl.ca.location", "ca.pem")];
         assert!(matches!(load(&librdkafka), Err(Reason::Librdkafka(..))));
+    }
+
+    #[test]
+    fn brokers_and_controllers_can_use_different_protocols() {
+        let uses_tls = |pairs: &[(&str, &str)]| {
+            load(pairs).ok().map(|it| (it.tls.is_some(), it.controller_tls.is_some()))
+        };
+        assert_eq!(uses_tls(&[(PROTOCOL, "SSL")]), Some((true, true)));
+        assert_eq!(
+            uses_tls(&[(PROTOCOL, "SSL"), (CONTROLLER_PROTOCOL, "plaintext")]),
+            Some((true, false))
+        );
+        assert_eq!(uses_tls(&[(CONTROLLER_PROTOCOL, "SSL")]), Some((false, true)));
+        assert_eq!(uses_tls(&[(CONTROLLER_PROTOCOL, "TLS")]), None);
     }
 
     #[test]

@@ -113,7 +113,7 @@ pub(super) async fn fetch_image(
 /// What a tool shows to the controllers of a cluster.
 pub fn tool_credentials(secret: &Secret, cluster_id: &str) -> Credentials {
     Credentials::new(Some(secret), cluster_id, PeerRole::Tool, -1)
-        .with_tls(client::Credentials::current().tls.clone())
+        .with_tls(client::Credentials::current().controller_tls.clone())
 }
 
 impl LocalCluster {
