@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 use clap::Args;
 use metadata::control::{AlterClientQuota, AlterConfigs, ConfigOperation, CreateTopic};
 use metadata::{ClusterImage, Command, ConfigResource, UserCredential};
-use security::{AclFilter, Permission};
+use security::{AclFilter, Permission, ScramMechanism};
 use serde_json::json;
 
 use super::export;
@@ -131,20 +131,51 @@ fn access(export: &ClusterImage, here: &ClusterImage) -> Vec<(String, Command)> 
     let acls = acls
         .chunks(ACLS_PER_COMMAND)
         .map(|it| ("create ACLs".to_owned(), Command::CreateAcls(it.to_vec())));
-    let users =
-        export.credentials.iter().filter(|(key, _)| !here.credentials.contains_key(*key)).map(
-            |(key, credential)| {
-                let ((user, mechanism), credential) = (key.clone(), Some(credential.clone()));
-                (
-                    format!("create user {user:?}"),
-                    Command::AlterUserCredential(UserCredential { user, mechanism, credential }),
-                )
-            },
-        );
+    // A credential for a second mechanism would be a second password. An equal one is from an interrupted import.
+    let has_own_password = |user: &str| {
+        ScramMechanism::ALL.into_iter().any(|mechanism| {
+            let own = here.scram_credential(user, mechanism);
+            own.is_some() && own != export.scram_credential(user, mechanism)
+        })
+    };
+    let users = export.credentials.iter().filter(|((user, _), _)| !has_own_password(user)).map(
+        |(key, credential)| {
+            let ((user, mechanism), credential) = (key.clone(), Some(credential.clone()));
+            (
+                format!("create user {user:?}"),
+                Command::AlterUserCredential(UserCredential { user, mechanism, credential }),
+            )
+        },
+    );
     let quotas = export.quotas.iter().map(|(entity, values)| {
         let changes = values.iter().map(|(key, rate)| (*key, Some(*rate))).collect();
         let request = AlterClientQuota { entity: entity.clone(), changes, validate_only: false };
         (format!("set the quotas of {:?}", entity.to_string()), Command::AlterClientQuota(request))
     });
     acls.chain(users).chain(quotas).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use security::ScramCredential;
+
+    use super::*;
+
+    fn with_admin(password: &[u8], mechanisms: &[ScramMechanism]) -> ClusterImage {
+        let mut image = ClusterImage::default();
+        for &mechanism in mechanisms {
+            let credential =
+                ScramCredential::from_salted_password(mechanism, password, vec![1], 4096);
+            image.credentials.insert(("admin".into(), mechanism), credential.into());
+        }
+        image
+    }
+
+    #[test]
+    fn an_existing_user_does_not_gain_an_exported_password() {
+        let export = with_admin(b"old", &ScramMechanism::ALL);
+        assert!(access(&export, &with_admin(b"new", &[ScramMechanism::Sha512])).is_empty());
+        let interrupted = with_admin(b"old", &[ScramMechanism::Sha256]);
+        assert_eq!(access(&export, &interrupted).len(), 2);
+    }
 }
