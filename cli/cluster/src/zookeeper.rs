@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -72,6 +73,9 @@ pub(super) fn write_files(server: &Server, cluster: &ClusterState, data: &Path) 
     fs::create_dir_all(&directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
     if let Some(files) = &cluster.security {
+        // ZooKeeper's logs and snapshots contain the SCRAM credentials.
+        fs::set_permissions(&directory, fs::Permissions::from_mode(0o700))
+            .with_context(|| format!("cannot restrict access to {}", directory.display()))?;
         files.copy(ZOOKEEPER_JAAS, &server.id.folder(data))?;
     }
     let myid = directory.join("myid");

@@ -25,6 +25,12 @@ fn assert_secrets_are_private(cluster: &Cluster) {
             .run();
         assert_eq!(found.stdout, "", "{name}");
     }
+    let credentials = Program::new("find")
+        .argument(cluster.data())
+        .words("-mindepth 1 -type d ! -perm /011 -prune -o")
+        .words("-type f -perm /044 -exec grep -lF stored_key= {} +")
+        .run();
+    assert_eq!(credentials.stdout, "", "readable SCRAM credentials");
 }
 
 #[test]
