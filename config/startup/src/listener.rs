@@ -101,6 +101,13 @@ impl EnabledMechanism {
         scope.check_classes("sasl.")?;
         let options = jaas::options(mechanism, &scope.properties, section)
             .map_err(|it| scope.sasl_error(it))?;
+        // Taken literally, the reference itself would become a password.
+        if let Some((name, _)) =
+            options.iter().find(|(_, value)| value.starts_with("${") && value.ends_with('}'))
+        {
+            let reason = format!("option {name} is a variable, which Janus does not expand");
+            return Err(scope.error("sasl.jaas.config", reason, "write the value itself"));
+        }
         let verifier = Verifier::new(mechanism, &scope.properties, &options)
             .map_err(|it| scope.sasl_error(it))?;
         let key_refresh = match &verifier {

@@ -59,6 +59,13 @@ impl Security {
         }
         if let Some(listener) = listeners.named(&listeners.inter_broker) {
             security.load_inter_broker(settings, listener)?;
+            if listener.security_protocol.has_tls() && !listeners.controller_protocol.has_tls() {
+                tracing::warn!(
+                    "connections to controllers carry credentials but are not encrypted; map {}:SSL in \
+                     listener.security.protocol.map (docs/security/migration.md)",
+                    listeners.controller
+                );
+            }
             let has_sasl = listeners.listeners.iter().any(|it| it.security_protocol.has_sasl());
             if !has_sasl && security.jaas.contains_key("KafkaServer") {
                 tracing::warn!(

@@ -31,6 +31,7 @@ fn load(settings: &[&str]) -> Result<(Security, ListenerSecurity), ConfigErrors>
 #[test]
 fn what_cannot_be_honored_is_rejected_without_showing_passwords() {
     let scram = "sasl.enabled.mechanisms=SCRAM-SHA-512";
+    let variable = format!("sasl.jaas.config={}", PLAIN.replace("hunter2", "${env:PASSWORD}"));
     let cases: &[(&[&str], &str)] = &[
         (
             &["security.inter.broker.protocol=SASL_SSL"],
@@ -49,6 +50,7 @@ fn what_cannot_be_honored_is_rejected_without_showing_passwords() {
         (&[SASL], "sasl.enabled.mechanisms: SASL mechanism GSSAPI"),
         (&[SASL, "sasl.enabled.mechanisms="], "sasl.enabled.mechanisms"),
         (&[SASL, "sasl.enabled.mechanisms=PLAIN"], "PLAIN has no users"),
+        (&[SASL, "sasl.enabled.mechanisms=PLAIN", &variable], "option user_a is a variable"),
         (&[SASL, "sasl.enabled.mechanisms=OAUTHBEARER"], "sasl.oauthbearer.jwks.endpoint.url"),
         (&[SASL, scram, "delegation.token.secret.key=hunter2"], "delegation tokens"),
         (&[SASL, scram, "principal.builder.class=a.B"], "principal.builder.class: Janus cannot"),

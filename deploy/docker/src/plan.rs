@@ -87,6 +87,8 @@ pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
         () if has(settings, "janus.cluster.secret.file") => Trust::Given,
         () if settings.bool("janus.insecure") => Trust::Given,
         () if alone => Trust::OwnSecret,
+        // Kafka has no controller port in this mode, so an open one would be a surprise. The servers ask for a secret.
+        () if container.zookeeper && container.has_secured_listener() => Trust::Given,
         () => Trust::Anybody,
     };
     let program = |role| {
@@ -162,6 +164,13 @@ impl<'a> Container<'a> {
     fn fills_in(&self, key: &str) -> bool {
         let is_used = server_key(key).is_some_and(|key| key.usage == Usage::Used);
         (self.untouched || self.facts.bitnami) && !self.settings.is_set(key) && is_used
+    }
+
+    fn has_secured_listener(&self) -> bool {
+        let map = self.settings.str("listener.security.protocol.map").to_uppercase();
+        map.split(',').filter_map(|entry| entry.split_once(':')).any(|(name, protocol)| {
+            protocol.trim() != "PLAINTEXT" && self.listeners.iter().any(|it| it.name == name.trim())
+        })
     }
 
     fn broker(&self, both: bool) -> Program {

@@ -214,3 +214,14 @@ fn a_controllers_port_is_one_that_nobody_has() {
     let listener = &servers[0].listeners.listeners[0];
     assert_eq!((listener.port, &*listener.advertised_host), (9094, "kafka"));
 }
+
+#[test]
+fn a_secured_broker_on_zookeeper_gets_no_open_controller() {
+    for (listener, trust) in
+        [("PLAINTEXT://a:9092", Trust::Anybody), ("SASL_SSL://a:9092", Trust::Given)]
+    {
+        let text = format!("node.id=1\nzookeeper.connect=z:2181\nadvertised.listeners={listener}");
+        let settings = Settings::from_text(&text, "test", &[]).unwrap();
+        assert_eq!(plan(&settings, &Facts::default()).trust, trust);
+    }
+}
