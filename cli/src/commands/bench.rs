@@ -316,6 +316,7 @@ mod tests {
             quick: false,
             set: Vec::new(),
             out: None,
+            security: Default::default(),
         }
     }
 

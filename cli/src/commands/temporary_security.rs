@@ -8,7 +8,7 @@ use clap::Args;
 use cluster::secure::SecurityFiles;
 use tempfile::TempDir;
 
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(crate) struct TemporarySecurity {
     /// Use TLS, SCRAM and ACLs in the clusters that this command creates
     #[arg(long, conflicts_with = "command_config")]
