@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use futures::{FutureExt, StreamExt};
 use kafka::ErrorCode;
 use kafka::messages::MetadataResponse;
@@ -15,7 +16,6 @@ use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{CommitMode, Consumer, StreamConsumer};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Headers, Message};
-use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{Offset, TopicPartitionList};
 use serde_json::{Map, Value, json};
 
@@ -32,6 +32,8 @@ use client::{Client, EARLIEST, Isolation, LATEST, PartitionName, Position, Work,
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How many records are printed before anything else gets a turn.
 const RECORDS_IN_A_ROW: u64 = 1000;
+/// How long the search for open transactions may delay the first record.
+const OPEN_TRANSACTIONS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Consume records from a topic and print them
 #[derive(Debug, Args)]
@@ -63,12 +65,23 @@ pub(crate) struct Consume {
     group: Option<String>,
     /// Skip aborted transactions and wait for open ones (committed), or print every record
     /// (uncommitted)
-    #[arg(long, value_name = "LEVEL", default_value = "committed", value_parser = ["committed", "uncommitted"])]
-    isolation: String,
+    #[arg(long, value_name = "LEVEL", default_value = "committed", value_parser = isolation_parser())]
+    isolation: Isolation,
     /// Output template for each record: %k key, %v value, %p partition, %o offset, %t timestamp in
     /// ms, %h headers, %T topic, %% a percent sign, \n, \t
     #[arg(long, default_value = "%v", value_parser = Template::parse)]
     format: Template,
+}
+
+/// Also accepts the values of Kafka's `isolation.level`.
+fn isolation_parser() -> impl TypedValueParser<Value = Isolation> {
+    PossibleValuesParser::new([
+        PossibleValue::new("committed").alias("read_committed"),
+        PossibleValue::new("uncommitted").alias("read_uncommitted"),
+    ])
+    .map(|name| {
+        if name.ends_with("uncommitted") { Isolation::Uncommitted } else { Isolation::Committed }
+    })
 }
 
 impl Consume {
@@ -79,6 +92,13 @@ impl Consume {
         let output = common.output();
         let starts = tokio::select! {
             starts = self.starts(&mut client, &output) => starts?,
+            () = interrupts.next() => return Ok(()),
+        };
+        let search =
+            tokio::time::timeout(OPEN_TRANSACTIONS_TIMEOUT, self.past_the_end(common, &starts));
+        let ended = tokio::select! {
+            // After a failure, the consumer waits for the transactions to end.
+            ended = search => ended.ok().and_then(Result::ok).unwrap_or_default(),
             () = interrupts.next() => return Ok(()),
         };
         let consumer = self.consumer(&common.bootstrap()?)?;
@@ -103,7 +123,7 @@ impl Consume {
         let read = AtomicU64::new(0);
         let work = Work::Read { topic: self.topic.clone() };
         let printed = tokio::select! {
-            printed = self.print(&consumer, &read, output) => printed,
+            printed = self.print(&consumer, ended, &read, output) => printed,
             error = client.watch(&work, || Some(read.load(Ordering::Relaxed))) => Err(error),
             () = interrupts.next() => Ok(()),
         };
@@ -146,12 +166,7 @@ impl Consume {
                 return Ok(ranges.into_iter().map(start).collect());
             }
             Some(Position::Shift(by)) if by <= 0 => {
-                let isolation = if self.isolation == "committed" {
-                    Isolation::Committed
-                } else {
-                    Isolation::Uncommitted
-                };
-                let ranges = self.ranges(client, isolation).await?;
+                let ranges = self.ranges(client, self.isolation).await?;
                 let start = |(partition, range): (i32, RangeInclusive<i64>)| {
                     (partition, Offset::Offset((range.end() + by).max(*range.start())))
                 };
@@ -178,6 +193,57 @@ impl Consume {
             None => Offset::End,
         };
         Ok(partitions.into_iter().map(|partition| (partition, start)).collect())
+    }
+
+    /// Reports the open transactions at which `--until-end` stops, and returns the partitions whose start is
+    /// past one. librdkafka signals the end only at exactly the last stable offset, and so never for these.
+    async fn past_the_end(
+        &self,
+        common: &Common,
+        starts: &BTreeMap<i32, Offset>,
+    ) -> Result<BTreeSet<i32>> {
+        if !self.until_end || self.isolation == Isolation::Uncommitted {
+            return Ok(BTreeSet::new());
+        }
+        // A separate client, because a timeout may abandon its request.
+        let mut client = common.client().await?;
+        let metadata = self.metadata(&mut client).await?;
+        // In this order, so that new records do not look like an open transaction.
+        let ends = client.offsets(&metadata, LATEST).await?;
+        let stable = client.visible_offsets(&metadata, LATEST, Isolation::Committed).await?;
+        let open: Vec<(PartitionName, i64)> = stable
+            .into_iter()
+            .filter_map(|(name, offset)| Some((name, offset.ok()?)))
+            .filter(|(name, offset)| matches!(ends.get(name), Some(Ok(end)) if offset < end))
+            .collect();
+        if open.is_empty() {
+            return Ok(BTreeSet::new());
+        }
+        common.output().note(format!(
+            "an open transaction hides the last records of {}; see `janus transactions list`, or use \
+             --isolation uncommitted",
+            plural(open.len(), "partition")
+        ));
+        let committed = match &self.group {
+            Some(group) => {
+                let coordinator = client.coordinator(group).await?;
+                client.committed_offsets(coordinator, group).await?
+            }
+            None => BTreeMap::new(),
+        };
+        let start = |name: &PartitionName| match starts.get(&name.1) {
+            Some(Offset::Offset(offset)) => Some(*offset),
+            // An offset that is out of range will be reset.
+            _ => committed
+                .get(name)
+                .copied()
+                .filter(|it| matches!(ends.get(name), Some(Ok(end)) if it <= end)),
+        };
+        Ok(open
+            .iter()
+            .filter(|(name, stable)| start(name) > Some(*stable))
+            .map(|(name, _)| name.1)
+            .collect())
     }
 
     /// The partitions that are to be read; an error where there is no such topic.
@@ -235,6 +301,10 @@ impl Consume {
     fn consumer(&self, bootstrap: &str) -> Result<StreamConsumer<Tokens>> {
         let alone = format!("janus-{}", uuid::Uuid::new_v4());
         let reset = if self.from_beginning { "earliest" } else { "latest" };
+        let isolation = match self.isolation {
+            Isolation::Committed => "read_committed",
+            Isolation::Uncommitted => "read_uncommitted",
+        };
         ClientConfig::from_iter(Credentials::current().librdkafka())
             .set("bootstrap.servers", bootstrap)
             .set("client.id", "janus")
@@ -243,7 +313,7 @@ impl Consume {
             // Only what was printed is committed.
             .set("enable.auto.offset.store", "false")
             .set("auto.offset.reset", reset)
-            .set("isolation.level", format!("read_{}", self.isolation))
+            .set("isolation.level", isolation)
             .set("enable.partition.eof", self.until_end.to_string())
             .set("fetch.wait.max.ms", "100")
             .set_log_level(RDKafkaLogLevel::Critical)
@@ -255,20 +325,29 @@ impl Consume {
     async fn print(
         &self,
         consumer: &StreamConsumer<Tokens>,
+        mut ended: BTreeSet<i32>,
         read: &AtomicU64,
         output: Output,
     ) -> Result<()> {
         let mut records = consumer.stream();
         let mut out = BufWriter::new(std::io::stdout());
         let mut left = self.max.unwrap_or(u64::MAX);
-        let mut ended = BTreeSet::new();
         while left > 0 {
             // What is there is printed at once, but not record by record.
             let next = match records.next().now_or_never() {
                 Some(next) => next,
                 None => {
                     out.flush()?;
-                    records.next().await
+                    tokio::select! {
+                        next = records.next() => next,
+                        // No event comes if all assigned partitions start past their end.
+                        () = tokio::time::sleep(RETRY_INTERVAL), if !ended.is_empty() => {
+                            if is_finished(consumer, &ended)? {
+                                break;
+                            }
+                            continue;
+                        }
+                    }
                 }
             };
             match next {
@@ -285,12 +364,7 @@ impl Consume {
                 }
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
                     ended.insert(partition);
-                    // Other members of the group may read the other partitions.
-                    let own =
-                        consumer.assignment().context("cannot get the partition assignment")?;
-                    let has_ended =
-                        |it: &TopicPartitionListElem<'_>| ended.contains(&it.partition());
-                    if self.until_end && own.elements().iter().all(has_ended) {
+                    if self.until_end && is_finished(consumer, &ended)? {
                         break;
                     }
                 }
@@ -359,6 +433,12 @@ fn text(bytes: Option<&[u8]>) -> Value {
             Value::Object(Map::from_iter([("base64".to_owned(), base64.into())]))
         }
     }
+}
+
+/// Whether all assigned partitions have ended. Other members of the group may read the others.
+fn is_finished(consumer: &StreamConsumer<Tokens>, ended: &BTreeSet<i32>) -> Result<bool> {
+    let assigned = consumer.assignment().context("cannot get the partition assignment")?;
+    Ok(assigned.count() > 0 && assigned.elements().iter().all(|it| ended.contains(&it.partition())))
 }
 
 fn headers<'a>(

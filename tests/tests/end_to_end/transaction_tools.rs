@@ -60,10 +60,19 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
         let mut interrupted = begin(cluster, "interrupted");
         interrupted.interrupt();
         interrupted.wait_for("the abort", |line| line.contains("the transaction was aborted"));
-        let stuck = begin(cluster, "stuck");
+        let mut stuck = begin(cluster, "stuck");
         cluster.janus("produce orders").input("plain\n").success();
         assert_eq!(consume(cluster, ""), "a b");
         assert!(oldest_transaction_seconds(cluster) > 0.0);
+        assert_eq!(consume(cluster, "--isolation read_uncommitted"), "a b interrupted stuck plain");
+        // These start past the last stable offset.
+        cluster.json("groups reset-offsets ahead --topic orders --to latest --execute");
+        for start in ["--offset 6", "--group ahead"] {
+            let read =
+                cluster.janus(&format!("consume orders --until-end {start}")).run().success();
+            assert_eq!(read.stdout, "");
+            assert!(read.stderr.contains("an open transaction hides"), "{}", read.stderr);
+        }
 
         let described = cluster.json("transactions describe stuck");
         assert_eq!(described["partitions"], json!(["orders-0"]));
@@ -80,7 +89,10 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
             assert!(stderr.contains(error), "{arguments}: {stderr}");
         }
         cluster.json("transactions abort stuck --yes");
-        assert!(!stuck.finish().0.success());
+        stuck.write(b"fenced\n");
+        let (status, lines) = stuck.finish();
+        assert!(!status.success());
+        assert!(lines.iter().any(|it| it.contains("--transaction-timeout")), "{lines:?}");
         assert_eq!(consume(cluster, "--isolation committed"), "a b plain");
         assert_eq!(oldest_transaction_seconds(cluster), 0.0);
 
@@ -96,6 +108,9 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
         assert_eq!(shown_by_console(&url, &request), "a b plain");
         request["isolation"] = "uncommitted".into();
         assert_eq!(shown_by_console(&url, &request), "a b interrupted stuck plain");
+
+        let deleted = cluster.janus("topics delete __transaction_state --yes").run().success();
+        assert!(deleted.stderr.contains("--hanging"), "{}", deleted.stderr);
 
         cluster.kill("leader orders 0");
         assert_eq!(wait_for(cluster, "", "plain"), "a b plain");

@@ -66,9 +66,14 @@ impl Transaction {
                     if matches!(&error, KafkaError::Transaction(it) if it.txn_requires_abort()) {
                         producer.abort_transaction(ABORT_TIMEOUT).ok();
                     }
+                    let cause = if is_fenced(producer) {
+                        " (--transaction-timeout has passed, or the ID was taken over)"
+                    } else {
+                        ""
+                    };
                     // An earlier attempt of the request may have succeeded.
                     return Err(anyhow!(
-                        "the commit was not confirmed: {error}; run `janus transactions describe {}` \
+                        "the commit was not confirmed: {error}{cause}; run `janus transactions describe {}` \
                          before you retry",
                         self.id.escape_debug()
                     ));
@@ -77,7 +82,20 @@ impl Transaction {
         };
         Err(failure).context(match producer.abort_transaction(ABORT_TIMEOUT) {
             Ok(()) => "the transaction was aborted",
+            Err(_) if is_fenced(producer) => {
+                "the transaction was aborted by --transaction-timeout, another producer with the same ID, \
+                 or `janus transactions abort`"
+            }
             Err(_) => "the transaction was not committed",
         })
     }
+}
+
+/// Whether the coordinator has moved on to a newer epoch of the transactional ID.
+fn is_fenced(producer: &ThreadedProducer<Deliveries>) -> bool {
+    use RDKafkaErrorCode::{Fenced, InvalidProducerEpoch, ProducerFenced};
+    matches!(
+        producer.client().fatal_error(),
+        Some((Fenced | InvalidProducerEpoch | ProducerFenced, _))
+    )
 }

@@ -171,6 +171,12 @@ impl Alter {
 
 impl Delete {
     async fn run(self, common: &Common) -> Result<()> {
+        if self.names.iter().any(|name| name == "__transaction_state") {
+            common.output().note(
+                "warning: deleting __transaction_state leaves open transactions hanging, which stops \
+                 read_committed consumers; find them with `janus transactions list --hanging`",
+            );
+        }
         common.agree_to_delete(&self.names.join(", "), self.yes)?;
         common.client().await?.delete_topics(&self.names).await?;
         let document = json!({ "deleted": self.names });
