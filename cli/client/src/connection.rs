@@ -86,7 +86,15 @@ impl Connection {
             correlation_id: 0,
             reauthenticate_at: None,
         };
-        let served = connection.negotiate().await?;
+        let served = connection.negotiate().await.map_err(|error| match error {
+            // The listener requires TLS, or rejects our certificate, which TLS 1.3 reports after the handshake.
+            ClientError::Unreachable { source, .. }
+                if source.kind() == io::ErrorKind::InvalidData =>
+            {
+                rejected(address, &source.to_string())
+            }
+            other => other,
+        })?;
         connection.versions = served
             .api_keys
             .iter()
@@ -125,6 +133,11 @@ impl Connection {
         let mechanism = login.mechanism().name();
         let handshake = self.send(&SaslHandshakeRequest { mechanism: mechanism.into() }).await?;
         if handshake.error_code != ErrorCode::None.code() {
+            if handshake.mechanisms.is_empty() {
+                return Err(failed(
+                    &"the listener does not use SASL (security.protocol SSL or PLAINTEXT)",
+                ));
+            }
             let enabled: Vec<&str> = handshake.mechanisms.iter().map(|it| &**it).collect();
             return Err(failed(&format!(
                 "the listener does not accept {mechanism}; its SASL mechanisms are [{}]",
@@ -190,7 +203,7 @@ impl Connection {
         self.stream.flush().await?;
         let length = self.stream.read_u32().await? as usize;
         if length >> 16 == TLS_ALERT {
-            let reason = "the listener requires TLS; pass client properties with --command-config";
+            let reason = "the listener requires TLS (security.protocol SSL or SASL_SSL)";
             return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         }
         if length > RESPONSE_BYTES_MAX {
@@ -198,7 +211,7 @@ impl Connection {
                 "invalid response size of {length} bytes; check that this is a plaintext Kafka \
                  listener"
             );
-            return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
+            return Err(io::Error::other(reason));
         }
         let mut body = BytesMut::zeroed(length);
         self.stream.read_exact(&mut body).await?;

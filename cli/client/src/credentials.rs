@@ -121,6 +121,12 @@ impl Credentials {
         self.tls.is_some() || self.controller_tls.is_some() || self.login.is_some()
     }
 
+    /// Whether this process logs in as `user` with this SASL mechanism.
+    pub fn logs_in_as(&self, user: &str, mechanism: &str) -> bool {
+        let login = self.login.as_ref().filter(|it| it.mechanism().name() == mechanism);
+        login.and_then(Login::password).is_some_and(|(name, _)| name == user)
+    }
+
     /// Whether librdkafka needs a callback that calls [`Self::token`].
     pub fn uses_tokens(&self) -> bool {
         self.login.as_ref().is_some_and(|login| login.password().is_none())

@@ -57,6 +57,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// After so long a wait the client looks for the reason, and asks less often.
 const LONG_WAIT: Duration = Duration::from_secs(2);
 const LONG_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+const ACL_ADVICE: &str = "an administrator can grant access with `janus acls add`";
 
 /// A client of one cluster.
 #[derive(Debug)]
@@ -209,6 +210,9 @@ impl Client {
                 Err(error) if coordinator_is_missing(error) => {
                     self.wait_for_coordinator(&mut wait, group, error).await?;
                 }
+                Err(error @ ErrorCode::GroupAuthorizationFailed) => {
+                    bail!("not authorized to access group '{group}' ({error}); {ACL_ADVICE}")
+                }
                 Err(error) => bail!("no coordinator for group '{group}': {error}"),
             }
         }
@@ -309,6 +313,9 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
         ErrorCode::UnknownTopicOrPartition => Some("run `janus topics list` to list topics"),
         ErrorCode::GroupIdNotFound => Some("run `janus groups list` to list groups"),
         ErrorCode::SecurityDisabled => Some("set authorizer.class.name on all servers"),
+        ErrorCode::TopicAuthorizationFailed
+        | ErrorCode::GroupAuthorizationFailed
+        | ErrorCode::ClusterAuthorizationFailed => Some(ACL_ADVICE),
         ErrorCode::NonEmptyGroup => Some("stop the group's consumers first"),
         ErrorCode::UnknownMemberId => {
             Some("stop the group's consumers before changing its offsets")

@@ -147,7 +147,9 @@ impl Client {
                 let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
                 partitions.map(|it| it.leader_id).next().is_none_or(|id| id >= 0)
             }
-            Ok(Ok(_)) | Err(_) => false,
+            // A denial says nothing about the controllers.
+            Ok(Ok(response)) => response.error_code == ErrorCode::ClusterAuthorizationFailed.code(),
+            Err(_) => false,
             // A cluster that does not tell.
             Ok(Err(_)) => true,
         };

@@ -80,6 +80,22 @@ impl SecurityFiles {
         Ok(files)
     }
 
+    /// The hosts that have a certificate in `directory`, or localhost if there are none.
+    pub fn default_hosts(directory: &Path) -> Result<Vec<String>> {
+        let (directory, mut hosts) = (directory.join("hosts"), Vec::new());
+        if directory.exists() {
+            let failed = || format!("cannot read {}", directory.display());
+            for entry in fs::read_dir(&directory).with_context(failed)? {
+                let entry = entry.with_context(failed)?;
+                if entry.path().join("server.pem").exists() {
+                    hosts.push(entry.file_name().to_string_lossy().into_owned());
+                }
+            }
+        }
+        hosts.sort();
+        Ok(if hosts.is_empty() { vec![LOCALHOST.to_owned()] } else { hosts })
+    }
+
     /// Creates the files for clusters on this machine, and makes this process their administrator.
     pub fn create_local(directory: &Path) -> Result<Self> {
         let hosts = &[LOCALHOST.to_owned()];

@@ -99,7 +99,7 @@ impl Status {
         let told = quorum.ask(&self.cluster_id, &credentials).await;
         let reply = told.view.context(
             "the controllers did not respond; check that the cluster runs Janus and that the \
-             secret is correct",
+             secret and any TLS key store are correct",
         )?;
         let active = quorum.controllers.get(&reply.active_id);
         if let Some(active) = active {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
-use client::{ClientError, Disks, Isolation, LATEST};
+use client::{ClientError, Credentials, Disks, Isolation, LATEST};
 use cluster::{LocalCluster, ServerId};
 use futures::future::join_all;
 use kafka::ErrorCode;
@@ -45,6 +45,8 @@ const SECOND: Duration = Duration::from_secs(1);
 const CLOSE_LOOK: Duration = Duration::from_millis(20);
 /// A broker that is gone is knocked at so often.
 const KNOCK_INTERVAL: Duration = Duration::from_millis(200);
+/// A secured listener reports a connection that is silent for `janus.handshake.timeout.ms` as a failed login.
+const SECURED_PROBE_LIFETIME: Duration = Duration::from_secs(3);
 /// More groups than this are not looked at.
 const GROUPS_MAX: usize = 500;
 /// Topics that are short of replicas, and of which it is asked how many they need.
@@ -298,8 +300,11 @@ async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
         match tokio::time::timeout(ANSWER_TIMEOUT, TcpStream::connect(&address)).await {
             Ok(Ok(mut stream)) => {
                 observer.hear(News::Reached(id));
-                // Nothing ever comes. A broker may lose its patience with a silent client: then we come back.
-                let _ = stream.read(&mut [0]).await;
+                // The read returns only when the broker closes the connection.
+                tokio::select! {
+                    _ = stream.read_u8() => {}
+                    () = tokio::time::sleep(SECURED_PROBE_LIFETIME), if Credentials::current().is_secure() => {}
+                }
                 if opened.elapsed() < KNOCK_INTERVAL {
                     tokio::time::sleep(KNOCK_INTERVAL).await;
                 }
@@ -450,7 +455,7 @@ async fn of_brokers(links: &mut AnyLink) -> Result<Coordination> {
     Ok(Coordination {
         controller: told.map(|it| it.leader_id).filter(|id| *id >= 0),
         epoch: told.map(|it| i64::from(it.leader_epoch)),
-        is_told: true,
+        is_told: response.error_code != ErrorCode::ClusterAuthorizationFailed.code(),
         ..Default::default()
     })
 }

@@ -10,7 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use config::initial_users::InitialUser;
 use security::{CredentialError, ScramCredential};
 
-use super::users::{mechanism, read_password};
+use super::users::{mechanism, read_password, reject_principal};
 
 const KEYS: [&str; 6] =
     ["name", "password", "passwordfile", "saltedpassword", "salt", "iterations"];
@@ -28,6 +28,7 @@ pub(super) fn parse(argument: &str) -> Result<InitialUser> {
             .transpose()
     };
     let user = *fields.get("name").context(SYNTAX)?;
+    reject_principal(user)?;
     let iterations = fields
         .get("iterations")
         .map_or(Some(*ScramCredential::ITERATIONS.start()), |it| it.parse().ok());

@@ -368,6 +368,10 @@ impl Consume {
                         break;
                     }
                 }
+                // librdkafka looks up a group even for assigned partitions, but fetches without it.
+                Some(Err(KafkaError::MessageConsumption(
+                    RDKafkaErrorCode::GroupAuthorizationFailed,
+                ))) if self.group.is_none() => {}
                 // The client goes on by itself after these.
                 Some(Err(error)) if is_temporary(&error) => output.note(error.to_string()),
                 Some(Err(error)) => {

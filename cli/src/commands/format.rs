@@ -89,6 +89,9 @@ impl FormatCommand {
                         && (theirs, node_id) == (cluster_id, settings.node_id()) =>
                 {
                     output.note(format!("{} is already formatted", directory.display()));
+                    if !users.is_empty() && directory == settings.metadata_log_dir() {
+                        output.note("--add-scram has no effect on a formatted directory");
+                    }
                 }
                 Err(error) => return Err(error).context("format"),
             }

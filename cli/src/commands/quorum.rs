@@ -84,12 +84,12 @@ async fn fetch(common: &Common) -> Result<QuorumStatus> {
     let mut client = Client::connect(&common.bootstrap()?).await?;
     let view = QuorumView::fetch(&mut client)
         .await?
-        .context("the cluster does not describe its controller quorum")?;
+        .context("the cluster does not describe its controller quorum; with ACLs, this requires Describe on the cluster")?;
     if let (Some(secret), Some(cluster_id)) = (common.secret()?, client.cluster_id.as_deref()) {
         let told = view.ask(cluster_id, &tool_credentials(&secret, cluster_id)).await;
         return of_controllers(told).context(
-            "the controllers do not respond; check the secret file, and that the cluster runs \
-             Janus",
+            "the controllers do not respond; check the secret file, any TLS key store, and that \
+             the cluster runs Janus",
         );
     }
     Ok(of_remote(client.cluster_id.clone(), &view))

@@ -82,6 +82,7 @@ impl Quotas {
         let (entity, changes): (_, Vec<_>) = match self {
             Self::List(filter) => return list(common, &filter).await,
             Self::Set { entity, quotas } => {
+                entity.user.as_deref().map_or(Ok(()), super::users::reject_principal)?;
                 (entity, quotas.into_iter().map(|(key, rate)| (key, Some(rate))).collect())
             }
             Self::Unset { entity, keys } => {

@@ -7,6 +7,7 @@ use clap::{Args, Subcommand};
 use cluster::secure::{CLIENT_PROPERTIES, Certificates, LIBRDKAFKA_PROPERTIES, SecurityFiles};
 use serde_json::json;
 
+use crate::Usage;
 use crate::arguments::Common;
 
 /// Set up TLS, SASL and ACLs
@@ -20,13 +21,13 @@ pub(crate) enum Security {
 /// Files that exist are kept, so a second run adds hosts.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus security init --hosts node1,node2,node3\n  \
-    janus security init --hosts node1,node2,node3 --renew")]
+    janus security init --renew")]
 pub(crate) struct Init {
     /// Output directory
     #[arg(long, value_name = "DIR", default_value = "janus-security")]
     out: PathBuf,
-    /// Host names or IP addresses that the servers advertise
-    #[arg(long, value_name = "HOST,...", value_delimiter = ',', default_value = "localhost")]
+    /// Host names or IP addresses that the servers advertise [default: those in the output directory, or localhost]
+    #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
     hosts: Vec<String>,
     /// Directory to which you will copy each host's files [default: they stay in the output directory]
     #[arg(long, value_name = "DIR")]
@@ -42,7 +43,17 @@ pub(crate) struct Init {
 impl Security {
     pub(crate) fn run(self, common: &Common) -> Result<()> {
         let Self::Init(Init { out, hosts, install_dir, days, renew }) = self;
-        let hosts: Vec<String> = hosts.iter().map(|host| host.trim().to_owned()).collect();
+        let hosts = match hosts.is_empty() {
+            true => SecurityFiles::default_hosts(&out)?,
+            false => hosts.iter().map(|host| host.trim().to_owned()).collect(),
+        };
+        if renew && !out.join("ca.pem").exists() {
+            let reason = format!(
+                "--renew: {} contains no ca.pem; pass the existing directory with --out",
+                out.display()
+            );
+            return Err(Usage::new(reason).into());
+        }
         let install_directory = install_dir.as_deref();
         let wanted = Certificates { hosts: &hosts, install_directory, days, renew };
         let files = SecurityFiles::create(&out, &wanted)?;
@@ -57,6 +68,12 @@ impl Security {
             "hosts": per_host.collect::<Vec<_>>(),
         });
         Ok(common.output().say(&document, || {
+            if renew {
+                return format!(
+                    "renewed the certificates of the administrator and of {}\n\
+                     copy {}/server.pem to each host; servers reload it without a restart",
+                    hosts.join(", "), directory("HOST"));
+            }
             format!(
                 "Servers:     append {}/security.properties to server.properties;\n             \
                  name the listeners CLIENT, REPLICATION and CONTROLLER\n\

@@ -1,5 +1,7 @@
 //! `janus status`: how a cluster is, in one look, and what is wrong with it before anything else.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use clap::Args;
 use indicatif::HumanBytes;
@@ -8,7 +10,10 @@ use serde::Serialize;
 use crate::Told;
 use crate::arguments::Common;
 use crate::output::{Format, Table};
+use client::{Client, ClientError, Credentials};
 use cluster::{Health, Status};
+
+const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Show cluster health, problems and servers
 ///
@@ -31,6 +36,12 @@ impl StatusCommand {
         {
             output.note(advice);
         }
+        if status.controllers.is_empty() && Credentials::current().is_secure() {
+            output.note(
+                "the controllers were not checked, which requires Describe on the cluster; ACLs \
+                 may also hide topics",
+            );
+        }
         match status.health {
             Health::Healthy | Health::Degraded => Ok(()),
             Health::Failing => Err(Told.into()),
@@ -41,7 +52,17 @@ impl StatusCommand {
 /// Of the local cluster, or of the one that is named.
 pub(super) async fn fetch(common: &Common) -> Result<Status> {
     if let Some(cluster) = common.local()? {
-        return cluster.status().await;
+        let status = cluster.status().await?;
+        // Servers that reject our credentials must not be reported as down.
+        if status.topics.is_none()
+            && cluster.client_properties().is_some()
+            && let Ok(Err(error)) =
+                tokio::time::timeout(LOGIN_TIMEOUT, Client::connect(&status.bootstrap)).await
+            && matches!(error.downcast_ref(), Some(ClientError::Authentication { .. }))
+        {
+            return Err(error);
+        }
+        return Ok(status);
     }
     Status::fetch(&common.bootstrap()?, common.secret()?.as_ref()).await
 }

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use authentication::scram::{random_salt, salted_password};
 use clap::{Args, Subcommand};
-use client::{Client, check};
+use client::{Client, Credentials, check};
 use kafka::messages::alter_user_scram_credentials::{
     ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -85,6 +85,7 @@ impl Users {
             Self::List => return Ok(common.output().show(&existing, || table(&existing))?),
             Self::Create(password) => {
                 let name = &password.user.name;
+                reject_principal(name)?;
                 ensure!(
                     existing.iter().all(|it| it.user != *name),
                     "user {name:?} already exists; use `janus users set-password`"
@@ -97,10 +98,21 @@ impl Users {
             Self::SetPassword(password) => {
                 let mechanisms = password.user.mechanisms(&existing)?;
                 password.store(&mut client, &mechanisms).await?;
+                if password.user.is_current(&mechanisms) {
+                    common.output().note("this command logs in as that user; put the new password into its client properties");
+                }
                 (password.user, mechanisms, "changed the password of")
             }
             Self::Delete { user, yes } => {
                 let mechanisms = user.mechanisms(&existing)?;
+                if !yes && user.is_current(&mechanisms) {
+                    return Err(Usage::new(format!(
+                        "this command logs in as {:?}, so deleting that user locks you out; pass \
+                         --yes if another administrator exists",
+                        user.name
+                    ))
+                    .into());
+                }
                 common.agree_to_delete(&format!("user {:?}", user.name), yes)?;
                 for mechanism in &mechanisms {
                     let deletions = vec![ScramCredentialDeletion {
@@ -125,7 +137,20 @@ impl Users {
     }
 }
 
+/// Rejects `User:alice` as a user name: it would match only the principal `User:User:alice`.
+pub(super) fn reject_principal(name: &str) -> Result<(), Usage> {
+    match name.strip_prefix("User:") {
+        Some(bare) => Err(Usage::new(format!("{name:?} is a principal; use the name {bare:?}"))),
+        None => Ok(()),
+    }
+}
+
 impl User {
+    /// Whether this command logs in with one of these credentials.
+    fn is_current(&self, mechanisms: &[ScramMechanism]) -> bool {
+        mechanisms.iter().any(|it| Credentials::current().logs_in_as(&self.name, it.name()))
+    }
+
     /// The mechanisms to change for an existing user.
     fn mechanisms(&self, existing: &[Credential]) -> Result<Vec<ScramMechanism>> {
         let own = existing.iter().filter(|it| it.user == self.name);
@@ -225,14 +250,26 @@ pub(super) fn read_password(file: Option<&Path>) -> Result<String> {
         None => io::read_to_string(io::stdin().take(PASSWORD_BYTES_MAX))
             .context("read the password from stdin")?,
     };
-    let password = text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']);
+    Ok(parse_password(&text)?.to_owned())
+}
+
+fn parse_password(text: &str) -> Result<&str, Usage> {
+    let lines = text.trim_start_matches('\u{feff}').split(['\r', '\n']);
+    let mut lines = lines.filter(|line| !line.trim().is_empty());
+    let password = lines.next().unwrap_or_default();
+    if password != password.trim() {
+        return Err(Usage::new("the password begins or ends with whitespace; remove it"));
+    }
     if password.is_empty()
+        || lines.next().is_some()
         || password.contains(char::is_control)
         || text.len() as u64 >= PASSWORD_BYTES_MAX
     {
-        return Err(Usage::new(format!("the password must be one non-empty line of UTF-8, shorter than {PASSWORD_BYTES_MAX} bytes")).into());
+        return Err(Usage::new(format!(
+            "the password must be one non-empty line of UTF-8, shorter than {PASSWORD_BYTES_MAX} bytes"
+        )));
     }
-    Ok(password.to_owned())
+    Ok(password)
 }
 
 /// Reads a line from the terminal without echoing it.
@@ -245,4 +282,19 @@ fn prompt(label: &str) -> io::Result<String> {
     let read = write!(io::stderr(), "{label}").and_then(|()| stdin.lock().read_line(&mut line));
     tcsetattr(&stdin, OptionalActions::Now, &original)?;
     read.map(|_| line)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invisible_text_never_becomes_part_of_a_password() {
+        for text in ["a b", "\u{feff}a b\r\n", "\na b\n  \n"] {
+            assert_eq!(parse_password(text).unwrap(), "a b");
+        }
+        for text in ["", " \n", "a \n", " a", "a\u{a0}", "a\nb"] {
+            assert!(parse_password(text).is_err(), "{text:?}");
+        }
+    }
 }

@@ -213,7 +213,8 @@ impl Controllers {
 
     pub(super) fn view(&self) -> Result<&DescribeQuorumReply> {
         self.quorum.view.as_ref().context(
-            "the controllers do not respond; check that they are running, and the secret file",
+            "the controllers do not respond; check that they are running, the secret file, and any \
+             TLS key store",
         )
     }
 

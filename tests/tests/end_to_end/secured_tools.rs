@@ -85,6 +85,47 @@ fn remote_tools_need_credentials_and_explain_failures() {
 }
 
 #[test]
+fn tools_work_with_few_permissions_and_catch_common_mistakes() {
+    with_cluster_in(Mode::Raft, &["--secure --brokers 1 --controllers 1"], |cluster| {
+        cluster.janus("topics create orders").success();
+        cluster
+            .janus("users create alice")
+            .input(read(cluster, "security/admin.password"))
+            .success();
+        cluster.janus("acls add --user alice --operation read --topic orders").success();
+        cluster.janus("produce orders").input("one\n").success();
+        let file = cluster.folder().join("alice.properties");
+        fs::write(&file, read(cluster, "client.properties").replace("\"admin\"", "\"alice\""))
+            .unwrap();
+        let alice = |words| remote(cluster, words).words("--command-config").argument(&file);
+        assert_eq!(alice("consume orders --from-beginning --until-end").success(), "one\n");
+        assert!(alice("consume orders --group g").run().failure(1).contains("not authorized"));
+        assert!(alice("status").run().stderr.contains("controllers were not checked"));
+        assert!(!alice("top").success().contains("No controller is active"));
+
+        assert!(cluster.janus("users delete admin").run().failure(2).contains("locks you out"));
+        for words in ["users create User:bob", "quotas set --user User:bob producer_byte_rate=1"] {
+            assert!(cluster.janus(words).run().failure(2).contains("is a principal"));
+        }
+        let plaintext = cluster.janus("status --command-config /dev/null").run().failure(1);
+        assert!(plaintext.contains("requires TLS"), "{plaintext}");
+    });
+}
+
+#[test]
+fn renewal_covers_the_existing_hosts_and_never_creates_a_ca() {
+    let directory = tempfile::tempdir().unwrap();
+    let init = |words| janus("security init --out").argument(directory.path()).words(words);
+    assert!(init("--renew").run().failure(2).contains("no ca.pem"));
+    init("--hosts a,b").success();
+    let certificate = || fs::read(directory.path().join("hosts/b/server.pem")).unwrap();
+    let before = certificate();
+    init("--renew").success();
+    assert_ne!(certificate(), before);
+    assert!(!directory.path().join("hosts/localhost").exists());
+}
+
+#[test]
 #[ignore = "make soak"]
 fn soak_the_lab_and_the_demo_run_on_secured_clusters() {
     let directory = tempfile::tempdir().unwrap();
