@@ -22,6 +22,9 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often to ask the controllers why servers are not ready.
 const DIAGNOSIS_INTERVAL: Duration = Duration::from_millis(500);
 
+/// How long logins may fail: a broker that has just started may not know its users yet.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// A server whose process is gone.
 #[derive(Debug, thiserror::Error)]
 #[error("{id} exited before it was ready\n{log}")]
@@ -57,8 +60,19 @@ impl LocalCluster {
         let start = Instant::now();
         let mut probe = Probe::new(self, &state, servers)?;
         let (mut advice, mut diagnosed_at, mut was_halted) = (Vec::new(), start, false);
+        let mut rejected_since = None;
         loop {
-            probe.ask().await;
+            match probe.ask().await {
+                Some(error) => {
+                    if rejected_since.get_or_insert_with(Instant::now).elapsed()
+                        >= REJECTION_TIMEOUT
+                    {
+                        let file = self.data.join(super::secure::CLIENT_PROPERTIES);
+                        bail!("{error}, which defaults to {}", file.display());
+                    }
+                }
+                None => rejected_since = None,
+            }
             if !probe.waiting.is_empty() && diagnosed_at.elapsed() >= DIAGNOSIS_INTERVAL {
                 let quorum = self.describe_quorum().await?;
                 let conflict = quorum.view.as_ref().and_then(|it| it.store_conflict.as_ref());
@@ -131,25 +145,37 @@ impl Probe {
         })
     }
 
-    /// Asks all that are waited for at once, and forgets those that serve.
-    async fn ask(&mut self) {
+    /// Asks all that are waited for at once, and forgets those that serve. Returns a rejected login, if any.
+    async fn ask(&mut self) -> Option<ClientError> {
         let questions = std::mem::take(&mut self.waiting).into_iter();
         let questions = questions.map(|(id, (endpoint, connection))| {
             let probe = &*self;
             async move {
-                match id.role {
+                let answer = match id.role {
                     Role::Broker => probe.broker(&endpoint, connection).await,
                     Role::Controller => probe.controller(&endpoint).await,
                     Role::ZooKeeper => match zookeeper::part(&endpoint).await {
                         Some(_) => Answer::Serves,
                         None => Answer::NotYet(None),
                     },
-                }
-                .waiting_with(id, endpoint)
+                };
+                (id, endpoint, answer)
             }
         });
         let answers = futures::future::join_all(questions).await;
-        self.waiting = answers.into_iter().flatten().collect();
+        let mut rejection = None;
+        for (id, endpoint, answer) in answers {
+            let connection = match answer {
+                Answer::Serves => continue,
+                Answer::NotYet(connection) => connection,
+                Answer::Rejected(error) => {
+                    rejection = Some(error);
+                    None
+                }
+            };
+            self.waiting.insert(id, (endpoint, connection));
+        }
+        rejection
     }
 
     async fn broker(&self, endpoint: &str, connection: Option<Connection>) -> Answer {
@@ -157,7 +183,11 @@ impl Probe {
             Some(connection) => Ok(connection),
             None => Connection::open(endpoint, ANSWER_TIMEOUT).await,
         };
-        let Ok(mut connection) = connection else { return Answer::NotYet(None) };
+        let mut connection = match connection {
+            Ok(connection) => connection,
+            Err(error @ ClientError::Authentication { .. }) => return Answer::Rejected(error),
+            Err(_) => return Answer::NotYet(None),
+        };
         match knows(&mut connection, &self.brokers).await {
             Ok(true) => Answer::Serves,
             Ok(false) => Answer::NotYet(Some(connection)),
@@ -188,20 +218,7 @@ pub(super) async fn knows(
 enum Answer {
     Serves,
     NotYet(Option<Connection>),
-}
-
-impl Answer {
-    /// What to ask next time, `None` for a server that serves.
-    fn waiting_with(
-        self,
-        id: ServerId,
-        endpoint: String,
-    ) -> Option<(ServerId, (String, Option<Connection>))> {
-        match self {
-            Self::Serves => None,
-            Self::NotYet(connection) => Some((id, (endpoint, connection))),
-        }
-    }
+    Rejected(ClientError),
 }
 
 /// Asks for a topic without creating it, until the answer is that it could be created.

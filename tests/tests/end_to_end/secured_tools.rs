@@ -127,6 +127,21 @@ fn renewal_covers_the_existing_hosts_and_never_creates_a_ca() {
 
 #[test]
 #[ignore = "make soak"]
+fn soak_starting_with_an_outdated_password_names_the_file_to_update() {
+    with_cluster_in(Mode::Raft, &["--secure --brokers 1 --controllers 1"], |cluster| {
+        cluster.janus("users set-password admin").input("changed").success();
+        cluster.janus("down").success();
+        let error = cluster.janus("up --detach").run().failure(1);
+        assert!(error.contains("client.properties"), "{error}");
+        let old = read(cluster, "security/admin.password");
+        let updated = read(cluster, "client.properties").replace(&old, "changed");
+        fs::write(cluster.data().join("client.properties"), updated).unwrap();
+        cluster.janus("up --detach").success();
+    });
+}
+
+#[test]
+#[ignore = "make soak"]
 fn soak_the_lab_and_the_demo_run_on_secured_clusters() {
     let directory = tempfile::tempdir().unwrap();
     let lab =
