@@ -209,7 +209,8 @@ impl Following {
         }
         let truncated = self.partition.truncate_fork(self.leader_epoch, &fetched)?;
         self.fork_check = if truncated { ForkCheck::Due } else { ForkCheck::Done };
-        Ok(Taken::Advanced)
+        // A session sends the high watermark and the log start offset only once, so the partition joins it again.
+        Ok(Taken::SetAside { rest: Duration::ZERO })
     }
 }
 
@@ -503,7 +504,7 @@ impl Fetcher {
                     // The leader's high watermark does not apply to a log that may still diverge.
                     if data.error_code != ErrorCode::None.code()
                         || data.diverging_epoch.end_offset >= 0
-                        || following.fork_check != ForkCheck::Done
+                        || matches!(following.fork_check, ForkCheck::Fetching(_))
                     {
                         continue;
                     }
