@@ -77,7 +77,12 @@ pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &Cluste
     for ((topic, _), log) in &logs {
         let policy = Policy::of(history, evidence, &log.partition.topic);
         let trimmed_to = evidence.trimmed_to(log);
-        check_order(log, policy, trimmed_to, evidence);
+        // Level 1 has no proof of a deletion, so a recovery may start a deleted topic again with empty logs.
+        let may_restart =
+            history.level == Some(1) && evidence.metadata_lost && evidence.deleted.contains(topic);
+        if !may_restart {
+            check_order(log, policy, trimmed_to, evidence);
+        }
         if image.topic_names.contains_key(topic) {
             check_acknowledged(log, policy, trimmed_to, evidence);
             if policy.compacts && !policy.expires && log.found_all {
