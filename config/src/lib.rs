@@ -30,6 +30,7 @@ mod properties;
 mod protection;
 mod server;
 mod settings;
+mod source;
 mod suggestion;
 mod topic;
 
@@ -49,5 +50,6 @@ pub use listener_keys::listener_key;
 pub use listeners::{Listener, Listeners, METRICS_LISTENER, SecurityProtocol, host_name};
 pub use loader::environment;
 pub use server::{Role, Server};
-pub use settings::{Settings, Source};
+pub use settings::Settings;
+pub use source::Source;
 pub use topic::{CompressionType, Synonym, TimestampType, TopicSettings};

@@ -4,8 +4,8 @@
 //! changed. The index broker -> partitions keeps a broker's death at the cost of its own
 //! partitions.
 
+use core::net::IpAddr;
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};

@@ -229,8 +229,13 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
         "rand",
         "Uuid::new_v4",
     ];
-    for core in ["metadata/src/", "broker/replica/src/", "broker/strays/src/", "broker/group/src/"]
-    {
+    for core in [
+        "metadata/src/",
+        "broker/replica/src/",
+        "broker/strays/src/",
+        "broker/group/src/",
+        "broker/transaction/src/",
+    ] {
         let named = lines(core).filter(|(_, line)| impure.iter().any(|word| names(line, word)));
         nothing(&format!("{core} is a function of what it is given"), named);
     }

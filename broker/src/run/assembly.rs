@@ -82,6 +82,7 @@ pub(super) fn assemble(
         previous_epoch: storage.previous_epoch,
     };
     let lease_addresses = settings.zookeeper_addresses();
+    let lease_security = security.zookeeper.clone();
     let (membership, session, updates) = Membership::new(
         SessionOptions {
             cluster_id: cluster_id.clone(),
@@ -91,7 +92,7 @@ pub(super) fn assemble(
         },
         Controllers::new(controllers(&settings), settings.peer_addresses()),
         lease_addresses,
-        security.zookeeper.clone(),
+        lease_security,
         received,
     );
     let metrics = Arc::new(Metrics::default());

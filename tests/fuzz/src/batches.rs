@@ -38,7 +38,7 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     let is_valid_header = BatchHeader::parse_produced(&batch)
         .and_then(|header| header.validate_produced(&batch))
         .is_ok();
-    ControlRecord::of_batch(&batch);
+    let marker = ControlRecord::of_batch(&batch);
     let header = BatchHeader::parse(&batch).ok()?;
     std::hint::black_box((header.next_offset(), header.last_sequence()));
     let read = count_records(&batch);
@@ -51,6 +51,10 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
     // A leader stores only such a batch without rewriting it.
     if in_order && header.records_count - 1 == header.last_offset_delta {
         assert_eq!(read, declared);
+    }
+    // Markers are never rewritten.
+    if header.is_control() {
+        return marker.map(drop);
     }
     let rewritten = records::rewrite(&batch, Codec::None, DECOMPRESSED_BYTES_MAX).ok()?;
     if is_valid_header {

@@ -167,12 +167,10 @@ fn find_broken_order(history: &History, keys: &[KeyVersions], verdict: &mut Verd
     for operation in history.operations() {
         let position = positions.entry(operation.process).or_default();
         match &operation.action {
-            Action::Assign(kept) | Action::Subscribe(kept) => {
-                if operation.outcome == Outcome::Ok {
-                    position.read.retain(|key, _| kept.contains(key));
-                    position.sent.retain(|key, _| kept.contains(key));
-                    position.subscribed = matches!(operation.action, Action::Subscribe(_));
-                }
+            Action::Assign(kept) | Action::Subscribe(kept) if operation.outcome == Outcome::Ok => {
+                position.read.retain(|key, _| kept.contains(key));
+                position.sent.retain(|key, _| kept.contains(key));
+                position.subscribed = matches!(operation.action, Action::Subscribe(_));
             }
             Action::Send(_) | Action::Poll(_) | Action::Transaction(_) => {
                 follow_reads(history, keys, operation, position, verdict);

@@ -155,7 +155,10 @@ fn offsets_keys_are_those_in_kafkas_logs() {
 
     let key = OffsetsKey::GroupMetadata(GroupMetadataKey { group: Str::from("g") });
     assert_eq!(key.to_bytes().unwrap()[..], [0, 2, 0, 1, b'g']);
-    assert_eq!(OffsetsKey::from_bytes(Bytes::from_static(&[0, 3, 1])), Ok(OffsetsKey::Unknown(3)));
+    assert_eq!(
+        OffsetsKey::from_bytes(Bytes::from_static(&[0, 99, 1])),
+        Ok(OffsetsKey::Unknown(99))
+    );
     assert!(OffsetsKey::from_bytes(Bytes::from_static(&[0])).is_err());
 }
 
