@@ -9,8 +9,8 @@ use std::process::Command;
 const MAY_USE_ALL: [&str; 4] = ["tests", "fuzz", "simulation", "mutant-servers"];
 
 /// Leaf crates that any other may use.
-const USABLE_BY_ALL: [&str; 6] =
-    ["authentication", "mutants", "procinfo", "resolver", "security", "tls"];
+const USABLE_BY_ALL: [&str; 7] =
+    ["authentication", "mutants", "procinfo", "resolver", "security", "text", "tls"];
 
 /// What each other crate may use of the others.
 ///
@@ -32,6 +32,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("security", &[]),
     ("authentication", &[]),
     ("tls", &[]),
+    ("text", &[]),
     ("disk-faults", &[]),
     ("procinfo", &[]),
     ("telemetry", &[]),
