@@ -45,7 +45,7 @@ pub(super) fn write(metrics: &Metrics, page: &mut Page) {
         it.failed_reauthentications.get()
     });
     family(
-        "expired_connections_killed_count",
+        "expired_connections_killed_total",
         Kind::Counter,
         "Connections closed because their session expired",
         |it| it.expired.get(),
