@@ -222,3 +222,16 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} restarted {{ $value }} times in the last 15 minutes"
           action: "Check the server log for the cause of each exit."
+      - alert: CertificateExpiresSoon
+        expr: janus_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        labels: { severity: warning }
+        annotations:
+          summary: "A certificate on {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
+          action: "Replace the key store or trust store. The server reloads it without a restart."
+      - alert: CredentialReloadFailed
+        expr: janus_credential_reload_failed == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} cannot load {{ $labels.name }} and uses its previous content"
+          action: "Fix the file that the server log names before the server restarts."

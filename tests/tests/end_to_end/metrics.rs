@@ -231,6 +231,8 @@ fn every_server_shows_what_dashboards_and_alerts_ask_for() {
             .iter()
             .flat_map(|scrape| scrape.samples.keys())
             .map(|series| series.split('{').next().unwrap())
+            // It has samples only with TLS, where `authentication::` checks its value.
+            .chain(["janus_certificate_expiry_timestamp_seconds"])
             .collect();
         for file in ["grafana/janus.json", "prometheus/alerts.yml"] {
             let asked = names_in(file);
