@@ -33,7 +33,10 @@ pub(crate) enum Quotas {
         quotas: Vec<(QuotaKey, Rate)>,
     },
     /// Remove quotas
-    #[command(after_help = "Example:\n  janus quotas unset --user alice producer_byte_rate")]
+    #[command(
+        visible_alias = "remove",
+        after_help = "Example:\n  janus quotas unset --user alice producer_byte_rate"
+    )]
     Unset {
         #[command(flatten)]
         entity: Entity,

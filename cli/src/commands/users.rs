@@ -4,7 +4,7 @@ use std::fs::File;
 use std::io::{self, BufRead, IsTerminal, Read, Write};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use authentication::scram::{random_salt, salted_password};
 use clap::{Args, Subcommand};
 use client::{Client, Credentials, check};
@@ -35,11 +35,14 @@ pub(crate) enum Users {
         after_help = "Examples:\n  janus users create alice\n  janus users create bob --password-file bob.txt"
     )]
     Create(Password),
+    /// Create a user, or change its password if it exists
+    #[command(after_help = "Example:\n  janus users set alice --password-file alice.txt")]
+    Set(Password),
     /// Change the password of a user
     #[command(after_help = "Example:\n  janus users set-password alice")]
     SetPassword(Password),
     /// Delete the credentials of a user; its ACLs and quotas remain
-    #[command(after_help = "Example:\n  janus users delete alice")]
+    #[command(visible_alias = "remove", after_help = "Example:\n  janus users delete alice")]
     Delete {
         #[command(flatten)]
         user: User,
@@ -81,21 +84,20 @@ impl Users {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let mut client = common.client().await?;
         let existing = list(&mut client).await?;
+        let exists = |user: &User| existing.iter().any(|it| it.user == user.name);
         let (user, mechanisms, done) = match self {
             Self::List => return Ok(common.output().show(&existing, || table(&existing))?),
-            Self::Create(password) => {
-                let name = &password.user.name;
-                reject_principal(name)?;
-                ensure!(
-                    existing.iter().all(|it| it.user != *name),
-                    "user {name:?} already exists; use `janus users set-password`"
-                );
+            Self::Create(password) | Self::Set(password) if !exists(&password.user) => {
+                reject_principal(&password.user.name)?;
                 let mechanisms =
                     password.user.mechanism.map_or(ScramMechanism::ALL.to_vec(), |it| vec![it]);
                 password.store(&mut client, &mechanisms).await?;
                 (password.user, mechanisms, "created")
             }
-            Self::SetPassword(password) => {
+            Self::Create(Password { user, .. }) => {
+                bail!("user {:?} already exists; use `janus users set-password`", user.name)
+            }
+            Self::Set(password) | Self::SetPassword(password) => {
                 let mechanisms = password.user.mechanisms(&existing)?;
                 password.store(&mut client, &mechanisms).await?;
                 if password.user.is_current(&mechanisms) {

@@ -88,10 +88,10 @@ fn remote_tools_need_credentials_and_explain_failures() {
 fn tools_work_with_few_permissions_and_catch_common_mistakes() {
     with_cluster_in(Mode::Raft, &["--secure --brokers 1 --controllers 1"], |cluster| {
         cluster.janus("topics create orders").success();
-        cluster
-            .janus("users create alice")
-            .input(read(cluster, "security/admin.password"))
-            .success();
+        cluster.janus("users set alice").input("replaced below").success();
+        let again = cluster.janus("users create alice").input("rejected").run().failure(1);
+        assert!(again.contains("already exists"), "{again}");
+        cluster.janus("users set alice").input(read(cluster, "security/admin.password")).success();
         cluster.janus("acls add --user alice --operation read --topic orders").success();
         cluster.janus("produce orders").input("one\n").success();
         let file = cluster.folder().join("alice.properties");
@@ -106,6 +106,13 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
         assert!(cluster.janus("users delete admin").run().failure(2).contains("locks you out"));
         for words in ["users create User:bob", "quotas set --user User:bob producer_byte_rate=1"] {
             assert!(cluster.janus(words).run().failure(2).contains("is a principal"));
+        }
+        cluster.janus("quotas set --user alice producer_byte_rate=1").success();
+        cluster.janus("quotas remove --user alice producer_byte_rate").success();
+        cluster.janus("users remove alice --yes").success();
+        cluster.wait_for_metadata();
+        for kind in ["users", "quotas"] {
+            assert!(!cluster.janus(&format!("{kind} list")).success().contains("alice"));
         }
         let plaintext = cluster.janus("status --command-config /dev/null").run().failure(1);
         assert!(plaintext.contains("requires TLS"), "{plaintext}");
