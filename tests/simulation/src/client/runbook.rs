@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use config::directory::parse_uuid;
-use grpc::auth::Credentials;
 use grpc::change_quorum_request::Change;
 use grpc::client::ControllerClient;
 use grpc::{ChangeQuorumRequest, DescribeQuorumRequest, QuorumMember};
@@ -21,7 +20,7 @@ use tokio::time::{sleep, timeout};
 use super::Client;
 use super::switching::find_active;
 use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
-use crate::cluster::CLUSTER_ID;
+use crate::cluster::{CLUSTER_ID, tool_credentials};
 use crate::judge::{deficits, now};
 
 /// The pause before each round of checks and repairs.
@@ -59,7 +58,7 @@ impl Client {
     pub async fn follow(&mut self, runbook: Runbook, controllers: Vec<(i32, String)>) {
         let cluster = recovery::Cluster {
             cluster_id: CLUSTER_ID.into(),
-            credentials: Credentials::none(),
+            credentials: tool_credentials(),
             controllers: controllers.into_iter().collect(),
         };
         if runbook.recover_only {

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use grpc::auth::Credentials;
 use grpc::client::{ControllerClient, connect};
 use grpc::{ChangeModeRequest, DescribeModeReply, DescribeModeRequest};
 use metadata::switch::Hint;
@@ -12,7 +11,7 @@ use tokio::time::sleep;
 use tonic::Request;
 
 use super::Client;
-use crate::cluster::{CLUSTER_ID, has_slow_ensemble};
+use crate::cluster::{CLUSTER_ID, has_slow_ensemble, tool_credentials};
 use crate::judge::now;
 use crate::kernel::{SECOND, Time};
 
@@ -78,7 +77,7 @@ pub(super) async fn find_active(controllers: &[String]) -> Option<(ControllerCli
 }
 
 async fn describe(endpoint: &str) -> Option<(ControllerClient, DescribeModeReply)> {
-    let mut client = connect(endpoint, DEADLINE, Credentials::none()).await.ok()?;
+    let mut client = connect(endpoint, DEADLINE, tool_credentials()).await.ok()?;
     let mut request = Request::new(DescribeModeRequest { cluster_id: CLUSTER_ID.into() });
     request.set_timeout(DEADLINE);
     let reply = client.describe_mode(request).await.ok()?.into_inner();

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::Role;
+use controller_core::access::AccessOptions;
 use controller_core::driver::Options;
 use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
 use controller_core::quorum::Quorum;
 use controller_core::switch::Coordination;
 use metadata::{Controller, Defaults, Uuid};
+use startup::Security;
 use tokio::net::TcpListener;
 
 use super::{CLUSTER_ID, CONTROLLER_PORT, Metadata, Site, Stop, id_of};
@@ -18,6 +21,7 @@ use crate::kernel::address_of;
 /// A controller whose port is bound, and which lacks only what its mode brings.
 pub struct ControllerProcess {
     pub me: Controller,
+    pub security: Security,
     listener: TcpListener,
     node: Node,
     metadata: Metadata,
@@ -36,13 +40,14 @@ impl ControllerProcess {
             directory_id,
         };
         let server = site.server.as_ref().expect("a controller has a configuration");
+        let security = Security::load(Role::Controller, server).expect("valid credentials");
         let time = |key| Duration::from_millis(server.settings.i32(key) as u64);
         let options = Options {
             cluster_id: CLUSTER_ID.into(),
             me: me.clone(),
             build: site.build.clone(),
             pinned_features: BTreeMap::new(),
-            access: Default::default(),
+            access: AccessOptions::new(&server.settings),
             defaults: Defaults::new(&server.settings),
             fence_on_process_death: true,
             probe_on_takeover: true,
@@ -55,12 +60,12 @@ impl ControllerProcess {
             options,
             heartbeat_interval: time("broker.heartbeat.interval.ms"),
             session_timeout: time("broker.session.timeout.ms"),
-            secret: None,
+            secret: security.secret.clone(),
             tls: Default::default(),
             watched: Vec::new(),
             checkpoint: Some(CheckpointFile::inline(&site.folder)),
         };
-        Self { me, listener, node, metadata: site.metadata.clone() }
+        Self { me, security, listener, node, metadata: site.metadata.clone() }
     }
 
     /// Serves until `stop` resolves, with one store for life.

@@ -9,6 +9,7 @@ mod levels;
 mod memory;
 mod metadata;
 mod raft;
+mod secret;
 mod stores;
 mod succession;
 mod zookeeper;
@@ -28,6 +29,7 @@ use crate::world::World;
 pub use controller::ControllerProcess;
 pub use disks::Backup;
 pub use metadata::{Leaver, Metadata};
+pub use secret::tool_credentials;
 pub use zookeeper::has_slow_ensemble;
 
 pub const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
@@ -186,6 +188,7 @@ impl Cluster {
                 .settings
                 .iter()
                 .map(|it| format!("{}={}", it.key, it.value))
+                .chain(secret::settings(history, folder))
                 .collect(),
             terminations: BTreeMap::new(),
         };

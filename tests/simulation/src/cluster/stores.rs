@@ -54,7 +54,7 @@ async fn run(site: Site, logs: Logs, stop: Stop) {
         settings: server.settings.clone(),
         directory,
         me: controller.me.clone(),
-        security: Default::default(),
+        security: controller.security.clone(),
         addresses: BTreeMap::new(),
         groups: Groups::default(),
     };
