@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from servers import Properties, cluster, daemon, is_listening, location, run, wait_until
-from suite import AUTHORIZER, FOLLOWER_FETCH, Outcomes, Suite, sasl_properties
+from suite import AUTHORIZER, FOLLOWER_FETCH, INITIAL_REBALANCE_DELAY, Outcomes, Suite, sasl_properties
 
 
 class GoSuite(Suite):
@@ -53,6 +53,10 @@ class FranzGo(GoSuite):
                 "KGO_TEST_OAUTH_SEEDS": "localhost:9192",
             }
 
+    def command(self, test: str) -> list[str]:
+        # This test skips its KIP-848 case unless the process has already connected to a broker.
+        return [*super().command(test), f"-test.count={2 if test == 'TestGroupSimple' else 1}"]
+
 
 class Sarama(GoSuite):
     # Each process recreates the same topics.
@@ -85,7 +89,8 @@ class KafkaGo(GoSuite):
         broker = {"listeners": "PLAINTEXT://localhost:9092,SASL_PLAINTEXT://localhost:9093"}
         broker |= sasl_properties("SASL_PLAINTEXT", "adminplain", "admin-secret")
         users = [f"SCRAM-SHA-{bits}=[name=adminscram{bits},password=admin-secret-{bits}]" for bits in (256, 512)]
-        with cluster(system, root, [broker], AUTHORIZER | {"message.max.bytes": "200000000"}, users):
+        shared = AUTHORIZER | INITIAL_REBALANCE_DELAY | {"message.max.bytes": "200000000"}
+        with cluster(system, root, [broker], shared, users):
             run(location("JANUS_BIN_DIR") / "janus", "topics", "create", "test-writer-0", "--bootstrap=localhost:9092")
             yield {"KAFKA_SKIP_NETTEST": "1"}
 

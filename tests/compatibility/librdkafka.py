@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from servers import Properties, cluster, location, run, write_properties
-from suite import AUTHORIZER, FOLLOWER_FETCH, HERE, Outcomes, Suite, sasl_properties
+from suite import AUTHORIZER, FOLLOWER_FETCH, HERE, INITIAL_REBALANCE_DELAY, Outcomes, Suite, sasl_properties
 
 PORTS = {"PLAINTEXT": 9092, "SSL": 9192, "SASL_SSL": 9292}
 PASSWORD = "test-password"
@@ -21,6 +21,7 @@ class Librdkafka(Suite):
     pattern: str = ""
     scenario: str = "default"
     group_protocol: str = "classic"
+    client_auth: str = "required"
     client: Properties = field(default_factory=dict)
 
     def tests(self) -> list[str]:
@@ -35,9 +36,9 @@ class Librdkafka(Suite):
         return [path.stem for path in files if re.search(self.pattern, path.read_text())]
 
     def command(self, test: str) -> list[str]:
-        # Quick mode uses less data, but would also skip these subtests.
-        quick = [] if "SUB_TEST(" in next(self.source.glob(f"{test}.c*")).read_text() else ["-Q"]
-        return ["./test-runner", "-p1", "-L", *quick, "-s", self.scenario, test[:4]]
+        # librdkafka misreports a TLS error if it is preempted until the broker has responded to its first message.
+        priority = ["chrt", "--fifo", "1"] if test.startswith("0097") else []
+        return [*priority, "./test-runner", "-p1", "-L", "-s", self.scenario, test[:4]]
 
     def outcomes(self, output: str) -> Outcomes:
         rows = re.findall(r"^\|\S* (\d{4}_\w+) +\| +(PASS|FAIL|SKIP)\w+ \|(.*)", output, re.MULTILINE)
@@ -58,7 +59,7 @@ class Librdkafka(Suite):
             "BROKERS": "127.0.0.1:9092",
         }
         if protocol != "PLAINTEXT":
-            variables |= create_certificates(root)
+            variables |= create_certificates(root) | {"SSL_client_auth": self.client_auth}
             client |= {
                 "ssl.ca.location": variables["SSL_all_cas_pem"],
                 "ssl.certificate.location": variables["SSL_pub_pem"],
@@ -71,7 +72,7 @@ class Librdkafka(Suite):
                 "ssl.keystore.password": PASSWORD,
                 "ssl.truststore.type": "PEM",
                 "ssl.truststore.location": variables["SSL_all_cas_pem"],
-                "ssl.client.auth": "required",
+                "ssl.client.auth": self.client_auth,
             }
         if protocol == "SASL_SSL":
             broker |= sasl_properties(protocol, "myuser", PASSWORD) | {"connections.max.reauth.ms": "10000"}
@@ -79,11 +80,14 @@ class Librdkafka(Suite):
         for index in range(3):
             listeners = [f"{name}://127.0.0.1:{PORTS[name] + index}" for name in sorted({"PLAINTEXT", protocol})]
             brokers.append(broker | {"listeners": ",".join(listeners), "broker.rack": f"RACK{index + 1}"})
-        shared = AUTHORIZER | {
+        shared = AUTHORIZER | INITIAL_REBALANCE_DELAY
+        shared |= {
             "auto.create.topics.enable": str(self.scenario == "default").lower(),
             "num.partitions": "4",
             "default.replication.factor": "3",
             "group.min.session.timeout.ms": "1000",
+            # As before Kafka 4.3: the tests expect an assignment in the response to the first heartbeat.
+            "group.consumer.assignment.interval.ms": "0",
         }
         with cluster(system, root, brokers, shared, [f"SCRAM-SHA-512=[name=myuser,password={PASSWORD}]"]):
             yield variables | {"RDKAFKA_TEST_CONF": str(write_properties(root / "test.conf", client))}
@@ -114,14 +118,16 @@ def create_certificates(root: Path) -> Properties:
 
 def suites(home: Path) -> list[Suite]:
     source = home / "librdkafka/tests"
+    ssl = {"security.protocol": "SSL"}
     sasl = {"security.protocol": "SASL_SSL"}
     login = sasl | {"sasl.username": "myuser", "sasl.password": PASSWORD}
     token = sasl | {"enable.sasl.oauthbearer.unsecure.jwt": "true", "sasl.oauthbearer.config": "principal=admin"}
     return [
         Librdkafka("librdkafka", source),
         Librdkafka("librdkafka-noautocreate", source, scenario="noautocreate"),
-        Librdkafka("librdkafka-kip848", source, r"subscribe\(", group_protocol="consumer"),
-        Librdkafka("librdkafka-ssl", source, "main_(0012|0097)", client={"security.protocol": "SSL"}),
+        Librdkafka("librdkafka-kip848", source, r"subscribe\(|main_0153", group_protocol="consumer"),
+        Librdkafka("librdkafka-ssl", source, "main_(0012|0097)", client=ssl),
+        Librdkafka("librdkafka-ssl-requested", source, "main_0097", client_auth="requested", client=ssl),
         Librdkafka("librdkafka-plain", source, "main_(0012|0097|0135)", client=login | {"sasl.mechanism": "PLAIN"}),
         Librdkafka("librdkafka-scram", source, "main_(0135|0142)", client=login | {"sasl.mechanism": "SCRAM-SHA-512"}),
         Librdkafka("librdkafka-oauth", source, "main_0142", client=token | {"sasl.mechanism": "OAUTHBEARER"}),

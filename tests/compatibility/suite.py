@@ -13,6 +13,8 @@ AUTHORIZER = {
     "allow.everyone.if.no.acl.found": "true",
 }
 FOLLOWER_FETCH = {"replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
+# Kafka's default. Some tests expect consumers that start together to join the same generation.
+INITIAL_REBALANCE_DELAY = {"group.initial.rebalance.delay.ms": "3000"}
 
 # PASS, FAIL or SKIP, by the name of a test or subtest.
 Outcomes = dict[str, str]
