@@ -217,7 +217,7 @@ struct Meta {
 
 fn read(directory: &Path) -> Result<Option<Meta>, DirectoryError> {
     let path = directory.join(META_PROPERTIES);
-    let text = match fs::read_to_string(&path) {
+    let text = match text::read(&path).map_err(io::Error::from) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(unreadable(&path, error)),

@@ -2,8 +2,8 @@
 //!
 //! Each line has a mechanism, a user name in base64, and a credential.
 
+use std::io;
 use std::path::{Path, PathBuf};
-use std::{fs, io};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -30,13 +30,13 @@ pub enum InitialUsersError {
 /// Returns no users if there is no file.
 pub fn read(directory: &Path) -> Result<Vec<InitialUser>, InitialUsersError> {
     let path = directory.join(FILE);
-    let text = match fs::read_to_string(&path) {
+    let text = match text::read(&path).map_err(io::Error::from) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
         Err(error) => return Err(InitialUsersError::Io { path, error }),
     };
     (1..)
-        .zip(text.trim_start_matches('\u{feff}').lines())
+        .zip(text.lines())
         .filter(|(_, text)| !text.trim().is_empty())
         .map(|(line, text)| {
             parse(text).ok_or_else(|| InitialUsersError::Malformed { path: path.clone(), line })

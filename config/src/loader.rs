@@ -47,7 +47,13 @@ impl Loader {
         }
         for property in properties {
             let source = Source::File { line: property.line };
+            let errors = loader.errors.len();
             loader.put(&property.key, &property.value, source, at(property.line));
+            let Some(pitfall) = property.pitfall else { continue };
+            match loader.errors.get_mut(errors) {
+                Some(error) => error.suggestion = format!("{}; {pitfall}", error.suggestion),
+                None => loader.warn(&at(property.line), format!("{}: {pitfall}", property.key)),
+            }
         }
         loader.put_environment(environment);
         for text in overrides {
@@ -175,7 +181,8 @@ impl Loader {
         // A continuation line of inline PEM whose backslash is missing must not be printed.
         let is_base64 = name.len() >= 20
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"+/".contains(&it));
-        let reason = format!("unknown key '{}'", if is_base64 { "[hidden]" } else { name });
+        let shown = if is_base64 { "[hidden]".into() } else { text::escape(name) };
+        let reason = format!("unknown key '{shown}'");
         match nearest(name, server_keys()) {
             Some(near) => {
                 self.broken.insert(near);
@@ -332,15 +339,15 @@ fn read_text(path: &Path, origin: &Arc<str>) -> Result<String, ConfigError> {
         let suggestion = "specify the path to a server.properties file";
         return Err(unreadable(whole, "the path is a directory, not a file".into(), suggestion));
     }
-    let bytes = std::fs::read(path).map_err(|error| {
+    text::read(path).map_err(|text::FileError { error, .. }| {
         let reason = format!("cannot read the file: {error}");
-        unreadable(whole, reason, "check that the file exists and is readable by this user")
-    })?;
-    String::from_utf8(bytes).map_err(|error| {
-        let valid = &error.as_bytes()[..error.utf8_error().valid_up_to()];
-        let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
-        let place = Place::Line { file: origin.clone(), line };
-        unreadable(place, "the line is not valid UTF-8".into(), "save the file as UTF-8")
+        let suggestion = match error {
+            text::Error::Io(_) => "check that the file exists and is readable by this user",
+            _ => "see docs/reference/text-files.md",
+        };
+        let line =
+            error.line().map(|line| Place::Line { file: origin.clone(), line: line as usize });
+        unreadable(line.unwrap_or(whole), reason, suggestion)
     })
 }
 

@@ -24,7 +24,7 @@ pub enum PinError {
 /// The pinned levels by feature name; none if there is no file.
 pub fn read(directory: &Path) -> Result<BTreeMap<String, i16>, PinError> {
     let path = directory.join(FILE);
-    let text = match fs::read_to_string(&path) {
+    let text = match text::read(&path).map_err(io::Error::from) {
         Ok(text) => text,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
         Err(error) => return Err(PinError::Io { path, error }),

@@ -1,4 +1,4 @@
-//! The syntax of `server.properties`: that of Java's `Properties`, read as UTF-8.
+//! The syntax of `server.properties`: that of Java's `Properties`.
 //!
 //! A line is a comment (`#` or `!`), or a key and a value parted by `=`, `:` or white space. A
 //! backslash at the end of a line continues it; elsewhere it escapes the next character.
@@ -12,7 +12,13 @@ pub(crate) struct Property {
     pub(crate) line: usize,
     pub(crate) key: String,
     pub(crate) value: String,
+    /// What the value includes that was probably not meant to be part of it, and what to do.
+    pub(crate) pitfall: Option<&'static str>,
 }
+
+const COMMENT: &str = "the value includes the '#' and what follows; move the comment to its own \
+                       line, or write \\# to keep it";
+const QUOTES: &str = "the value includes its quotes; remove them, or write \\\" to keep them";
 
 /// What cannot be read, on which line, and what to do.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,16 +49,16 @@ pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {
         let mut wrong = |reason: String, suggestion| {
             errors.push(SyntaxError { line, reason, suggestion });
         };
-        match property(&whole) {
+        match property(line, &whole) {
             // Java takes it. It is a file that was cut off, or an edit that was not finished.
             _ if !complete => wrong(
                 "the file ends with a line continuation backslash".into(),
                 "remove the backslash or complete the value",
             ),
-            Ok((key, _)) if key.is_empty() => {
+            Ok(property) if property.key.is_empty() => {
                 wrong("missing key before the separator".into(), "use the form key=value");
             }
-            Ok((key, value)) => properties.push(Property { line, key, value }),
+            Ok(property) => properties.push(property),
             Err(why) => wrong(why, "use the character itself, or \\\\ for a literal backslash"),
         }
     }
@@ -64,9 +70,9 @@ fn ends_with_escape(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
-fn property(line: &str) -> Result<(String, String), String> {
+fn property(line: usize, text: &str) -> Result<Property, String> {
     let is_blank = |it: &char| matches!(it, ' ' | '\t' | '\u{c}');
-    let mut characters = line.chars().peekable();
+    let mut characters = text.chars().peekable();
     let mut key = String::new();
     while let Some(next) = characters.next_if(|it| !is_blank(it) && !matches!(it, '=' | ':')) {
         unescape(next, &mut characters, &mut key)?;
@@ -75,11 +81,22 @@ fn property(line: &str) -> Result<(String, String), String> {
     if characters.next_if(|it| matches!(it, '=' | ':')).is_some() {
         while characters.next_if(is_blank).is_some() {}
     }
+    let pitfall = pitfall(&characters.clone().collect::<String>());
     let mut value = String::new();
     while let Some(next) = characters.next() {
         unescape(next, &mut characters, &mut value)?;
     }
-    Ok((key, value))
+    Ok(Property { line, key, value, pitfall })
+}
+
+/// Finds the syntax of shell and YAML files in a value that still has its escapes.
+fn pitfall(value: &str) -> Option<&'static str> {
+    let is_quote = |it| matches!(it, '"' | '\'' | '“' | '”' | '‘' | '’');
+    if value.contains(" #") || value.contains("\t#") || value.starts_with("# ") {
+        return Some(COMMENT);
+    }
+    let inner = value.trim_end().strip_prefix(is_quote)?;
+    inner.ends_with(is_quote).then_some(QUOTES)
 }
 
 fn unescape(
@@ -164,6 +181,20 @@ mod tests {
         assert_eq!(pair("a=\\u0041\\u00e9"), ("a".into(), "A\u{e9}".into()));
         assert_eq!(pair("a=\\ud83d\\ude00"), ("a".into(), "\u{1f600}".into()));
         assert_eq!(pair("a=b\\\\"), ("a".into(), "b\\".into()));
+    }
+
+    #[test]
+    fn quotes_and_trailing_comments_are_pitfalls_unless_escaped() {
+        let pitfall = |text| parse(text).0[0].pitfall;
+        for text in ["a=\"b\"", "a = 'b' ", "a=\"b\",\"c\"", "a=“b”"] {
+            assert_eq!(pitfall(text), Some(QUOTES), "{text}");
+        }
+        for text in ["a=b # c", "a=b\t#c", "a= # c"] {
+            assert_eq!(pitfall(text), Some(COMMENT), "{text}");
+        }
+        for text in ["a=b#c", "a=#b", "a=b \\#c", "a=\\\"b\\\"", "a=B c=\"d\"", "a=\""] {
+            assert_eq!(pitfall(text), None, "{text}");
+        }
     }
 
     #[test]

@@ -291,10 +291,10 @@ fn a_file_that_is_none_is_named() {
     assert!(error.starts_with(&format!("{}: cannot read", missing.display())), "{error}");
     assert!(error.contains("; check that the file exists"), "{error}");
     let binary = folder.path().join("binary");
-    std::fs::write(&binary, b"node.id=1\nbroker.rack=\xff").unwrap();
+    std::fs::write(&binary, b"node.id=1\nbroker.rack=\0").unwrap();
     let error = of(&binary);
     assert!(
-        error.contains("binary:2: the line is not valid UTF-8; save the file as UTF-8"),
+        error.contains("binary:2: cannot read the file: line 2, column 13 has a zero byte"),
         "{error}"
     );
 }
@@ -311,6 +311,8 @@ fn what_is_odd_but_works_is_a_warning() {
             ":5: process.roles: this process runs only the broker role",
         ),
         (5, "node.id=1", ":5: duplicate key 'node.id'; line 1 has no effect"),
+        (3, "log.dirs=/data # the fast disk", ":3: log.dirs: the value includes the '#'"),
+        (5, "broker.rack=\"a\"", ":5: broker.rack: the value includes its quotes"),
         (5, "num.io.threads=8", ":5: 'num.io.threads' has no effect in Janus"),
     ] {
         let mut lines = BROKER;

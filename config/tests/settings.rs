@@ -135,9 +135,44 @@ fn an_unreadable_file_is_an_error_that_names_it() {
     let error = Settings::load("/nowhere/x".as_ref(), &[], std::iter::empty()).unwrap_err();
     assert!(error.to_string().starts_with("/nowhere/x: cannot read the file"), "{error}");
     let file = tempfile::NamedTempFile::new().unwrap();
-    std::fs::write(file.path(), b"node.id=1\nbroker.rack=\xff").unwrap();
+    std::fs::write(file.path(), b"\xff\xfe#\0\n\0a").unwrap();
     let error = Settings::load(file.path(), &[], std::iter::empty()).unwrap_err().to_string();
-    assert!(error.contains(":2: the line is not valid UTF-8"), "{error}");
+    assert!(error.contains("line 2, column 1 is not valid UTF-16"), "{error}");
+}
+
+#[test]
+fn server_and_client_properties_are_read_as_editors_save_them() {
+    let text = "node.id=1\n# Grüße\nbroker.rack=S\\\n  üd\n";
+    let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+    let saved: [Vec<u8>; 4] = [
+        text.replace('\n', "\r").into(),
+        text.chars().map(|it| u8::try_from(it).unwrap()).collect(),
+        windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        windows.into(),
+    ];
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for bytes in saved {
+        std::fs::write(file.path(), bytes).unwrap();
+        let settings = Settings::load(file.path(), &[], std::iter::empty()).unwrap();
+        assert_eq!((settings.node_id(), settings.string("broker.rack")), (1, Some("Süd")));
+        assert_eq!(settings.source("broker.rack"), Source::File { line: 3 });
+        let client = config::client_properties::read(file.path()).unwrap();
+        assert_eq!((&*client["node.id"], &*client["broker.rack"]), ("1", "Süd"));
+    }
+}
+
+#[test]
+fn quotes_and_comments_are_named_as_the_cause_without_showing_a_password() {
+    let error = errors("node.id=1 # the first", &[]);
+    assert!(error.contains("move the comment to its own line"), "{error}");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "node.id=1\nssl.key.password=\"hunter2\"").unwrap();
+    let server = Settings::load(file.path(), &[], std::iter::empty()).unwrap();
+    for warnings in [server.warnings(), &config::client_properties::warnings(file.path())] {
+        let [warning] = warnings else { panic!("{warnings:?}") };
+        assert!(warning.contains(":2: ") && warning.contains("includes its quotes"), "{warning}");
+        assert!(!warning.contains("hunter2"), "{warning}");
+    }
 }
 
 #[test]

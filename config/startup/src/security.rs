@@ -217,13 +217,13 @@ fn read_jaas_file(settings: &Settings) -> Result<jaas::File, ConfigError> {
         settings.error(
             JAAS_FILE,
             format!("{JAAS_FILE}: {path}: {reason}"),
-            "provide a readable JAAS file in UTF-8",
+            "provide a readable JAAS file",
         )
     };
     if std::fs::metadata(path).is_ok_and(|it| !it.is_file() || it.len() > JAAS_FILE_BYTES_MAX) {
         return Err(invalid("not a regular file of at most 16 MiB".into()));
     }
-    let text = std::fs::read_to_string(path).map_err(|error| invalid(error.to_string()))?;
+    let text = text::read(path).map_err(|it| invalid(it.error.to_string()))?;
     let file = jaas::parse_file(&text).map_err(|error| invalid(error.to_string()))?;
     // Java would expand it. Taken literally, the reference itself would become a password.
     let zookeeper = settings.str("janus.zookeeper.sasl.jaas.section");

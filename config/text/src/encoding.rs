@@ -15,15 +15,14 @@ pub enum Encoding {
 /// How many bytes [`detect`] looks at.
 pub(crate) const PREFIX_BYTES: usize = 4;
 
-/// The encoding that the first bytes declare, if any, or the name of an unsupported format.
+/// The kind of UTF-16 that the first bytes show, if any, or the name of an unsupported format.
 pub(crate) fn detect(start: &[u8]) -> Result<Option<Encoding>, &'static str> {
     let is_text = |byte: &u8| byte.is_ascii_graphic() || byte.is_ascii_whitespace();
     match start {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => Err("UTF-32"),
         [b'P', b'K', 3, 4, ..] => Err("a ZIP archive or an Office document"),
         [0xd0, 0xcf, 0x11, 0xe0, ..] => Err("an Office document"),
-        [0x1f, 0x8b, ..] => Err("compressed with gzip"),
-        [0xef, 0xbb, 0xbf, ..] => Ok(Some(Encoding::Utf8)),
+        [0x1f, 0x8b, ..] => Err("compressed with gzip (gunzip unpacks it)"),
         [0xff, 0xfe, ..] => Ok(Some(Encoding::Utf16Le)),
         [0xfe, 0xff, ..] => Ok(Some(Encoding::Utf16Be)),
         [a, 0, b, 0, ..] if is_text(a) && is_text(b) => Ok(Some(Encoding::Utf16Le)),

@@ -54,6 +54,22 @@ impl FileError {
     }
 }
 
+/// Drops the path, for callers whose own error names the file.
+impl From<FileError> for io::Error {
+    fn from(error: FileError) -> Self {
+        error.error.into()
+    }
+}
+
+impl From<Error> for io::Error {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Io(error) => error,
+            other => Self::new(io::ErrorKind::InvalidData, other),
+        }
+    }
+}
+
 impl fmt::Display for Position {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "line {}, column {}", self.line, self.column)

@@ -18,7 +18,7 @@ pub use encoding::Encoding;
 pub use error::{Error, FileError, Position};
 pub use lines::Lines;
 pub use spreadsheet::{csv_cell, csv_row};
-pub use terminal::{escape, escape_lines};
+pub use terminal::{escape, escape_bytes, escape_json, escape_lines};
 
 /// The largest file that [`read`] accepts. Stream larger ones with [`Lines`].
 pub const FILE_BYTES_MAX: u64 = 16 << 20;

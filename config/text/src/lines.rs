@@ -11,8 +11,8 @@ const CHUNK_BYTES: usize = 16 << 10;
 
 /// Reads lines in bounded memory.
 ///
-/// Unless the first bytes declare an encoding, a line that is not valid UTF-8 is Windows-1252. That
-/// is decided per line, because a file that several editors changed often has both.
+/// Unless the first bytes show UTF-16, a line that is not valid UTF-8 is Windows-1252. That is
+/// decided per line, because a file that several editors changed often has both.
 pub struct Lines<R> {
     reader: R,
     line_bytes_max: usize,
@@ -74,28 +74,26 @@ impl<R: Read> Lines<R> {
         };
         let bytes = &self.buffer[self.start..][..length];
         let line = self.number + 1;
-        let after = |length: usize| {
-            let characters = String::from_utf8_lossy(&bytes[..length]).chars().count();
+        let end = || {
+            let characters = String::from_utf8_lossy(bytes).chars().count();
             Position { line, column: characters as u64 + 1 }
         };
         match (self.line_end, self.declared) {
-            (Some(0), _) => return Err(Error::Binary { at: after(length) }),
+            (Some(0), _) => return Err(Error::Binary { at: end() }),
             (None, Some(encoding)) if self.is_malformed => {
-                return Err(Error::Malformed { at: after(length), encoding });
+                return Err(Error::Malformed { at: end(), encoding });
             }
             _ => {}
         }
         self.line.clear();
-        self.line_encoding = match (str::from_utf8(bytes), self.declared) {
-            (Ok(text), declared) => {
-                // Concatenated files have byte order marks on later lines too.
-                self.line.push_str(text.trim_start_matches('\u{feff}'));
-                declared.unwrap_or(Encoding::Utf8)
+        // Concatenated files have byte order marks on later lines too.
+        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+        self.line_encoding = match str::from_utf8(bytes) {
+            Ok(text) => {
+                self.line.push_str(text);
+                self.declared.unwrap_or(Encoding::Utf8)
             }
-            (Err(error), Some(encoding)) => {
-                return Err(Error::Malformed { at: after(error.valid_up_to()), encoding });
-            }
-            (Err(_), None) => {
+            Err(_) => {
                 self.line.push_str(&WINDOWS_1252.decode_without_bom_handling(bytes).0);
                 Encoding::Windows1252
             }
@@ -226,6 +224,7 @@ mod tests {
     #[test]
     fn a_line_that_is_not_utf8_is_windows_1252() {
         assert_eq!(lines(b"it\x92s \x80\n\xc3\xbc\n\xfc").unwrap(), ["it’s €", "ü", "ü"]);
+        assert_eq!(lines(b"\xef\xbb\xbf\xfc").unwrap(), ["ü"]);
     }
 
     #[test]
@@ -238,7 +237,6 @@ mod tests {
         let long = [b"a\n".as_slice(), &[b'x'; 101], b"\n"].concat();
         for (bytes, expected) in [
             (&b"a\n\xc3\xbcb\0"[..], "line 2, column 3 has a zero byte"),
-            (b"\xef\xbb\xbfa\nb\xfc\n", "line 2, column 2 is not valid UTF-8"),
             (b"\xff\xfea\0\r\0b\0c", "line 2, column 2 is not valid UTF-16"),
             (b"\xff\xfea\0\r\0\0\xd8b\0\n\0", "line 2, column 1 is not valid UTF-16"),
             (b"\xff\xfe\0\0a\0\0\0", "the input is UTF-32"),

@@ -14,6 +14,26 @@ pub fn escape_lines(text: &str) -> Cow<'_, str> {
     escape_if(text, |it| is_unsafe(it) && !matches!(it, '\n' | '\t'))
 }
 
+/// Like [`escape_lines`], for data of any kind. Bytes that are not UTF-8 become `\xff`.
+pub fn escape_bytes(bytes: &[u8]) -> String {
+    let chunks = bytes.utf8_chunks();
+    chunks
+        .map(|it| format!("{}{}", escape_lines(it.valid()), it.invalid().escape_ascii()))
+        .collect()
+}
+
+/// Escapes the unsafe characters that JSON allows in strings. The document keeps its value.
+pub fn escape_json(json: &str) -> String {
+    let mut escaped = String::with_capacity(json.len());
+    for character in json.chars() {
+        match character > ' ' && is_unsafe(character) {
+            true => escaped.push_str(&format!("\\u{:04x}", u32::from(character))),
+            false => escaped.push(character),
+        }
+    }
+    escaped
+}
+
 /// Control characters, and those that break a line, reorder it or are invisible in it.
 fn is_unsafe(character: char) -> bool {
     character.is_control()
@@ -45,6 +65,12 @@ mod tests {
     fn control_characters_become_visible() {
         assert_eq!(escape("\x1b]0;title\x07\r\n\t\u{9b}"), r"\u{1b}]0;title\u{7}\r\n\t\u{9b}");
         assert_eq!(escape_lines("a\n\tb\x1b[31m\r"), "a\n\tb\\u{1b}[31m\\r");
+    }
+
+    #[test]
+    fn bytes_and_json_are_escaped_in_their_own_syntax() {
+        assert_eq!(escape_bytes(b"\xc3\xbc\x9b\x1b\n"), "ü\\x9b\\u{1b}\n");
+        assert_eq!(escape_json("[\n \"ü\u{9b}\u{202e}\"]"), "[\n \"ü\\u009b\\u202e\"]");
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Translates the key store variables of the Apache and Confluent images into those of the servers.
 
-use std::fs;
+use std::io;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -19,11 +19,10 @@ pub fn translate(
             Some((store, "FILENAME")) => (format!("{store}_LOCATION"), path.display().to_string()),
             Some((store, "CREDENTIALS")) => {
                 // The value is not quoted: it may be the password itself, by mistake.
-                let password = fs::read_to_string(&path).with_context(|| {
+                let password = text::read(&path).map_err(io::Error::from).with_context(|| {
                     format!("{name} must name a password file in {}", directory.display())
                 })?;
-                let password = password.trim_start_matches('\u{feff}').trim();
-                (format!("{store}_PASSWORD"), password.to_owned())
+                (format!("{store}_PASSWORD"), password.trim().to_owned())
             }
             _ => (name, value),
         })
@@ -33,12 +32,14 @@ pub fn translate(
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]
     fn file_names_become_locations_and_passwords() {
         let directory = tempfile::tempdir().unwrap();
-        fs::write(directory.path().join("creds"), "changeit\r\n").unwrap();
+        fs::write(directory.path().join("creds"), "\u{feff}changeit\r\n").unwrap();
         let one = |name: &str, value: &str| {
             let variables = [(name.to_owned(), value.to_owned())].into_iter();
             translate(variables, directory.path()).map(|it| format!("{}={}", it[0].0, it[0].1))

@@ -296,6 +296,42 @@ mod tests {
     }
 
     #[test]
+    fn copies_of_a_secret_in_other_encodings_match_and_sign_with_their_exact_bytes() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            Secret::read(file.path()).unwrap()
+        };
+        let admits = |server: &Secret, client: &Secret| {
+            let client = Credentials::new(Some(client), "c", Role::Tool, -1);
+            pass(client, Guard::new(Some(server.clone()), "c")).is_ok()
+        };
+        for text in ["0123456789abcdef\n", "0123456789\nabcdef\n"] {
+            let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+            let copies: [Vec<u8>; 6] = [
+                text.into(),
+                text.replace('\n', "\r\n").into(),
+                format!("\u{feff}{}", text.trim()).into(),
+                windows.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                windows.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+                windows.into(),
+            ];
+            for bytes in &copies {
+                // An older server has only the exact bytes.
+                let (upgraded, older) = (read(bytes), Secret::new(bytes).unwrap());
+                assert!(admits(&upgraded, &older) && admits(&older, &upgraded), "{bytes:?}");
+                assert!(copies.iter().all(|other| admits(&upgraded, &read(other))), "{bytes:?}");
+                assert!(!admits(&upgraded, &read("\u{feff}0123456789abcdeX".as_bytes())));
+            }
+        }
+        let binary = read(b"\x01\x80 0123456789\rabcdef");
+        assert!(admits(&binary, &binary));
+        assert!(!admits(&binary, &read(b"\x01\x80 0123456789\nabcdef")));
+        let short = read("\u{feff}0123456789abc".as_bytes());
+        assert!(admits(&short, &short));
+    }
+
+    #[test]
     fn only_an_optional_secret_admits_peers_without_a_token() {
         let ours = secret("0123456789abcdef");
         assert!(Guard::new(Some(ours.clone()), "c").verify_broker("broker:7:").is_none());

@@ -2,6 +2,9 @@
 //!
 //! Tokens are signed with the primary secret in `FILE`. Those signed with `FILE.next` or `FILE.previous`
 //! are accepted too, so no step of a rotation has to change two files at once.
+//!
+//! The signing key is the file's bytes, including any byte order mark, because older servers accept
+//! nothing else. Tokens signed with another encoding of the same text are accepted too.
 
 use std::path::Path;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, Weak};
@@ -105,7 +108,35 @@ fn read_keys(path: &Path) -> Result<Vec<Key>, SecretError> {
     }
     // Read last, so that a concurrent rename of `FILE.next` cannot hide the new secret.
     keys.insert(0, read_key(path)?);
+    for copy in keys.iter().flat_map(|key| saved_copies(key)).collect::<Vec<_>>() {
+        if !keys.contains(&copy) {
+            keys.push(copy);
+        }
+    }
     Ok(keys)
+}
+
+/// The keys of the files that an editor or a shell makes of a text secret. A binary secret has none.
+fn saved_copies(original: &[u8]) -> Vec<Key> {
+    // Trimming took the last byte of a big-endian line end.
+    let is_cut = original.starts_with(&[0xfe, 0xff]) && original.len() % 2 == 1;
+    let text = text::decode(&original[..original.len() - usize::from(is_cut)]).unwrap_or_default();
+    let text = text.trim_ascii();
+    let is_text = text.bytes().all(|it| it.is_ascii_graphic() || it.is_ascii_whitespace());
+    if !is_text || text.len() < SECRET_BYTES_MIN {
+        return Vec::new();
+    }
+    let mut files: Vec<Vec<u8>> = Vec::new();
+    for line_end in ["\n", "\r\n"] {
+        for last in ["", line_end] {
+            let plain = text.replace('\n', line_end) + last;
+            let marked = format!("\u{feff}{plain}");
+            let utf16 = [u16::to_le_bytes, u16::to_be_bytes]
+                .map(|order| marked.encode_utf16().flat_map(order).collect());
+            files.extend([plain.into_bytes(), marked.into_bytes()].into_iter().chain(utf16));
+        }
+    }
+    files.iter().filter_map(|file| key(file)).collect()
 }
 
 fn read_key(path: &Path) -> Result<Key, SecretError> {

@@ -17,7 +17,8 @@ const BODY_BYTES_MAX: u64 = 1 << 20;
 /// header and form. Redirects are not followed, so credentials reach only the configured host.
 pub fn fetch(url: &str, post: Option<(&str, &str)>, ssl: &Properties) -> io::Result<Vec<u8>> {
     if let Some(path) = url.strip_prefix("file:") {
-        return read_file(path.strip_prefix("//").unwrap_or(path));
+        let bytes = read_file(path.strip_prefix("//").unwrap_or(path))?;
+        return Ok(text::decode(&bytes)?.into_bytes());
     }
     let mut config =
         Agent::config_builder().timeout_global(Some(TIMEOUT)).max_redirects(0).proxy(None);

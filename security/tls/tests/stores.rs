@@ -89,7 +89,11 @@ async fn every_format_opens_and_yields_the_name_that_java_prints() {
         format!("\u{feff}{}", files.text("plain.pem").replace('\n', "\r\n")),
     )
     .unwrap();
+    let utf16 = files.text("windows.pem");
+    let utf16: Vec<u8> = utf16.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    fs::write(files.path("utf-16.pem"), utf16).unwrap();
     for both in [
+        files.properties("utf-16.pem", "ca.crt", &[]),
         files.properties("windows.pem", "ca.crt", &[("cipher.suites", "TLS_AES_128_GCM_SHA256")]),
         files.properties("pkcs1.pem", "trust.jks", &[("truststore.password", "")]),
         files.properties("encrypted.pem", "trust.p12", &[("enabled.protocols", "TLSv1.1,TLSv1.2")]),

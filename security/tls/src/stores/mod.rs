@@ -65,7 +65,11 @@ impl Source {
                 Ok(Some(Self { key: inline[0], name: "the inline PEM".into(), bytes: text.into() }))
             }
             (Some(path), true) => match read_file(path) {
-                Ok(bytes) => Ok(Some(Self { key: location, name: path.into(), bytes })),
+                Ok(bytes) => {
+                    let pem = text::decode(&bytes).ok().filter(|it| it.contains(pem::BEGIN));
+                    let bytes = pem.map_or(bytes, String::into_bytes);
+                    Ok(Some(Self { key: location, name: path.into(), bytes }))
+                }
                 Err(error) => Err(Error::new(
                     location,
                     format!("cannot read {path}: {error}"),
