@@ -79,6 +79,9 @@ impl ListenerSecurity {
 /// A working certificate is not replaced with one that peers would reject.
 fn replacement(scope: &Scope<'_>, previous: Option<&Acceptor>) -> Result<Acceptor, ConfigError> {
     let acceptor = scope.acceptor()?;
+    if let Some(previous) = previous {
+        acceptor.stores().check_hosts(previous.stores()).map_err(|error| scope.tls_error(error))?;
+    }
     match acceptor.stores().warning() {
         Some(error) if previous.is_some_and(|it| it.stores().warning().is_none()) => {
             Err(scope.tls_error(error))

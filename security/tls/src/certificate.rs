@@ -1,5 +1,7 @@
 //! The fields of an X.509 certificate that Janus needs, with names formatted as Java does.
 
+use std::net::IpAddr;
+
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::extensions::GeneralName;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name, X509Version};
@@ -29,15 +31,17 @@ pub struct Certificate {
     pub(crate) is_ca: bool,
     /// The common name, if there is no DNS subject alternative name.
     pub(crate) fallback_host: Option<String>,
+    /// The DNS names and IP addresses among the subject alternative names.
+    pub(crate) hosts: Vec<String>,
     pub(crate) public_key: Vec<u8>,
 }
 
 impl Certificate {
     pub(crate) fn parse(der: &[u8]) -> Option<Self> {
         let (_, parsed) = x509_parser::parse_x509_certificate(der).ok()?;
-        let has_dns_name = parsed.subject_alternative_name().ok()?.is_some_and(|names| {
-            names.value.general_names.iter().any(|name| matches!(name, GeneralName::DNSName(_)))
-        });
+        let names = parsed.subject_alternative_name().ok()?;
+        let names = names.as_ref().map_or(&[][..], |it| &it.value.general_names);
+        let has_dns_name = names.iter().any(|name| matches!(name, GeneralName::DNSName(_)));
         let common_name = parsed.subject().iter_common_name().last();
         Some(Self {
             subject: distinguished_name(parsed.subject())?,
@@ -48,12 +52,25 @@ impl Certificate {
             fallback_host: common_name
                 .filter(|_| !has_dns_name)
                 .and_then(|name| text(name.attr_value())),
+            hosts: names.iter().filter_map(host).collect(),
             public_key: parsed.public_key().raw.to_vec(),
         })
     }
 
     pub(crate) fn is_valid_at(&self, seconds: u64) -> bool {
         (self.not_before..=self.not_after).contains(&seconds.cast_signed())
+    }
+}
+
+fn host(name: &GeneralName<'_>) -> Option<String> {
+    match *name {
+        GeneralName::DNSName(name) => Some(name.to_ascii_lowercase()),
+        GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(bytes)
+            .map(IpAddr::from)
+            .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+            .ok()
+            .map(|address| address.to_string()),
+        _ => None,
     }
 }
 

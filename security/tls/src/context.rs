@@ -110,6 +110,25 @@ impl Context {
             _ => Ok(()),
         }
     }
+
+    /// Fails if peers that accept the previous certificate would reject this one because of its host names.
+    pub(crate) fn check_hosts(&self, previous: &Self) -> Result<(), Error> {
+        let is_allowed = property(&self.inputs.properties, "ssl.allow.san.changes")
+            .is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        let (Some(new), Some(old), Some(source)) =
+            (self.chain.first(), previous.chain.first(), &self.inputs.key_store)
+        else {
+            return Ok(());
+        };
+        match old.hosts.iter().find(|host| !is_allowed && !new.hosts.contains(host)) {
+            Some(host) => Err(Error::new(
+                source.key,
+                format!("the new certificate, of {}, is not valid for {host}", new.subject),
+                "use this server's certificate, or restart it if the name is no longer needed",
+            )),
+            None => Ok(()),
+        }
+    }
 }
 
 pub(crate) fn system_roots() -> &'static Certificates {

@@ -44,9 +44,15 @@ impl Stores {
         let next = Context::new(self.side, inputs)?;
         if next.chain != current.chain {
             next.check_validity()?;
+            next.check_hosts(&current)?;
         }
         self.current.send_replace(Arc::new(next));
         Ok(true)
+    }
+
+    /// Fails if the own certificate lacks a host name of the one that it is to replace.
+    pub fn check_hosts(&self, previous: &Self) -> Result<(), Error> {
+        self.context().check_hosts(&previous.context())
     }
 
     /// Resolves at the first change after this call.

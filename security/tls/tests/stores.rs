@@ -184,3 +184,26 @@ async fn a_new_handshake_evicts_the_oldest_stalled_one() {
     let (oldest, _second, _third) = (slots.begin().await, slots.begin().await, slots.begin().await);
     assert_eq!(oldest.await.to_string(), "too many handshakes are pending");
 }
+
+#[test]
+fn the_certificate_of_another_host_is_not_reloaded() {
+    let authority = tls::issue::Authority::generate("ca").unwrap();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let install =
+        |hosts: &[&str]| fs::write(&file, authority.issue("a", hosts, 1).unwrap()).unwrap();
+    for is_allowed in [false, true] {
+        install(&["a", "127.0.0.2"]);
+        let acceptor = Acceptor::new(&Properties::from([
+            ("ssl.keystore.location".into(), file.path().display().to_string()),
+            ("ssl.allow.san.changes".into(), is_allowed.to_string()),
+        ]))
+        .unwrap();
+        install(&["b", "127.0.0.2", "A"]);
+        assert_eq!(acceptor.stores().reload(), Ok(true));
+        install(&["b", "a", "127.0.0.3"]);
+        match acceptor.stores().reload() {
+            Ok(_) => assert!(is_allowed),
+            Err(error) => assert!(!is_allowed && error.reason.ends_with("127.0.0.2"), "{error}"),
+        }
+    }
+}
