@@ -235,3 +235,10 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot load {{ $labels.name }} and uses its previous content"
           action: "Fix the file that the server log names before the server restarts."
+      - alert: AclsNotEnforced
+        expr: janus_acls_not_enforced == 1
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} does not enforce the cluster's ACLs"
+          action: "Set authorizer.class.name on this broker, or remove janus.authorizer.audit.only, and restart it."

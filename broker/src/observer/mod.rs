@@ -116,6 +116,13 @@ impl Observed for Observer {
             "Operations that ACLs denied, or would deny in audit-only mode",
             metrics.audit.denials(),
         );
+        let enforces_acls =
+            self.broker.options.authorizer.as_ref().is_some_and(|it| !it.audit_only);
+        page.gauge(
+            "janus_acls_not_enforced",
+            "1 if the cluster has ACLs, but this broker has no authorizer or is in audit-only mode",
+            u8::from(!enforces_acls && !image.acls.is_empty()),
+        );
         page.counter(
             "janus_throttled_requests_total",
             "Responses to clients that exceeded a quota",

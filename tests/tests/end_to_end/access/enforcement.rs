@@ -179,5 +179,14 @@ fn audit_only_mode_logs_and_allows() {
             cluster,
             r#"Would deny Read on Topic "orders": principal="User:ANONYMOUS" host=127.0.0.1"#,
         );
+        let metrics = cluster.status()["brokers"][0]["metrics"].as_str().unwrap().to_owned();
+        let shows = |value: u8| {
+            let (_, page) = tests::http(&metrics, "GET", "/metrics", &[], "");
+            page.contains(&format!("\njanus_acls_not_enforced {value}\n"))
+        };
+        assert!(shows(0));
+        cluster.json("acls add --user alice --producer --topic orders");
+        cluster.wait_for_metadata();
+        assert!(shows(1));
     });
 }
