@@ -52,7 +52,10 @@ impl Loader {
                 return self.fail_at(CLASS, reason, enable);
             }
         }
-        let invalid = self.settings.super_users().find_map(Result::err);
+        let invalid = self.settings.super_users().find_map(|parsed| match parsed {
+            Ok(principal) => principal.mistake().map(str::to_owned),
+            Err(error) => Some(error.to_string()),
+        });
         if let Some(error) = invalid {
             self.fail_at(
                 SUPER_USERS,

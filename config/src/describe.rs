@@ -62,12 +62,10 @@ impl Settings {
         }
         let mut synonyms = as_kafka_shows(Some(&key.name), synonyms);
         let source = synonyms.first().map_or(Source::Default, |it| it.source);
-        if key.is_sensitive() {
-            synonyms.clear();
-        }
+        synonyms.retain(|it| !key.hides(&it.value));
         Described {
             key,
-            value: self.string(key.name).filter(|_| !key.is_sensitive()).map(Into::into),
+            value: self.string(key.name).filter(|value| !key.hides(value)).map(Into::into),
             source,
             read_only: key.update == Update::ReadOnly,
             synonyms,
@@ -101,6 +99,19 @@ mod tests {
 
     fn find(all: &[Described], name: &str) -> Described {
         all.iter().find(|it| it.key.name == name).unwrap().clone()
+    }
+
+    #[test]
+    fn a_url_with_a_password_is_hidden() {
+        let key = "sasl.oauthbearer.jwks.endpoint.url";
+        for (url, is_shown) in [("https://a:hunter2@idp/keys", false), ("https://idp/a@b", true)] {
+            let text = format!("node.id=1\n{key}={url}\nlistener.name.a.{key}={url}");
+            let settings = Settings::from_text(&text, "test", &[]).unwrap();
+            let described = settings.describe_key(crate::server_key(key).unwrap());
+            assert_eq!(described.value.is_some(), is_shown);
+            assert_eq!(!described.synonyms.is_empty(), is_shown);
+            assert!(settings.listener_overrides().values().all(|it| it.1.is_some() == is_shown));
+        }
     }
 
     #[test]

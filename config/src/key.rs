@@ -207,6 +207,13 @@ impl Key {
         self.kind == Type::Password
     }
 
+    /// Whether clients must not see this value: a password, or a URL that contains one.
+    pub(crate) fn hides(&self, value: &str) -> bool {
+        let authority = value.split_once("://").and_then(|(_, rest)| rest.split('/').next());
+        self.is_sensitive()
+            || self.name.ends_with(".url") && authority.is_some_and(|it| it.contains('@'))
+    }
+
     const fn new(name: &'static str, kind: Type, default: Option<&'static str>) -> Self {
         Self {
             name,

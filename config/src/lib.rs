@@ -46,7 +46,7 @@ pub use key::{
     parse_host_port, server_key, server_keys, topic_key, topic_keys,
 };
 pub use keys::SERVER as SERVER_SECTIONS;
-pub use listener_keys::listener_key;
+pub use listener_keys::{known_key, listener_key};
 pub use listeners::{Listener, Listeners, METRICS_LISTENER, SecurityProtocol, host_name};
 pub use loader::environment;
 pub use server::{Role, Server};

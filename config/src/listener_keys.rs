@@ -51,3 +51,8 @@ pub fn listener_key(name: &str) -> Option<(&str, &'static Key)> {
         Some((&rest[..dot], key))
     })
 }
+
+/// The server key that a name sets, with or without a listener prefix.
+pub fn known_key(name: &str) -> Option<&'static Key> {
+    server_key(name).or_else(|| Some(listener_key(name)?.1))
+}

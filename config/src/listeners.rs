@@ -272,7 +272,11 @@ impl Reader<'_> {
             None => {
                 let at = if self.settings.is_set(key) { key } else { "listeners" };
                 let reason = format!("{key}: no security protocol is defined for listener {name}");
-                self.fail(at, reason, format!("add {name}:PLAINTEXT to the map"));
+                let suggestion = format!(
+                    "add {name}:PLAINTEXT, {name}:SSL or {name}:SASL_SSL to the map, or use a name \
+                     from the map"
+                );
+                self.fail(at, reason, suggestion);
             }
         }
         SecurityProtocol::Plaintext

@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::error::{ConfigError, ConfigErrors, Place};
-use crate::listener_keys::{self, ListenerValue, listener_key};
+use crate::listener_keys::{self, ListenerValue, known_key, listener_key};
 use crate::properties;
-use crate::{Settings, Source, Usage, nearest, server_key, server_keys};
+use crate::{Key, Settings, Source, Usage, nearest, server_key, server_keys};
 
 /// Settings on their way to be complete.
 #[derive(Default)]
@@ -46,6 +46,12 @@ impl Loader {
             loader.fail(at(error.line), error.reason, error.suggestion);
         }
         for property in properties {
+            if let Some(key) = swallowed_key(&property) {
+                let reason = format!("a backslash makes the line of '{key}' part of this value");
+                loader.broken.extend(known_key(&property.key).map(|it| it.name));
+                loader.fail(at(property.line), reason, "remove the backslash before that line");
+                continue;
+            }
             let source = Source::File { line: property.line };
             let errors = loader.errors.len();
             loader.put(&property.key, &property.value, source, at(property.line));
@@ -128,7 +134,7 @@ impl Loader {
         let value = value.trim();
         let prefixed = listener_key(name);
         let Some(key) = server_key(name).or(prefixed.map(|(_, key)| key)) else {
-            return self.put_unknown(name, place);
+            return self.put_unknown(name, value, place);
         };
         if let Err(reason) = key.validate(value) {
             self.broken.insert(key.name);
@@ -171,17 +177,18 @@ impl Loader {
         }
     }
 
-    fn put_unknown(&mut self, name: &str, place: Place) {
+    fn put_unknown(&mut self, name: &str, value: &str, place: Place) {
         if name.starts_with(listener_keys::PREFIX) {
             self.unknown_listener_keys.push((name.into(), place.clone()));
         }
         if belongs_to_a_listener_or_plugin(name) {
             return self.warn(&place, format!("'{name}' has no effect in Janus"));
         }
-        // A continuation line of inline PEM whose backslash is missing must not be printed.
+        // A line without a value may be a password that was wrapped or lost its '='. So may inline PEM.
         let is_base64 = name.len() >= 20
             && name.bytes().all(|it| it.is_ascii_alphanumeric() || b"+/".contains(&it));
-        let shown = if is_base64 { "[hidden]".into() } else { text::escape(name) };
+        let shown =
+            if is_base64 || value.is_empty() { "[hidden]".into() } else { text::escape(name) };
         let reason = format!("unknown key '{shown}'");
         match nearest(name, server_keys()) {
             Some(near) => {
@@ -356,13 +363,19 @@ fn key_of_variable(rest: &str) -> Option<String> {
     (server_key(&name).is_some() || name.starts_with(listener_keys::PREFIX)).then_some(name)
 }
 
+/// The setting that a stray backslash has joined to the one before it. Options of a JAAS entry can look the same.
+fn swallowed_key(property: &properties::Property) -> Option<&str> {
+    if known_key(&property.key).is_some_and(Key::is_sensitive) {
+        return None;
+    }
+    property.continued_keys.iter().map(String::as_str).find(|name| known_key(name).is_some())
+}
+
 /// An override as messages show it. The value is hidden unless the key, or the one that was probably meant,
 /// is known not to be a password.
 fn without_secret(text: &str) -> String {
     let Some((name, _)) = text.trim_start().split_once(['=', ':', ' ']) else { return text.into() };
-    let key = server_key(name)
-        .or_else(|| Some(listener_key(name)?.1))
-        .or_else(|| server_key(nearest(name, server_keys())?));
+    let key = known_key(name).or_else(|| server_key(nearest(name, server_keys())?));
     if key.is_some_and(|key| !key.is_sensitive()) {
         text.into()
     } else {
@@ -371,7 +384,7 @@ fn without_secret(text: &str) -> String {
 }
 
 /// `LOG_DIRS` is `log.dirs`; `__` stands for `_`, and `___` for `-`.
-fn name_of_variable(rest: &str) -> String {
+pub(crate) fn name_of_variable(rest: &str) -> String {
     let name = rest.to_lowercase().replace("___", "-").replace("__", "\0").replace('_', ".");
     name.replace('\0', "_")
 }

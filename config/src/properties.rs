@@ -14,6 +14,8 @@ pub(crate) struct Property {
     pub(crate) value: String,
     /// What the value includes that was probably not meant to be part of it, and what to do.
     pub(crate) pitfall: Option<&'static str>,
+    /// The keys that its continuation lines would have as lines of their own.
+    pub(crate) continued_keys: Vec<String>,
 }
 
 const COMMENT: &str = "the value includes the '#' and what follows; move the comment to its own \
@@ -37,11 +39,14 @@ pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {
             continue;
         }
         let mut whole = line.to_string();
-        let mut complete = true;
+        let (mut complete, mut continued_keys) = (true, Vec::new());
         while complete && ends_with_escape(&whole) {
             whole.pop();
             match lines.next() {
-                Some((_, next)) => whole.push_str(next.trim_start()),
+                Some((_, next)) => {
+                    continued_keys.extend(next.split_once('=').map(|(key, _)| key.trim().into()));
+                    whole.push_str(next.trim_start());
+                }
                 None => complete = false,
             }
         }
@@ -58,7 +63,7 @@ pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {
             Ok(property) if property.key.is_empty() => {
                 wrong("missing key before the separator".into(), "use the form key=value");
             }
-            Ok(property) => properties.push(property),
+            Ok(property) => properties.push(Property { continued_keys, ..property }),
             Err(why) => wrong(why, "use the character itself, or \\\\ for a literal backslash"),
         }
     }
@@ -86,7 +91,7 @@ fn property(line: usize, text: &str) -> Result<Property, String> {
     while let Some(next) = characters.next() {
         unescape(next, &mut characters, &mut value)?;
     }
-    Ok(Property { line, key, value, pitfall })
+    Ok(Property { line, key, value, pitfall, continued_keys: Vec::new() })
 }
 
 /// Finds the syntax of shell and YAML files in a value that still has its escapes.

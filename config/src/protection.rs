@@ -1,8 +1,11 @@
 //! Finds settings that ask for protection and would otherwise be ignored silently.
 
-use crate::listener_keys::PREFIX;
-use crate::loader::Loader;
-use crate::{Listeners, Place, SecurityProtocol, Source};
+use crate::listener_keys::{ListenerValue, PREFIX};
+use crate::loader::{Loader, name_of_variable};
+use crate::{
+    Key, Listeners, METRICS_LISTENER, Place, SecurityProtocol, Source, Usage, nearest, server_key,
+    server_keys,
+};
 
 /// Variables, without `KAFKA_`, that the start scripts of Kafka's container images translate, and the
 /// keys to set instead.
@@ -21,6 +24,25 @@ const IMAGE_VARIABLES: [(&str, &str); 12] = [
     ("ZOOKEEPER_USER", "janus.zookeeper.sasl.jaas.config"),
 ];
 
+/// A variable that is almost one of these keys was meant to set it.
+const SECURITY_KEY_PREFIXES: [&str; 12] = [
+    "authorizer.",
+    "janus.cluster.secret.",
+    "janus.jaas.",
+    "janus.metrics.ssl.",
+    "janus.zookeeper.sasl.",
+    "listener.security.",
+    "sasl.",
+    "security.",
+    "ssl.",
+    "super.users",
+    "zookeeper.set.acl",
+    "zookeeper.ssl.",
+];
+
+const CLIENT_AUTH: &str = "ssl.client.auth";
+const MECHANISMS: &str = "sasl.enabled.mechanisms";
+
 const MECHANISM_SUFFIXES: [&str; 5] =
     ["", ".plain", ".scram-sha-256", ".scram-sha-512", ".oauthbearer"];
 
@@ -35,15 +57,22 @@ impl Loader {
             let is_service_link = name.contains("_PORT") || name.contains("_SERVICE_");
             if name == "OPTS" {
                 self.read_java_options(value, &place);
+            } else if is_off || is_service_link {
+                continue;
             } else if let Some((_, key)) =
                 IMAGE_VARIABLES.iter().find(|(prefix, _)| name.starts_with(prefix))
-                && !is_off
-                && !is_service_link
             {
                 self.fail(
                     place,
                     "the server does not read this security setting",
                     format!("unset it and set {key}"),
+                );
+            } else if let Some(key) = misspelled_security_key(name) {
+                let meant = key.name.to_uppercase().replace('.', "_");
+                self.fail(
+                    place,
+                    "unknown security setting",
+                    format!("did you mean KAFKA_{meant}?"),
                 );
             }
         }
@@ -96,24 +125,91 @@ impl Loader {
         }
         let map = self.settings.str("listener.security.protocol.map").to_owned();
         let mapped = map.split(',').filter_map(|entry| Some(entry.split_once(':')?.0.trim()));
-        let names =
-            mapped.chain([listeners.controller.as_str(), crate::listeners::METRICS_LISTENER]);
+        let names = mapped.chain([listeners.controller.as_str(), METRICS_LISTENER]);
         let scopes: Vec<String> =
             names.flat_map(|name| MECHANISM_SUFFIXES.map(|it| format!("{name}{it}"))).collect();
         for value in self.settings.listener_values.clone().iter() {
-            if scopes.iter().any(|scope| value.is_for(scope)) {
-                continue;
-            }
-            let reason =
-                format!("'{}' names an unknown listener or an unsupported mechanism", value.name());
-            match secured().next() {
-                Some(_) => self.fail(
-                    value.place.clone(),
-                    reason,
+            let problem = match scopes.iter().any(|scope| value.is_for(scope)) {
+                true => self.missing_protection(value, listeners),
+                false => Some((
+                    "names an unknown listener or an unsupported mechanism",
                     "use a name from listener.security.protocol.map, or remove it",
-                ),
-                None => self.warn(&value.place, reason),
+                )),
+            };
+            let Some((reason, suggestion)) = problem else { continue };
+            let reason = format!("'{}' {reason}", value.name());
+            match secured().next() {
+                Some(_) => self.fail(value.place.clone(), reason, suggestion),
+                None => self.warn(&value.place, format!("{reason}; {suggestion}")),
             }
         }
+        self.check_unprefixed_keys(listeners);
     }
+
+    /// Why a listener does not authenticate as this key asks, and what to do.
+    fn missing_protection(
+        &self,
+        value: &ListenerValue,
+        listeners: &Listeners,
+    ) -> Option<(&'static str, &'static str)> {
+        let key = value.key.name;
+        let is_tls_key = key.starts_with("ssl.");
+        let has_mechanism = |name: &str| {
+            MECHANISM_SUFFIXES[1..].iter().any(|it| value.is_for(&format!("{name}{it}")))
+        };
+        if (is_tls_key || key == MECHANISMS)
+            && listeners.listeners.iter().any(|it| has_mechanism(&it.name))
+        {
+            return Some(("cannot be set for one mechanism", "remove the mechanism from the key"));
+        }
+        let asks_for_certificate = key == CLIENT_AUTH && value.value != "none";
+        if value.is_for(METRICS_LISTENER) {
+            return (asks_for_certificate && !self.settings.bool("janus.metrics.ssl.enable"))
+                .then_some(("has no effect without TLS", "set janus.metrics.ssl.enable=true"));
+        }
+        let listener = listeners.listeners.iter().find(|it| value.is_for(&it.name))?;
+        let protocol = listener.security_protocol;
+        let is_controller = listener.name == listeners.controller;
+        if asks_for_certificate
+            && !protocol.has_tls()
+            && !(is_controller && self.is_moving_to_tls())
+        {
+            return Some(("has no effect without TLS", "map the listener to SSL or SASL_SSL"));
+        }
+        (key == MECHANISMS && !protocol.has_sasl())
+            .then_some(("has no effect without SASL", "map the listener to SASL_SSL"))
+    }
+
+    /// Only warns, because securing a running cluster sets these keys before the listeners that use them.
+    fn check_unprefixed_keys(&mut self, listeners: &Listeners) {
+        let protocols = || listeners.listeners.iter().map(|it| it.security_protocol);
+        let asks_for_certificate = self.settings.str(CLIENT_AUTH) != "none";
+        if asks_for_certificate
+            && !protocols().any(|it| it == SecurityProtocol::Ssl)
+            && !self.is_moving_to_tls()
+        {
+            let place = self.settings.place(CLIENT_AUTH);
+            self.warn(&place, format!("{CLIENT_AUTH} has no effect, because no listener uses SSL"));
+        }
+        let is_broker = !listeners.inter_broker.is_empty();
+        if is_broker && self.settings.is_set(MECHANISMS) && !protocols().any(|it| it.has_sasl()) {
+            let place = self.settings.place(MECHANISMS);
+            self.warn(&place, format!("{MECHANISMS} has no effect, because no listener uses SASL"));
+        }
+    }
+
+    fn is_moving_to_tls(&self) -> bool {
+        self.settings.bool("janus.controller.ssl.optional")
+    }
+}
+
+/// The security key that an unknown variable, given without `KAFKA_`, is close to.
+fn misspelled_security_key(variable: &str) -> Option<&'static Key> {
+    let name = name_of_variable(variable.strip_prefix("CFG_").unwrap_or(variable));
+    if server_key(&name).is_some() || name.starts_with(PREFIX) {
+        return None;
+    }
+    let key = server_key(nearest(&name, server_keys())?)?;
+    let is_security = SECURITY_KEY_PREFIXES.iter().any(|prefix| key.name.starts_with(prefix));
+    (is_security && key.usage == Usage::Used).then_some(key)
 }

@@ -148,7 +148,7 @@ impl Settings {
     pub fn listener_overrides(&self) -> BTreeMap<String, (&'static Key, Option<&str>, Source)> {
         let all = self.listener_values.iter().chain(&self.dynamic_listener_values);
         all.map(|it| {
-            (it.name(), (it.key, (!it.key.is_sensitive()).then_some(&*it.value), it.source))
+            (it.name(), (it.key, (!it.key.hides(&it.value)).then_some(&*it.value), it.source))
         })
         .collect()
     }

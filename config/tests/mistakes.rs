@@ -66,6 +66,12 @@ mistakes! {
         => 5 "\\u must be followed by four hexadecimal digits"; "\\\\ for a literal backslash"
     "a line that does not end": Broker 5 "broker.rack=a,\\"
         => 5 "the file ends with a line continuation backslash"; "remove the backslash or complete"
+    "a password on a line of its own": Broker 5 "ssl.key.password=\nhunter2"
+        => 6 "unknown key '[hidden]'"; "remove it"
+    "a password without its separator": Broker 5 "ssl.keystore.passwordhunter2"
+        => 5 "unknown key '[hidden]'"; ""
+    "a backslash that hides the next line": Broker 5 "broker.rack=a\\\nssl.key.password=hunter2"
+        => 5 "makes the line of 'ssl.key.password' part of this value"; "remove the backslash"
     "no key": Broker 5 "=1"
         => 5 "missing key before the separator"; "use the form key=value"
     // What single values are.
@@ -313,6 +319,9 @@ fn what_is_odd_but_works_is_a_warning() {
         (5, "node.id=1", ":5: duplicate key 'node.id'; line 1 has no effect"),
         (3, "log.dirs=/data # the fast disk", ":3: log.dirs: the value includes the '#'"),
         (5, "broker.rack=\"a\"", ":5: broker.rack: the value includes its quotes"),
+        (5, "ssl.client.auth=required", ":5: ssl.client.auth has no effect"),
+        (5, "listener.name.plaintext.ssl.client.auth=required", "has no effect without TLS"),
+        (5, "sasl.enabled.mechanisms=PLAIN", ":5: sasl.enabled.mechanisms has no effect"),
         (5, "num.io.threads=8", ":5: 'num.io.threads' has no effect in Janus"),
     ] {
         let mut lines = BROKER;

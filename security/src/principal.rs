@@ -29,6 +29,19 @@ impl Principal {
         self.0.split_once(':').map_or("", |(_, name)| name)
     }
 
+    /// What to correct if this principal is valid, but cannot be what its author meant.
+    pub fn mistake(&self) -> Option<&'static str> {
+        let kind = self.0.split_once(':').map_or("", |(kind, _)| kind);
+        if kind != "User" && kind.trim_matches(['"', '\'', ' ']).eq_ignore_ascii_case("user") {
+            return Some("the type must be written as User, without quotes");
+        }
+        // Only the parts of a distinguished name are separated by commas.
+        let parts = self.name().split(',').map(str::trim);
+        let is_list = self.name().contains(',') && !self.name().contains('=');
+        (is_list || parts.skip(1).any(|it| it.starts_with("User:")))
+            .then_some("a comma does not separate principals")
+    }
+
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -48,5 +61,21 @@ impl FromStr for Principal {
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lists_and_misspelled_types_are_mistakes() {
+        let mistake = |text: &str| text.parse::<Principal>().unwrap().mistake();
+        for text in ["user:a", "\"User:a\"", "User:a,b", "User:a,User:b", "User:CN=a, User:CN=b"] {
+            assert!(mistake(text).is_some(), "{text}");
+        }
+        for text in ["User:a", "User:*", "User:CN=a,O=b\\, Inc.", "Group:a"] {
+            assert_eq!(mistake(text), None, "{text}");
+        }
     }
 }

@@ -102,7 +102,7 @@ impl Client {
             // Brokers take what they do not know for a key of a plugin.
             resource.kind == 4
                 && matches!(change, Change::Set(..))
-                && config::server_key(change.key()).is_none()
+                && config::known_key(change.key()).is_none()
         };
         if let Some(change) = changes.iter().find(is_mistyped) {
             let key = change.key();

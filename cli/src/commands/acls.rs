@@ -176,6 +176,14 @@ impl Selection {
                 "--user {user:?}: expected a name without a type; or use --principal"
             )));
         }
+        for principal in self.principals() {
+            if let Some(mistake) = principal.mistake() {
+                return Err(Usage::new(format!(
+                    "{:?}: {mistake}; repeat --user NAME for each user",
+                    principal.as_str()
+                )));
+            }
+        }
         let mut acls = BTreeSet::new();
         for pattern in self.patterns() {
             let kind = pattern.resource_type;
@@ -196,6 +204,13 @@ impl Selection {
                 return Err(Usage::new(
                     "* is a wildcard only as a whole name; for a prefix, leave it out and use --prefixed",
                 ));
+            }
+            let is_legal = |it: char| it.is_ascii_alphanumeric() || "._-*".contains(it);
+            if kind == ResourceType::Topic && !pattern.name.chars().all(is_legal) {
+                return Err(Usage::new(format!(
+                    "no topic name can match {:?}; repeat --topic for each topic",
+                    &*pattern.name
+                )));
             }
             for operation in operations {
                 for principal in self.principals() {

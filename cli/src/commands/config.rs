@@ -204,7 +204,7 @@ async fn alter(common: &Common, entity: &Entity, changes: Vec<Change>) -> Result
 fn is_ignored(kind: EntityKind, key: &str) -> bool {
     let key = match kind {
         EntityKind::Topic => config::topic_key(key),
-        EntityKind::Broker => config::server_key(key),
+        EntityKind::Broker => config::known_key(key),
         EntityKind::Group => config::group_keys().find(|it| it.name == key),
     };
     key.is_some_and(|key| key.usage != KeyUsage::Used)

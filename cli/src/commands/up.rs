@@ -14,6 +14,7 @@ use crate::commands::features::PinnedFeatures;
 use crate::output::{Output, confirm};
 use cluster::secure::{LIBRDKAFKA_PROPERTIES, SecurityFiles};
 use cluster::{BASE_MAX, LocalCluster, Mode, ServerId, Stopped, UpOptions};
+use metadata::features::{JANUS_VERSION, SECURITY};
 
 /// Create a local cluster, or start an existing one
 #[derive(Debug, Args)]
@@ -73,6 +74,11 @@ impl Up {
             check_setting(key, value)?;
         }
         let (detach, console) = (self.detach, self.console);
+        let features = self.features.levels()?;
+        if self.secure && features.get(JANUS_VERSION).is_some_and(|level| *level < SECURITY) {
+            let reason = format!("--secure needs {JANUS_VERSION} {SECURITY}; remove --feature");
+            return Err(Usage::new(reason).into());
+        }
         let cluster = common.cluster_to_start()?;
         let options = UpOptions {
             mode: self.mode,
@@ -82,7 +88,7 @@ impl Up {
             zookeeper: self.zookeeper,
             port: self.port,
             set: self.set,
-            features: self.features.levels()?,
+            features,
             security: security(self.secure, &cluster, common)?,
         };
         let running = cluster.running_servers()?;
@@ -225,7 +231,7 @@ pub(crate) fn check_setting(key: &str, value: &str) -> Result<()> {
 
 /// The error says what is wrong, and what may have been meant.
 pub(crate) fn explain_setting(key: &str, value: &str) -> Result<(), String> {
-    let Some(known) = config::server_key(key) else {
+    let Some(known) = config::known_key(key) else {
         let hint = match config::nearest(key, config::server_keys()) {
             Some(nearest) => format!("did you mean {nearest}?"),
             None => "`janus config explain` lists all keys".to_owned(),

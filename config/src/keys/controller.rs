@@ -72,13 +72,13 @@ table! {
     "zookeeper.clientCnxnSocket": string, both, unused;
     /// Enables TLS for ZooKeeper connections.
     "zookeeper.ssl.client.enable": boolean = "false", both;
-    /// TLS cipher suites enabled for ZooKeeper connections.
+    /// TLS cipher suites enabled for ZooKeeper connections. It must be empty if TLS is enabled.
     "zookeeper.ssl.cipher.suites": list, both, unused;
-    /// Enables certificate revocation list checks for ZooKeeper connections.
+    /// Enables certificate revocation list checks for ZooKeeper connections. Rejected if TLS is enabled.
     "zookeeper.ssl.crl.enable": boolean = "false", both, unused;
-    /// TLS versions enabled for ZooKeeper connections.
+    /// TLS versions enabled for ZooKeeper connections. They must include TLSv1.2.
     "zookeeper.ssl.enabled.protocols": list, both, unused;
-    /// Hostname verification algorithm for ZooKeeper connections.
+    /// Hostname verification algorithm for ZooKeeper connections. It cannot be disabled.
     "zookeeper.ssl.endpoint.identification.algorithm": string = "HTTPS", both, unused;
     /// Path to the keystore for ZooKeeper connections.
     "zookeeper.ssl.keystore.location": string, both;
@@ -86,7 +86,7 @@ table! {
     "zookeeper.ssl.keystore.password": password, both;
     /// Keystore format for ZooKeeper connections.
     "zookeeper.ssl.keystore.type": string, both;
-    /// Enables OCSP certificate checks for ZooKeeper connections.
+    /// Enables OCSP certificate checks for ZooKeeper connections. Rejected if TLS is enabled.
     "zookeeper.ssl.ocsp.enable": boolean = "false", both, unused;
     /// Preferred TLS version for ZooKeeper connections.
     "zookeeper.ssl.protocol": string = "TLSv1.2", both, unused;

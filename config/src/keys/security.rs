@@ -39,8 +39,8 @@ table! {
     "delegation.token.max.lifetime.ms": long = "604800000", at_least(1), both, unused;
     /// Secret key used to sign delegation tokens.
     "delegation.token.secret.key": password, both, unused;
-    /// Class that handles SASL client callbacks.
-    "sasl.client.callback.handler.class": class, both, unused;
+    /// Class that handles SASL client callbacks. Only Kafka's built-in classes are accepted.
+    "sasl.client.callback.handler.class": class, both;
     /// SASL mechanisms enabled on the server.
     "sasl.enabled.mechanisms": list = "GSSAPI", both, per_broker;
     /// JAAS login configuration for a listener and SASL mechanism.
@@ -59,8 +59,8 @@ table! {
     "sasl.kerberos.ticket.renew.window.factor": double = "0.8", both, per_broker, unused;
     /// Class that handles SASL login callbacks. Only Kafka's built-in classes are accepted.
     "sasl.login.callback.handler.class": class, both;
-    /// Class that implements SASL login.
-    "sasl.login.class": class, both, unused;
+    /// Class that implements SASL login. Only Kafka's built-in classes are accepted.
+    "sasl.login.class": class, both;
     /// Timeout for connecting to the authentication provider.
     "sasl.login.connect.timeout.ms": int, both, unused;
     /// Timeout for reading from the authentication provider.
@@ -122,14 +122,14 @@ table! {
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms": long = "100", both;
     /// URL of the OAuth provider's JWKS endpoint.
     "sasl.oauthbearer.jwks.endpoint.url": string, both;
-    /// Class that retrieves OAuth tokens.
+    /// Class that retrieves OAuth tokens. Only Kafka's built-in classes are accepted.
     "sasl.oauthbearer.jwt.retriever.class": class =
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever",
-        both, unused;
-    /// Class that validates OAuth tokens.
+        both;
+    /// Class that validates OAuth tokens. Only Kafka's built-in classes are accepted.
     "sasl.oauthbearer.jwt.validator.class": class =
         "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
-        both, unused;
+        both;
     /// Scope requested from the OAuth provider.
     "sasl.oauthbearer.scope": string, both;
     /// Name of the scope claim.
@@ -144,8 +144,8 @@ table! {
     "sasl.server.max.receive.size": int = "524288", both;
     /// Whether a certificate update can change the distinguished name.
     "ssl.allow.dn.changes": boolean = "false", both, unused;
-    /// Whether a certificate update can change the subject alternative names.
-    "ssl.allow.san.changes": boolean = "false", both, unused;
+    /// Whether a reloaded certificate may lack subject alternative names of the previous one.
+    "ssl.allow.san.changes": boolean = "false", both;
     /// Cipher suites enabled for TLS connections.
     "ssl.cipher.suites": list = "", both, per_broker;
     /// Whether clients must present a certificate.
@@ -155,8 +155,8 @@ table! {
     "ssl.enabled.protocols": list = "TLSv1.2,TLSv1.3", both, per_broker;
     /// Algorithm used to verify the server's hostname.
     "ssl.endpoint.identification.algorithm": string = "https", both, per_broker;
-    /// Class that creates TLS engines.
-    "ssl.engine.factory.class": class, both, per_broker, unused;
+    /// Class that creates TLS engines. Only Kafka's built-in classes are accepted.
+    "ssl.engine.factory.class": class, both, per_broker;
     /// Password for the private key.
     "ssl.key.password": password, both, per_broker;
     /// Key manager algorithm for TLS connections.

@@ -4,6 +4,7 @@ use config::{ConfigErrors, Role, Server};
 use startup::{ListenerSecurity, Security};
 
 const SASL: &str = "listeners=SASL_PLAINTEXT://127.0.0.1:2,PLAINTEXT://127.0.0.1:1";
+const AUTHORIZER: &str = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
 const PLAIN: &str =
     "org.apache.kafka.common.security.plain.PlainLoginModule required user_a=\"hunter2\";";
 
@@ -64,6 +65,20 @@ fn what_cannot_be_honored_is_rejected_without_showing_passwords() {
             &["zookeeper.ssl.client.enable=true", "zookeeper.ssl.crl.enable=true"],
             "crl.enable: this value",
         ),
+        (&["KAFKA_AUTHORISER_CLASS_NAME=a.B"], "did you mean KAFKA_AUTHORIZER_CLASS_NAME?"),
+        (&["KAFKA_CFG_AUTHORIZER_CLASS=a.B"], "did you mean KAFKA_AUTHORIZER_CLASS_NAME?"),
+        (&["KAFKA_SSL_CLIENTAUTH=required"], "did you mean KAFKA_SSL_CLIENT_AUTH?"),
+        (&["KAFKA_SSL_KEY_PASWORD=hunter2"], "did you mean KAFKA_SSL_KEY_PASSWORD?"),
+        (&["KAFKA_ZOOKEEPER_SET_ACLS=true"], "did you mean KAFKA_ZOOKEEPER_SET_ACL?"),
+        (&[SASL, scram, "listener.name.metrics.ssl.client.auth=required"], "without TLS"),
+        (&[SASL, scram, "listener.name.plaintext.ssl.client.auth=required"], "without TLS"),
+        (&[SASL, scram, "listener.name.plaintext.sasl.enabled.mechanisms=PLAIN"], "without SASL"),
+        (
+            &[SASL, scram, "listener.name.sasl_plaintext.plain.ssl.client.auth=required"],
+            "one mechanism",
+        ),
+        (&[AUTHORIZER, "super.users=User:a,User:b"], "a comma does not separate"),
+        (&[AUTHORIZER, "super.users=user:a"], "must be written as User"),
         (&["KAFKA_CLIENT_PASSWORDS=hunter2"], "KAFKA_CLIENT_PASSWORDS"),
         (&["KAFKA_OPTS=-Djava.security.auth.login.config=/missing"], "KAFKA_OPTS: janus.jaas.file"),
     ];
@@ -90,6 +105,8 @@ fn variables_jaas_files_and_the_controller_protocol_take_effect() {
         "sasl.oauthbearer.assertion.private.key.passphrase=hunter2",
         "KAFKA_LISTENER_NAME_SASL__PLAINTEXT_SASL_ENABLED_MECHANISMS=PLAIN,SCRAM-SHA-256",
         "KAFKA_CFG_LISTENER_NAME_SASL_PLAINTEXT_SCRAM_SHA_256_CONNECTIONS_MAX_REAUTH_MS=7",
+        "KAFKA_SSL_PORT=9093",
+        "KAFKA_SECURITY_PROTOCOL=SASL_PLAINTEXT",
         &format!("KAFKA_OPTS=-Xmx1g -Djava.security.auth.login.config={}", file.path().display()),
     ])
     .unwrap();

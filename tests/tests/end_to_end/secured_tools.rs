@@ -107,6 +107,15 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
         for words in ["users create User:bob", "quotas set --user User:bob producer_byte_rate=1"] {
             assert!(cluster.janus(words).run().failure(2).contains("is a principal"));
         }
+        for selection in
+            ["--user a,b --topic t", "--principal user:a --topic t", "--user a --topic t,u"]
+        {
+            let words = format!("acls add --deny --operation write {selection}");
+            assert!(cluster.janus(&words).run().failure(2).contains("; repeat --"), "{words}");
+        }
+        cluster.janus("config set broker 1 listener.name.replication.max.connections=99").success();
+        let pinned = cluster.janus("up --detach --secure --feature janus.version=1").run();
+        assert!(pinned.failure(2).contains("--secure needs janus.version 3"));
         cluster.janus("quotas set --user alice producer_byte_rate=1").success();
         cluster.janus("quotas remove --user alice producer_byte_rate").success();
         cluster.janus("users remove alice --yes").success();
