@@ -173,7 +173,14 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
     }
     for it in &plan.omitted_configs {
         let (topic, copy, values) = (&it.topic, &it.copy, &it.values);
-        lines.push(format!("topic {topic} has another configuration in copy {copy}, which is not applied: {values:?}"));
+        lines.push(format!("topic {topic} has another configuration in copy {copy}, of which only a longer retention is applied: {values:?}"));
+    }
+    for it in plan.omitted_access.iter().take(NAMED_MAX) {
+        let (subject, copy) = (it.subject.escape_debug(), &it.copy);
+        lines.push(format!("WARNING: copy {copy} has a change to {subject} that is not applied; check it and repeat any revocation"));
+    }
+    if plan.omitted_access.len() > NAMED_MAX {
+        lines.push("WARNING: more users and ACLs differ; --dry-run -o json lists all".into());
     }
     for it in &plan.omitted_topics {
         lines.push(format!(
@@ -206,7 +213,10 @@ fn summarize(report: &Report) -> String {
         false => format!("kept the store: {state}"),
     }];
     lines.extend(waiting_lines(&report.waiting, "waiting for the logs of"));
-    if !report.waiting.is_empty() {
+    // The plan has said what to do about a topic that it omits.
+    let is_omitted =
+        |it: &Waiting| report.omitted_topics.iter().any(|omitted| omitted.topic == it.topic);
+    if !report.waiting.iter().all(is_omitted) {
         lines.push(
             "start these brokers with their disks (upgrade those of an earlier release); if the disks are lost, run \
              `janus mode recover --accept-data-loss`"

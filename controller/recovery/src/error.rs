@@ -4,8 +4,11 @@ use metadata::{ControlError, ControllerId};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    #[error("controller {active} is active and its store matches the brokers: nothing is lost")]
-    NothingLost { active: ControllerId },
+    #[error(
+        "controller {active} is active and its store matches the brokers: {}",
+        if *.is_complete { "nothing is lost" } else { "there is nothing to recover, but review what the plan omits" }
+    )]
+    NothingLost { active: ControllerId, is_complete: bool },
     #[error(
         "controller {0} does not respond here, but the others follow it: nothing is lost. If it has failed, \
          another one takes over when its session expires"

@@ -7,6 +7,7 @@
 //! Nothing changes before the operator has confirmed. If the store is intact, only the last step runs: that completes
 //! an earlier recovery, or continues after the loss of a broker's disk. `copy` is also used by the servers.
 
+mod access;
 mod cluster;
 pub mod copy;
 mod error;
@@ -17,6 +18,7 @@ mod survey;
 mod tests;
 mod topics;
 
+pub use access::OmittedAccess;
 pub use cluster::{Cluster, add_voter};
 pub use error::Error;
 pub use plan::{CopySummary, Export, Options, Plan, Waiting};

@@ -10,6 +10,7 @@ use mutants::Mutant;
 use serde::Serialize;
 
 use crate::Error;
+use crate::access::{self, OmittedAccess};
 use crate::copy::{ImageCopy, Origin};
 use crate::survey::Survey;
 use crate::topics::{self, OmittedConfig, OmittedTopic, RestoredTopic};
@@ -42,6 +43,7 @@ pub struct Plan {
     pub restored_topics: Vec<RestoredTopic>,
     pub omitted_topics: Vec<OmittedTopic>,
     pub omitted_configs: Vec<OmittedConfig>,
+    pub omitted_access: Vec<OmittedAccess>,
     /// Partitions that get no leader unless the operator accepts data loss.
     pub waiting: Vec<Waiting>,
     #[serde(skip)]
@@ -121,6 +123,7 @@ impl Plan {
             restored_topics,
             omitted_topics,
             omitted_configs: topics::omitted_configs(survey, source),
+            omitted_access: access::omitted(survey, source),
             waiting: waiting.collect(),
             source: source.clone(),
             image,

@@ -11,6 +11,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::Error;
+use crate::access::OmittedAccess;
 use crate::cluster::{Cluster, add_voter};
 use crate::copy::{ImageCopy, Origin};
 use crate::plan::{CopySummary, Options, Plan, Waiting};
@@ -65,6 +66,7 @@ pub struct Report {
     pub restored_topics: Vec<RestoredTopic>,
     pub omitted_topics: Vec<OmittedTopic>,
     pub omitted_configs: Vec<OmittedConfig>,
+    pub omitted_access: Vec<OmittedAccess>,
     /// Partitions that are still offline.
     pub waiting: Vec<Waiting>,
 }
@@ -87,7 +89,10 @@ pub async fn recover(
     recovery.operator.show(&plan);
     if !plan.replaces_store && plan.restored_topics.is_empty() {
         if plan.waiting.is_empty() {
-            return Err(Error::NothingLost { active: plan.source.node });
+            let is_complete = plan.omitted_topics.is_empty()
+                && plan.omitted_configs.is_empty()
+                && plan.omitted_access.is_empty();
+            return Err(Error::NothingLost { active: plan.source.node, is_complete });
         }
         if !options.accept_data_loss {
             return Ok(Report { result: "waiting", ..recovery.report(plan) });
@@ -297,6 +302,7 @@ impl<O: Operator> Recovery<'_, O> {
             restored_topics: plan.restored_topics,
             omitted_topics: plan.omitted_topics,
             omitted_configs: plan.omitted_configs,
+            omitted_access: plan.omitted_access,
             waiting: plan.waiting,
         }
     }

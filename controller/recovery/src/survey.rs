@@ -63,6 +63,11 @@ impl Survey {
         self.copies.values().filter(|it| it.image.cluster_id.is_some())
     }
 
+    /// The copies that may have changes which `source` lacks.
+    pub(crate) fn possibly_newer(&self, source: &ImageCopy) -> impl Iterator<Item = &ImageCopy> {
+        self.images().filter(|it| it.origin == Origin::Superseded || !source.continues(it))
+    }
+
     pub(crate) fn brokers(&self) -> impl Iterator<Item = &ImageCopy> {
         self.copies.values().filter(|it| it.origin == Origin::Broker)
     }

@@ -13,6 +13,9 @@ use metadata::{
     Broker, ClusterImage, Command, Config, ConfigResource, ControllerEpoch, Defaults, Partition,
     Position, ProducerIds, Record, Tombstone, TombstoneCause, Topic, Uuid, decide,
 };
+use security::{
+    AclEntry, Operation, PatternType, Permission, Principal, ResourcePattern, ResourceType,
+};
 
 use crate::cluster::Quorum;
 use crate::copy::{ImageCopy, Origin};
@@ -280,6 +283,24 @@ fn the_configuration_in_a_late_copy_is_reported() {
     }));
     let plan = plan([copy(Origin::Superseded, 2, 5, late), of_broker(1, 9, &[ORDERS], &[])]);
     assert_eq!(plan.omitted_configs[0].values["retention.ms"], "-1");
+}
+
+#[test]
+fn access_changes_in_a_late_copy_are_reported() {
+    let pattern = ResourcePattern::new(ResourceType::Topic, PatternType::Literal, "orders");
+    let denial = AclEntry {
+        principal: Principal::user("alice"),
+        host: "*".into(),
+        operation: Operation::Write,
+        permission: Permission::Deny,
+    };
+    let mut late = image(&[ORDERS]);
+    late.acls.set(&pattern, vec![denial]);
+    let current = || of_broker(1, 9, &[ORDERS], &[]);
+    let omitted = plan([copy(Origin::Superseded, 2, 5, late.clone()), current()]).omitted_access;
+    assert_eq!(omitted.len(), 1);
+    assert_eq!(omitted[0].subject, format!("the ACLs of {pattern}"));
+    assert_eq!(plan([copy(Origin::Broker, 2, 5, late), current()]).omitted_access, []);
 }
 
 #[test]

@@ -92,7 +92,9 @@ pub(crate) fn missing(
                 || restored.iter().any(|it| collide(&it.topic, name))
                 || image.topics.keys().any(|it| it != name && collide(it, name));
         let reason = if is_taken {
-            format!("another topic has its name; run `janus strays restore {name} --as NAME`")
+            format!(
+                "another topic has its name now; run `janus strays restore {name} --as NAME`, or delete that topic and run this command again"
+            )
         } else if seems_deleted {
             format!("it seems to have been deleted; if not, run `janus strays restore {name}`")
         } else {
@@ -137,7 +139,7 @@ fn deleted_since(survey: &Survey, image: &ClusterImage) -> Vec<OmittedTopic> {
     let omit = |name: &Arc<str>| OmittedTopic {
         topic: name.clone(),
         reason: format!(
-            "it was deleted after the recovered copy was made; run `janus topics delete {name}`, or keep what is left with --accept-data-loss"
+            "it was deleted after the recovered copy was made; run `janus topics delete {name}` and then this command again, or keep what is left with --accept-data-loss"
         ),
     };
     names.into_iter().map(omit).collect()
@@ -145,9 +147,7 @@ fn deleted_since(survey: &Survey, image: &ClusterImage) -> Vec<OmittedTopic> {
 
 pub(crate) fn omitted_configs(survey: &Survey, source: &ImageCopy) -> Vec<OmittedConfig> {
     let (mut omitted, mut listed) = (Vec::new(), BTreeSet::new());
-    for copy in
-        survey.images().filter(|it| it.origin == Origin::Superseded || !source.continues(it))
-    {
+    for copy in survey.possibly_newer(source) {
         for (id, name) in &copy.image.topic_names {
             let values = configs_of(&copy.image, name);
             if source.image.topic_names.contains_key(id)

@@ -1,0 +1,39 @@
+//! Users, ACLs and quotas that differ in a copy that was not chosen. A recovery undoes such changes, revocations too.
+
+use std::collections::BTreeSet;
+
+use metadata::ClusterImage;
+use metadata::identity::is_same_store;
+use serde::Serialize;
+
+use crate::copy::ImageCopy;
+use crate::survey::Survey;
+
+/// A user, resource pattern or set of quotas whose state in `copy` may be newer than the recovered one.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct OmittedAccess {
+    pub subject: String,
+    pub copy: String,
+}
+
+pub(crate) fn omitted(survey: &Survey, source: &ImageCopy) -> Vec<OmittedAccess> {
+    let (mut omitted, mut listed) = (Vec::new(), BTreeSet::new());
+    // A store that was bootstrapped empty has revoked nothing.
+    for copy in survey.possibly_newer(source).filter(|it| is_same_store(&it.image, &source.image)) {
+        for subject in differences(&source.image, &copy.image) {
+            if listed.insert(subject.clone()) {
+                omitted.push(OmittedAccess { subject, copy: copy.name() });
+            }
+        }
+    }
+    omitted
+}
+
+fn differences(ours: &ClusterImage, theirs: &ClusterImage) -> Vec<String> {
+    let users = ours.credentials.keys().chain(theirs.credentials.keys());
+    let users = users.filter(|key| ours.credentials.get(*key) != theirs.credentials.get(*key));
+    let users = users.map(|(user, _)| format!("user {user}"));
+    let acls = ours.acls.changed(&theirs.acls).into_iter().map(|it| format!("the ACLs of {it}"));
+    let quotas = (ours.quotas != theirs.quotas).then(|| "the quotas".to_owned());
+    users.chain(acls).chain(quotas).collect()
+}
