@@ -7,7 +7,10 @@
 use std::fmt;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
@@ -84,6 +87,40 @@ pub struct FormattedDirectory {
     /// Drawn when it was formatted. A wiped and formatted disk is another directory.
     pub directory_id: Uuid,
     _lock: Lock,
+    marker: Marker,
+}
+
+impl FormattedDirectory {
+    pub fn marker(&self) -> Marker {
+        self.marker.clone()
+    }
+}
+
+/// The open `meta.properties`, which shows whether a directory is still the one that the server opened.
+#[derive(Clone, Debug)]
+pub struct Marker {
+    directory: PathBuf,
+    /// While it is open, no other file can get its inode number.
+    file: Arc<File>,
+}
+
+impl Marker {
+    /// How often servers call [`Marker::check`].
+    pub const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+    /// Fails if the directory was deleted, moved, restored or unmounted. Writes to the open files would still succeed,
+    /// and be gone at the next start.
+    pub fn check(&self) -> Result<(), DirectoryError> {
+        let is_replaced =
+            match (self.file.metadata(), self.directory.join(META_PROPERTIES).metadata()) {
+                (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
+                (_, named) => named.is_err_and(|error| error.kind() == io::ErrorKind::NotFound),
+            };
+        match is_replaced {
+            true => Err(DirectoryError::Replaced { path: self.directory.clone() }),
+            false => Ok(()),
+        }
+    }
 }
 
 /// Held while a process uses a directory.
@@ -136,6 +173,11 @@ pub enum DirectoryError {
          records with a tool such as MirrorMaker", path.display()
     )]
     OfKafka { path: PathBuf, file: &'static str },
+    #[error(
+        "{} or its meta.properties was deleted or replaced while this server was running; see \
+         docs/operations/recovery.md, and stop a server before you change its files", path.display()
+    )]
+    Replaced { path: PathBuf },
     #[error("{} cannot be used: {reason}; repair it, or restore it from a replica", path.display())]
     Unreadable { path: PathBuf, reason: String },
 }
@@ -179,6 +221,8 @@ pub fn open(
     let lock = lock(directory)?;
     let meta =
         read(directory)?.ok_or_else(|| DirectoryError::NotFormatted { path: directory.into() })?;
+    let file =
+        File::open(directory.join(META_PROPERTIES)).map_err(|it| unreadable(directory, it))?;
     match cluster {
         Some(expected) if expected != meta.cluster_id => Err(DirectoryError::ForeignCluster {
             path: directory.into(),
@@ -196,6 +240,7 @@ pub fn open(
             node_id,
             directory_id: meta.directory_id,
             _lock: lock,
+            marker: Marker { directory: directory.into(), file: Arc::new(file) },
         }),
     }
 }

@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::{error, info, warn};
 
-use config::directory::{self, DirectoryError, FormattedDirectory};
+use config::directory::{self, DirectoryError, FormattedDirectory, Marker};
 use config::{Role, Server, Settings, pinned_features};
 use controller_core::access::AccessOptions;
 use controller_core::driver::{Balance, Options};
@@ -131,7 +131,10 @@ async fn run(server: &Server) -> Result<(), Failure> {
         }
     };
     info!("Started controller {} on {endpoint}, listening on {bound}", settings.node_id());
-    node.run_in(socket, coordination, stop).await?;
+    tokio::select! {
+        ended = node.run_in(socket, coordination, stop) => ended?,
+        error = replaced(directory.marker()) => return Err(Failure::Runtime(error.into())),
+    }
     info!("Stopped controller {}", settings.node_id());
     Ok(())
 }
@@ -184,6 +187,17 @@ fn open_directory(settings: &Settings) -> Result<FormattedDirectory, Failure> {
             _ => Failure::configuration(error),
         }
     })
+}
+
+/// Returns when the directory is no longer the one that was opened.
+async fn replaced(marker: Marker) -> DirectoryError {
+    loop {
+        tokio::time::sleep(Marker::CHECK_INTERVAL).await;
+        let marker = marker.clone();
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || marker.check()).await {
+            return error;
+        }
+    }
 }
 
 fn read_pinned_features(directory: &FormattedDirectory) -> Result<Levels, Failure> {

@@ -5,7 +5,7 @@
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::FileExt;
+use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -95,6 +95,20 @@ impl DiskFile {
     pub(crate) fn len(&self) -> Result<u64> {
         let metadata = self.file.metadata().map_err(StorageError::of("inspect", &self.path))?;
         Ok(metadata.len())
+    }
+
+    /// Fails if `path` no longer names this file. Writes would still succeed, and be gone at the next start.
+    pub(crate) fn check_is_at(&self, path: &Path) -> Result<()> {
+        let is_replaced = match (self.file.metadata(), path.metadata()) {
+            (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
+            (_, named) => named.is_err_and(|error| error.kind() == io::ErrorKind::NotFound),
+        };
+        if is_replaced {
+            let error =
+                io::Error::other("it was deleted or replaced while this broker was running");
+            return Err(StorageError::new("write to", path, error));
+        }
+        Ok(())
     }
 
     /// Reads up to `len` bytes from `position`; fewer only where the file ends.

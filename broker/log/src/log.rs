@@ -456,6 +456,11 @@ impl Log {
         self.active().base_offset
     }
 
+    /// Fails if appends would go to a file that another program has deleted or replaced.
+    pub fn check_active_file(&self) -> Result<(), StorageError> {
+        self.active().check_file(&self.home)
+    }
+
     pub(crate) fn active(&self) -> &Segment {
         self.segments.last().expect("a log has an active segment")
     }

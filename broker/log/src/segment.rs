@@ -176,6 +176,12 @@ impl Segment {
         segment_path(&home.directory, self.base_offset, &format!("{suffix}{}", self.stage))
     }
 
+    /// Fails if the open file of the batches is no longer in the log's directory.
+    pub(crate) fn check_file(&self, home: &Home) -> Result<(), StorageError> {
+        let open = home.shared.peek(self.file_id);
+        open.map_or(Ok(()), |file| file.check_is_at(&self.path(home, "log")))
+    }
+
     /// Closes what is open of this segment; files that are being read stay open for their readers.
     pub(crate) fn close_files(&self, home: &Home) {
         (0..FILES_PER_SEGMENT).for_each(|kind| home.shared.close(self.file_id + kind));

@@ -69,6 +69,11 @@ impl Shared {
         self.next_guard.fetch_add(1, Ordering::Relaxed)
     }
 
+    /// The file of that id if it is open. This does not count as a use.
+    pub(crate) fn peek(&self, id: FileId) -> Option<Arc<DiskFile>> {
+        lock(&self.files).files.get(&id).map(|known| known.file.clone())
+    }
+
     /// The open file of that id, or the one that `open` opens.
     pub(crate) fn open(
         &self,

@@ -40,8 +40,8 @@ enum OpenError {
     )]
     Lost,
     #[error(
-        "both {} and {} contain records; stop this broker and append `.0-stray` to the name of one, \
-         which keeps it as a stray",
+        "both {} and {} contain records; stop this broker and append `.0-stray` to the name of the \
+         one on the disk that was out of use, which keeps it as a stray",
         .0.display(),
         .1.display()
     )]

@@ -101,6 +101,7 @@ pub async fn run(
             let next = "repair the disk and restart this broker";
             return Err(failed(format!("{error}; {next}")));
         }
+        error = storage.replaced() => return Err(failed(error)),
     }
     leave(&broker).await;
     maintenance.abort();

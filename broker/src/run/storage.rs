@@ -3,13 +3,15 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use config::Settings;
-use config::directory::{self, ClusterId, FormattedDirectory};
+use config::directory::{self, ClusterId, DirectoryError, FormattedDirectory, Marker};
 use metadata::identity::Mark;
 use partition_log::{PartitionDirectory, topic_id_of};
 
 use super::{RunError, configuration, failed};
+use crate::blocking;
 use crate::control::{MetadataCheckpoint, Received};
 use crate::replica::LogDirectory;
 
@@ -40,6 +42,21 @@ impl Storage {
         // Clean is only what every directory says is clean.
         let previous_epoch = directories.iter().map(|it| it.clean_epoch).min().flatten();
         Ok(Self { locks, directories, cluster_id, previous_epoch })
+    }
+
+    /// Returns when a directory is no longer the one that was opened.
+    pub(super) fn replaced(&self) -> impl Future<Output = DirectoryError> + use<> {
+        let markers: Arc<[Marker]> = self.locks.iter().map(FormattedDirectory::marker).collect();
+        async move {
+            loop {
+                tokio::time::sleep(Marker::CHECK_INTERVAL).await;
+                let markers = markers.clone();
+                let checked = blocking::run(move || markers.iter().try_for_each(Marker::check));
+                if let Ok(Err(error)) = checked.await {
+                    return error;
+                }
+            }
+        }
     }
 }
 

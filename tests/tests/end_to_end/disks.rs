@@ -17,7 +17,7 @@ use std::thread;
 use kafka::ErrorCode;
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
-use tests::{Cluster, Program, eventually, with_cluster};
+use tests::{Cluster, Mode, Program, eventually, with_cluster, with_cluster_in};
 
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire;
@@ -395,4 +395,43 @@ fn a_slow_disk_holds_up_writers_only() {
         // Stopping in order would take a second for each file.
         cluster.kill(&format!("broker {broker}"));
     });
+}
+
+#[test]
+fn a_server_whose_files_are_replaced_while_it_runs_stops() {
+    with_cluster_in(
+        Mode::Raft,
+        &["replica.high.watermark.checkpoint.interval.ms=500"],
+        |cluster| {
+            // A write can also fail first, between the two renames.
+            cluster.expect_error("No such file or directory");
+            cluster.expect_error("deleted or replaced");
+            cluster.create_topic("orders", 1, &[]);
+            let restore = |path: PathBuf| {
+                let backup = cluster.folder().join("backup");
+                // It reports the temporary files that vanish meanwhile.
+                Program::new("cp").words("-a").argument(&path).argument(&backup).run();
+                let replaced = tempfile::tempdir_in(cluster.folder()).unwrap().keep();
+                fs::rename(&path, replaced.join("old")).unwrap();
+                fs::rename(&backup, &path).unwrap();
+            };
+            let targets = [
+                ("broker 1", cluster.log_dir(1)),
+                ("broker 2", cluster.log_dir(2).join("orders-0")),
+                ("controller 101", cluster.data().join("controller-101/data/meta.properties")),
+            ];
+            for (server, path) in targets {
+                cluster.kcat("-P -t orders -X acks=all").input("order\n").success();
+                restore(path);
+                let (role, id) = server.split_once(' ').unwrap();
+                cluster.wait_for_status("the server has stopped", |status| {
+                    let mut servers = status[format!("{role}s")].as_array().unwrap().iter();
+                    servers.any(|it| it["id"] == id.parse::<i64>().unwrap() && it["pid"].is_null())
+                });
+                cluster.json(&format!("start {server}"));
+                cluster.wait_until_in_sync();
+            }
+            assert_eq!(cluster.kcat("-C -t orders -e -q").success(), "order\n".repeat(3));
+        },
+    );
 }
