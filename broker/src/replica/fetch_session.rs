@@ -42,6 +42,8 @@ pub struct FetchSession {
     subscribes: bool,
     /// As of the previous fetch.
     acls: Option<Acls>,
+    /// As of the previous fetch.
+    read_committed: bool,
 }
 
 impl FetchSession {
@@ -55,6 +57,7 @@ impl FetchSession {
             partitions: Session::default(),
             subscribes: id != 0,
             acls: None,
+            read_committed: false,
         }
     }
 
@@ -123,6 +126,13 @@ impl FetchSession {
     pub fn track_acls(&mut self, acls: &Acls) {
         if !self.acls.as_ref().is_some_and(|it| it.ptr_eq(acls)) {
             self.acls = Some(acls.clone());
+            self.look_again_at_all();
+        }
+    }
+
+    /// Checks all partitions again if a fetch may read records that the previous one could not.
+    pub fn track_isolation(&mut self, read_committed: bool) {
+        if std::mem::replace(&mut self.read_committed, read_committed) && !read_committed {
             self.look_again_at_all();
         }
     }

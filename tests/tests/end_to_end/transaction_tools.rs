@@ -1,11 +1,15 @@
 //! Transactions through the CLI and the console, on Janus's own logs and on one that Kafka wrote.
 
 use std::fs;
+use std::net::TcpStream;
 
+use kafka::messages::FetchRequest;
+use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use serde_json::{Value, json};
 use tests::{Background, Cluster, eventually, http, with_any_cluster, with_cluster};
 
 use super::console::console;
+use super::wire::ask;
 
 const SETTINGS: [&str; 2] =
     ["transaction.state.log.num.partitions=3", "offsets.topic.num.partitions=3"];
@@ -34,6 +38,23 @@ fn oldest_transaction_seconds(cluster: &Cluster) -> f64 {
     let sample =
         page.lines().find_map(|it| it.strip_prefix("janus_oldest_open_transaction_age_seconds "));
     sample.unwrap().parse().unwrap()
+}
+
+/// `fetch_offset` is the last stable offset.
+fn a_fetch_session_can_change_its_isolation_level(cluster: &Cluster, fetch_offset: i64) {
+    let leader = cluster.bootstrap.split(',').nth(cluster.leader("orders", 0) as usize - 1);
+    let broker = &mut TcpStream::connect(leader.unwrap()).unwrap();
+    let partitions =
+        vec![FetchPartition { fetch_offset, partition_max_bytes: 1 << 20, ..Default::default() }];
+    let topics = vec![FetchTopic { topic: "orders".into(), partitions, ..Default::default() }];
+    let first = FetchRequest { isolation_level: 1, session_epoch: 0, topics, ..Default::default() };
+    let committed = ask(broker, &first, 12);
+    assert!(committed.responses[0].partitions[0].records.as_ref().unwrap().is_empty());
+    let session_id = committed.session_id;
+    let next = FetchRequest { session_id, session_epoch: 1, ..Default::default() };
+    let uncommitted = ask(broker, &next, 12).responses;
+    assert_eq!(uncommitted.len(), 1, "the open transaction is now readable");
+    assert!(!uncommitted[0].partitions[0].records.as_ref().unwrap().is_empty());
 }
 
 fn shown_by_console(url: &str, request: &Value) -> String {
@@ -65,6 +86,7 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
         assert_eq!(consume(cluster, ""), "a b");
         assert!(oldest_transaction_seconds(cluster) > 0.0);
         assert_eq!(consume(cluster, "--isolation read_uncommitted"), "a b interrupted stuck plain");
+        a_fetch_session_can_change_its_isolation_level(cluster, 5);
         // These start past the last stable offset.
         cluster.json("groups reset-offsets ahead --topic orders --to latest --execute");
         for start in ["--offset 6", "--group ahead"] {
