@@ -19,6 +19,8 @@ pub(super) struct Group {
     instance_ids: [Option<String>; 2],
     members: [Option<Member>; 2],
     leader: usize,
+    /// Topics have changed since the last ConsumerGroupHeartbeat.
+    pub(super) has_stale_topics: bool,
 }
 
 #[derive(Clone, Default)]
@@ -36,6 +38,7 @@ impl Group {
             instance_ids: [0, 1].map(|it| random.random_bool(0.4).then(|| format!("instance{it}"))),
             members: [None, None],
             leader: 0,
+            has_stale_topics: false,
         }
     }
 }
@@ -44,8 +47,11 @@ impl Workload<'_> {
     pub(super) fn group_request(&mut self) -> Result<()> {
         let slot = self.pick(&[0, 1]);
         let member = self.group.members[slot].clone();
+        let is_mixed = self.group.members[1 - slot].as_ref().is_some_and(|it| !it.classic);
         match (member.map(|it| it.classic), self.below(20)) {
             (_, 0..5) => self.inspect_groups(),
+            // In a consumer group, only Janus would detect the change in this request.
+            (Some(true), 5..8) if is_mixed && self.group.has_stale_topics => Ok(()),
             (_, 5) | (Some(true), 6..8) => {
                 let body = self.member_fields(slot);
                 self.call("Heartbeat", body).map(drop)
@@ -278,6 +284,7 @@ impl Workload<'_> {
             if let Some(assignment) = response["Assignment"].get("TopicPartitions") {
                 member.assignment = assignment.clone();
             }
+            self.group.has_stale_topics &= member.epoch < 0;
             self.group.members[slot] = Some(member);
             if response["MemberEpoch"] == -1 {
                 self.forget_removed_members()?;

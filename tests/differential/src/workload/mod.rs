@@ -131,6 +131,7 @@ impl Workload<'_> {
 
     fn refresh_topics(&mut self) -> Result<()> {
         self.step(Step::AwaitMetadata)?;
+        self.group.has_stale_topics = true;
         let metadata = self.call_in("Metadata", 10..=13, json!({}))?;
         for topic in items(&metadata["Topics"]) {
             self.topic_ids.insert(text(&topic["Name"]).into(), topic["TopicId"].clone());

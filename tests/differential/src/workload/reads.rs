@@ -73,8 +73,11 @@ impl Workload<'_> {
             });
             json!({"Name": target.name, "Partitions": [partition]})
         });
+        // Kafka finds nothing if the largest timestamp is beyond the last stable offset.
+        let wants_largest = topics.iter().any(|it| it["Partitions"][0]["Timestamp"] == -3);
+        let read_committed = self.below(2) == 1 && !wants_largest;
         let body = json!({
-            "ReplicaId": -1, "IsolationLevel": self.below(2), "Topics": topics,
+            "ReplicaId": -1, "IsolationLevel": i8::from(read_committed), "Topics": topics,
             "TimeoutMs": TIMEOUT_MS,
         });
         self.call("ListOffsets", body).map(drop)
