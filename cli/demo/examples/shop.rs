@@ -19,7 +19,7 @@ async fn main() -> anyhow::Result<()> {
     let seconds = what.parse().ok();
     let input = match seconds {
         Some(_) => None,
-        None => Some(input::inspect(Path::new(what), None)?),
+        None => Some(input::inspect(Path::new(what), input::Hints::default())?),
     };
     let faults = faults.iter().map(|fault| fault_action(fault)).collect::<anyhow::Result<_>>()?;
     let options = Options {

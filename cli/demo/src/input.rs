@@ -4,20 +4,25 @@
 //! purchases, and no clicks or carts are made up. The file is read twice: once in full before
 //! anything starts, so that a mistake in its last line is reported first, and once for the replay.
 
+mod candidates;
 mod columns;
+mod formats;
+mod numbers;
 mod rows;
 mod times;
 
-use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use crate::event::{Action, Event, Item};
 
 pub use columns::{Mapping, Role};
+pub use numbers::DecimalMark;
+pub use times::DateOrder;
 
 use columns::Columns;
-use rows::{Format, Row, Rows};
-use times::TimeFormats;
+use formats::Formats;
+use rows::{Layout, Row, Rows};
+use times::ParsedTime;
 
 /// Lines of one order at most; a longer one is cut into several purchases.
 const ITEMS_MAX: usize = 1000;
@@ -74,13 +79,24 @@ pub enum InputError {
     },
 }
 
+/// What the user says about a file. The rest is detected.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Hints<'a> {
+    /// `customer=COLUMN,time=COLUMN,...`
+    pub map: Option<&'a str>,
+    /// Of all number columns.
+    pub decimal_mark: Option<DecimalMark>,
+    /// Of dates that end with the year.
+    pub date_order: Option<DateOrder>,
+}
+
 /// A file that was read in full and can be replayed.
 #[derive(Debug, Clone)]
 pub struct Plan {
     path: PathBuf,
-    format: Format,
+    layout: Layout,
     columns: Columns,
-    times: TimeFormats,
+    formats: Formats,
     /// What was found, and what was decided about it.
     pub summary: Summary,
 }
@@ -104,26 +120,30 @@ pub struct Summary {
     pub columns: String,
     /// Times have no hours.
     pub days_only: bool,
-    /// How times are read, when more than one way fits.
-    pub time_remark: Option<String>,
+    /// What was assumed about the encoding and the formats.
+    pub remarks: Vec<String>,
 }
 
 /// Reads a file in full and finds out how to replay it.
-pub fn inspect(path: &Path, map: Option<&str>) -> Result<Plan, InputError> {
-    let mapping = map.map(Mapping::parse).transpose()?.unwrap_or_default();
-    let format = Format::detect(path)?;
-    let mut rows = Rows::open(path, &format)?;
-    let columns = Columns::find(path, rows.names()?, &mapping)?;
+pub fn inspect(path: &Path, hints: Hints<'_>) -> Result<Plan, InputError> {
+    let mapping = hints.map.map(Mapping::parse).transpose()?.unwrap_or_default();
+    let layout = Layout::detect(path, |names| mapping.recognized(names))?;
+    let mut rows = Rows::open(path, layout)?;
+    let names = rows.names.clone();
+    let mut columns = Columns::find(path, &names, &mapping)?;
+    if let Some(first) = rows.peek()? {
+        columns.pair_date_and_time(&names, first, &mapping);
+    }
     let mut plan = Plan {
         path: path.to_owned(),
-        format,
+        layout,
         columns,
-        times: TimeFormats::all(),
+        formats: Formats::new(hints.decimal_mark, hints.date_order),
         summary: Summary::default(),
     };
     let no_products = !plan.columns.has(Role::Product);
     let columns = plan.columns.to_string();
-    let mut summary = Summary { columns, no_products, ..Summary::default() };
+    let mut summary = Summary { columns, no_products, days_only: true, ..Summary::default() };
     let mut last_order: Option<Order> = None;
     let mut items = 0;
     while let Some(row) = rows.next_row()? {
@@ -135,9 +155,7 @@ pub fn inspect(path: &Path, map: Option<&str>) -> Result<Plan, InputError> {
             items = 1;
             last_order = Some(sale.order);
         }
-        plan.times
-            .keep_fitting(&sale.time)
-            .map_err(|problem| row_error(path, row.line, problem))?;
+        summary.days_only &= !sale.time.has_time_of_day;
     }
     if summary.purchases == 0 {
         let left_out = summary.returns + summary.without_product;
@@ -148,8 +166,18 @@ pub fn inspect(path: &Path, map: Option<&str>) -> Result<Plan, InputError> {
         };
         return Err(InputError::Empty { path: path.to_owned(), why });
     }
-    summary.time_remark = plan.times.remark();
-    summary.days_only = plan.times.are_days_only();
+    let decided = plan.formats.decide(&plan.columns);
+    summary.remarks = decided.map_err(|(line, problem)| row_error(path, line, problem))?;
+    if let Layout::Csv { lines_above_header: lines @ 1.., .. } = layout {
+        let lines = client::words::plural(lines, "line");
+        summary.remarks.push(format!("{lines} above the header skipped"));
+    }
+    if let Some(line) = rows.windows_1252_line() {
+        summary.remarks.push(format!(
+            "line {line} is not UTF-8 and is read as Windows-1252; if names look wrong, save the \
+             file as UTF-8"
+        ));
+    }
     plan.summary = summary;
     Ok(plan)
 }
@@ -169,7 +197,7 @@ enum Order {
 struct Sale {
     order: Order,
     customer: String,
-    time: String,
+    time: ParsedTime,
     country: Option<String>,
     item: Item,
 }
@@ -177,17 +205,16 @@ struct Sale {
 impl Plan {
     /// Starts the replay.
     pub fn replay(&self) -> Result<Replay, InputError> {
-        let mut rows = Rows::open(&self.path, &self.format)?;
-        rows.names()?;
+        let rows = Rows::open(&self.path, self.layout)?;
         Ok(Replay { plan: self.clone(), rows, pending: None })
     }
 
     /// Understands a row; None if there is nothing to sell in it.
-    fn sale(&self, row: &Row, summary: &mut Summary) -> Result<Option<Sale>, InputError> {
+    fn sale(&mut self, row: &Row, summary: &mut Summary) -> Result<Option<Sale>, InputError> {
         let columns = &self.columns;
         let bad = |problem| row_error(&self.path, row.line, problem);
         let text = |role| columns.text(row, role);
-        let number = |role| columns.number(row, role).map_err(bad);
+        let mut number = |role| self.formats.number(columns, row, role).map_err(bad);
 
         let product = match text(Role::Product) {
             Some(product) => product,
@@ -210,7 +237,7 @@ impl Plan {
             summary.returns += 1;
             return Ok(None);
         }
-        let Some(time) = text(Role::Time) else {
+        let Some(time) = columns.time(row) else {
             return Err(bad(format!("missing time in column {}", columns.name(Role::Time))));
         };
         let order = text(Role::Order);
@@ -222,6 +249,7 @@ impl Plan {
             Some(order) => Order::Named(order),
             None => Order::At { customer: customer.clone(), time: time.clone() },
         };
+        let time = self.formats.time(row.line, &time).map_err(bad)?;
         let item = Item { product, quantity, price: amount / quantity };
         Ok(Some(Sale { order, customer, time, country: text(Role::Country), item }))
     }
@@ -230,7 +258,7 @@ impl Plan {
 /// The purchases of a file, in its order.
 pub struct Replay {
     plan: Plan,
-    rows: Rows<File>,
+    rows: Rows,
     pending: Option<Sale>,
 }
 
@@ -250,11 +278,6 @@ impl Replay {
 
     fn purchase(&mut self) -> Result<Option<Event>, InputError> {
         let Some(first) = self.next_sale()? else { return Ok(None) };
-        let time_ms = self
-            .plan
-            .times
-            .parse(&first.time)
-            .map_err(|problem| row_error(&self.plan.path, self.rows.line(), problem))?;
         let mut items = vec![first.item];
         while let Some(sale) = self.next_sale()? {
             if sale.order != first.order || items.len() >= ITEMS_MAX {
@@ -265,7 +288,7 @@ impl Replay {
         }
         let sum: f64 = items.iter().map(|item| item.quantity * item.price).sum();
         Ok(Some(Event {
-            time_ms,
+            time_ms: first.time.unix_ms,
             customer: first.customer,
             session: None,
             country: first.country,

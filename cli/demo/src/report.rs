@@ -5,6 +5,7 @@ use std::fmt;
 
 use client::words::{count, plural};
 use serde::Serialize;
+use text::escape;
 
 use crate::analytics::AnalyticsReport;
 use crate::fraud::Trace;
@@ -173,7 +174,7 @@ impl Report {
         }
         for sales in analytics.top_products.iter().take(5) {
             let revenue = thousands(sales.revenue, 2);
-            writeln!(f, "  {revenue:>14}  {} ({} sold)", sales.product, sales.units)?;
+            writeln!(f, "  {revenue:>14}  {} ({} sold)", escape(&sales.product), sales.units)?;
         }
         writeln!(f)
     }
@@ -191,7 +192,10 @@ impl Report {
             writeln!(
                 f,
                 "  {} + {}: {} purchases, lift {:.1}",
-                pair.product, pair.with, pair.together, pair.lift
+                escape(&pair.product),
+                escape(&pair.with),
+                pair.together,
+                pair.lift
             )?;
         }
         writeln!(f)
@@ -225,7 +229,7 @@ impl Report {
             )?;
         }
         for remark in &self.remarks {
-            writeln!(f, "Note: {remark}")?;
+            writeln!(f, "Note: {}", escape(remark))?;
         }
         writeln!(
             f,

@@ -422,7 +422,7 @@ fn input_remarks(plan: &input::Plan) -> Vec<String> {
                 .to_owned(),
         );
     }
-    remarks.extend(summary.time_remark.clone());
+    remarks.extend(summary.remarks.clone());
     remarks
 }
 

@@ -74,8 +74,8 @@ impl fmt::Display for Moment {
         match self {
             Moment::Opens { bootstrap, partitions, source } => write!(
                 f,
-                "Starting the shop on {bootstrap}: 3 topics, {partitions} partitions, 3 consumer \
-                 groups; {source}"
+                "Starting the shop on {bootstrap}: 3 topics, {}, 3 consumer groups; {source}",
+                plural(partitions, "partition")
             ),
             Moment::Second(snapshot) => snapshot.fmt(f),
             Moment::FaultBegins { name, at_second } => {
@@ -142,9 +142,9 @@ impl<W: Write> Screen<W> {
 
     fn try_show(&mut self, moment: &Moment) -> std::io::Result<()> {
         let passing = matches!(moment, Moment::Second(_));
+        let line = text::escape(&moment.to_string()).into_owned();
         match self.columns {
             Some(columns) if passing => {
-                let line = moment.to_string();
                 let cut: String = line.chars().take(columns.saturating_sub(1)).collect();
                 write!(self.out, "\r\x1b[2K{cut}")?;
                 self.line_open = true;
@@ -153,7 +153,7 @@ impl<W: Write> Screen<W> {
                 if std::mem::take(&mut self.line_open) {
                     writeln!(self.out)?;
                 }
-                writeln!(self.out, "{moment}")?;
+                writeln!(self.out, "{line}")?;
             }
         }
         self.out.flush()

@@ -2,7 +2,7 @@
 
 use std::io::Write;
 
-use demo::input::{self, Plan};
+use demo::input::{self, DateOrder, DecimalMark, Hints, Plan};
 use demo::{Action, Analytics, Event};
 use tempfile::NamedTempFile;
 
@@ -13,19 +13,21 @@ fn file(bytes: &[u8]) -> NamedTempFile {
 }
 
 fn plan(text: &str, map: Option<&str>) -> Plan {
-    input::inspect(file(text.as_bytes()).path(), map).unwrap()
+    input::inspect(file(text.as_bytes()).path(), Hints { map, ..Hints::default() }).unwrap()
 }
 
 fn events(text: &str, map: Option<&str>) -> Vec<Event> {
     let file = file(text.as_bytes());
-    let plan = input::inspect(file.path(), map).unwrap();
+    let plan = input::inspect(file.path(), Hints { map, ..Hints::default() }).unwrap();
     let events: Vec<Event> = plan.replay().unwrap().map(Result::unwrap).collect();
     assert_eq!(events.len() as u64, plan.summary.purchases);
     events
 }
 
 fn error(text: &str, map: Option<&str>) -> String {
-    input::inspect(file(text.as_bytes()).path(), map).unwrap_err().to_string()
+    input::inspect(file(text.as_bytes()).path(), Hints { map, ..Hints::default() })
+        .unwrap_err()
+        .to_string()
 }
 
 fn basket(event: &Event) -> (Vec<(&str, f64)>, f64) {
@@ -126,7 +128,8 @@ fn missing_columns_and_files_are_named_with_the_remedy() {
     assert!(missing.contains("--map customer=COLUMN") && missing.contains("a, b"), "{missing}");
     let unknown = error("customer,time,product,amount\na,2024-05-01,x,1\n", Some("time=when"));
     assert!(unknown.contains("no such column"), "{unknown}");
-    let gone = input::inspect("no/such/file.csv".as_ref(), None).unwrap_err().to_string();
+    let gone =
+        input::inspect("no/such/file.csv".as_ref(), Hints::default()).unwrap_err().to_string();
     assert!(gone.contains("no/such/file.csv"), "{gone}");
 }
 
@@ -144,8 +147,132 @@ fn older_encodings_and_byte_order_marks_are_read() {
     let mut bytes = b"\xef\xbb\xbfcustomer,time,product,amount\na,2024-05-01,caf".to_vec();
     bytes.extend_from_slice(b"\xe9,2\n");
     let file = file(&bytes);
-    let events: Vec<Event> =
-        input::inspect(file.path(), None).unwrap().replay().unwrap().map(Result::unwrap).collect();
+    let events: Vec<Event> = input::inspect(file.path(), Hints::default())
+        .unwrap()
+        .replay()
+        .unwrap()
+        .map(Result::unwrap)
+        .collect();
     assert_eq!(basket(&events[0]).0, [("café", 1.0)]);
-    assert!(input::inspect(file.path(), None).unwrap().summary.days_only);
+    assert!(input::inspect(file.path(), Hints::default()).unwrap().summary.days_only);
+}
+
+/// 2024-03-01 00:00 UTC
+const MARCH_1_MS: i64 = 1_709_251_200_000;
+
+/// The product, the amount and the minutes after [`MARCH_1_MS`] of each purchase.
+fn sales(bytes: &[u8], hints: Hints<'_>) -> Vec<(String, f64, i64)> {
+    let file = file(bytes);
+    let sale = |event: Result<Event, _>| {
+        let event = event.unwrap();
+        let (items, amount) = basket(&event);
+        (items[0].0.to_owned(), amount, (event.time_ms - MARCH_1_MS) / 60_000)
+    };
+    input::inspect(file.path(), hints).unwrap().replay().unwrap().map(sale).collect()
+}
+
+#[test]
+fn a_sale_is_read_however_the_file_is_laid_out() {
+    let (head, row) = ("customer,date,product,amount", "1,2024-03-01,Mug,2.50");
+    let tabs = format!("\u{feff}{head}\r\n{row}\r\n").replace(',', "\t");
+    let saved: [Vec<u8>; 10] = [
+        tabs.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        format!("{head}\r{row}").into(),
+        format!("\n{head}\n\n{row}\n  \n,,,\n{head}\n").into(),
+        format!("Sales, March; by customer\nDate:,2024-04-01,,\n\n{head}\n{row}\n").into(),
+        format!("{head},\n{row}\n").into(),
+        format!("{head}\n1, 2024-03-01, \"Mug\", 2.50\n").into(),
+        format!("sep=~\n{head}\n{row}\n").replace(',', "~").into(),
+        "sep=;\ncustomer;date;product;amount\n1;2024-03-01;Mug;2,50\n".into(),
+        "customer;date;product;amount\n1;2024-03-01;Mug;2,50\u{a0}€\n".into(),
+        r#"{"customer":1,"date":"2024-03-01","product":"Mug","quantity":2,"price":1.25}"#.into(),
+    ];
+    for bytes in saved {
+        let text = String::from_utf8_lossy(&bytes);
+        assert_eq!(sales(&bytes, Hints::default()), [("Mug".into(), 2.5, 0)], "{text}");
+    }
+}
+
+#[test]
+fn names_keep_their_letters() {
+    let head = "customer,date,product,amount\n1,2024-03-01,";
+    for (bytes, name) in [
+        (&b"Children\x92s mug \x80"[..], "Children’s mug €"),
+        ("cafe\u{301}\u{a0}mug".as_bytes(), "café mug"),
+        (b"5\" nail", "5\" nail"),
+        (b"\"a\r\n\r\nb\"", "a\n\nb"),
+    ] {
+        let bytes = [head.as_bytes(), bytes, b",2\n"].concat();
+        assert_eq!(sales(&bytes, Hints::default())[0].0, name);
+    }
+}
+
+#[test]
+fn all_rows_decide_the_decimal_mark_of_a_column() {
+    let amounts = |rows: &[&str], decimal_mark| {
+        let rows = rows.iter().enumerate().map(|(id, row)| format!("{id};2024-03-01;{row}\n"));
+        let text = format!("customer;date;quantity;price\n{}", rows.collect::<String>());
+        let sales = sales(text.as_bytes(), Hints { decimal_mark, ..Hints::default() });
+        sales.into_iter().map(|sale| sale.1).collect::<Vec<_>>()
+    };
+    assert_eq!(amounts(&["1000;0,125", "2;2,50"], None), [125.0, 5.0]);
+    assert_eq!(amounts(&["1000;1,125", "2;2,50"], None), [1125.0, 5.0]);
+    assert_eq!(amounts(&["1;1,125", "2;2.50"], None), [1125.0, 5.0]);
+    assert_eq!(amounts(&["1.000;2,50"], None), [2500.0], "the other column decides");
+    assert_eq!(amounts(&["1.5;2,50"], None), [3.75]);
+    assert_eq!(amounts(&["1;Rs. 500"], None), [500.0]);
+    assert_eq!(amounts(&["1;1.250"], Some(DecimalMark::Point)), [1.25]);
+    assert_eq!(amounts(&["1;1.250"], Some(DecimalMark::Comma)), [1250.0]);
+    let json = br#"{"customer":1,"date":"2024-03-01","quantity":8,"price":1.125}"#;
+    assert_eq!(sales(json, Hints::default())[0].1, 9.0);
+}
+
+#[test]
+fn all_rows_decide_the_format_of_the_times() {
+    let first = |names: &str, times: &[&str], date_order| {
+        let rows: String = times.iter().map(|time| format!("1;{time};2\n")).collect();
+        let text = format!("customer;{names};amount\n{rows}");
+        sales(text.as_bytes(), Hints { date_order, ..Hints::default() })[0].2
+    };
+    let morning = 8 * 60 + 26;
+    assert_eq!(first("date", &["01.03.2024 08:26:00"], None), morning);
+    assert_eq!(first("date", &["3/1/2024 8:26 PM"], None), morning + 12 * 60);
+    assert_eq!(first("date", &["1/3/2024 8:26 AM", "13/3/2024 9:00 AM"], None), morning);
+    assert_eq!(first("date", &["3/1/2024 8:26", "3/13/2024"], None), morning);
+    assert_eq!(first("date", &["1/3/2024 8:26"], Some(DateOrder::DayFirst)), morning);
+    assert_eq!(first("date", &["3/3/2024"], None), 2 * 24 * 60);
+    for names in ["date;time", "order_date;order_time", "data;hora"] {
+        assert_eq!(first(names, &["2024-03-01;08:26"], None), morning, "{names}");
+    }
+    let apart = "customer,day,at,amount\n1,2024-03-01,08:26,2\n";
+    let time_ms = |map| events(apart, Some(map))[0].time_ms - MARCH_1_MS;
+    assert_eq!((time_ms("date=day,time=at"), time_ms("date=day")), (morning * 60_000, 0));
+}
+
+#[test]
+fn assumptions_are_reported() {
+    let text = "Sales\ncustomer,date,amount\n1,3/1/2024 8:26 PM,$2\n2,3/1/2024 8:26 PM,€2\n";
+    let remarks = plan(text, None).summary.remarks.join("\n");
+    for expected in ["month/day/year", "$ and €", "1 line above the header"] {
+        assert!(remarks.contains(expected), "{remarks}");
+    }
+}
+
+#[test]
+fn ambiguous_and_inconsistent_input_is_rejected_with_its_cause() {
+    let endless = format!("2024-03-01;1;\"a\n{}", "b\n".repeat(600_000));
+    for (rows, expected) in [
+        ("2024-03-01;2;\n\n1;2024-03-01;1,250;", ["line 4", "'1,250'", "--decimal-mark"]),
+        ("3/1/2024;2;", ["line 2", "'3/1/2024'", "--date-order"]),
+        ("2024-03-01;2,50;\n1;2024-03-01;2.50;", ["line 3", "decimal mark", "'2,50' on line 2"]),
+        ("13/1/2024;2;\n1;1/13/2024;2;", ["line 3", "preceding rows", "'13/1/2024' on line 2"]),
+        ("2010-12-01;2;\n1;12/1/2010 8:26;2;", ["line 3", "preceding rows", "on line 2"]),
+        ("2024-03-01;2;50;", ["line 2", "5 fields", "';'"]),
+        ("2024-03-01;2;\"a\n1;2024-03-01;2;b", ["line 2", "quote", "never closed"]),
+        (&endless, ["line 2", "quote", "never closed"]),
+    ] {
+        let error = error(&format!("customer;date;amount;note\n1;{rows}\n"), None);
+        assert!(expected.iter().all(|part| error.contains(part)), "{error}");
+    }
+    assert!(error("PK\x03\x04", None).contains("Office document"));
 }

@@ -53,6 +53,12 @@ pub(crate) struct Demo {
     /// Column mapping for the input file: customer=COL,time=COL,product=COL,quantity=COL,amount=COL
     #[arg(long, value_name = "MAP", requires = "input")]
     map: Option<String>,
+    /// Decimal mark of the numbers in the input file: point or comma [default: detected per column]
+    #[arg(long, value_name = "MARK", requires = "input")]
+    decimal_mark: Option<input::DecimalMark>,
+    /// Order of day and month in dates such as 3/1/2024: dmy or mdy [default: detected]
+    #[arg(long, value_name = "ORDER", requires = "input")]
+    date_order: Option<input::DateOrder>,
     /// Keep the cluster running after the demo
     #[arg(long)]
     keep: bool,
@@ -68,13 +74,13 @@ pub(crate) struct Demo {
 impl Demo {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let output = common.output();
-        let plan = match &self.input {
-            Some(path) => Some(
-                input::inspect(path, self.map.as_deref())
-                    .map_err(|error| Usage::new(error.to_string()))?,
-            ),
-            None => None,
+        let hints = input::Hints {
+            map: self.map.as_deref(),
+            decimal_mark: self.decimal_mark,
+            date_order: self.date_order,
         };
+        let plan = self.input.as_ref().map(|path| input::inspect(path, hints)).transpose();
+        let plan = plan.map_err(|error| Usage::new(text::escape(&error.to_string())))?;
         let mut interrupts = Interrupts::new()?;
         let announced = async || match self.page {
             true => announce(&output).await.map(Some),

@@ -5,13 +5,16 @@ use std::fmt;
 use std::path::Path;
 
 use super::InputError;
-use super::rows::{Cells, Row};
+use super::rows::{Cell, Row};
+use super::times::time_of_day;
 
 /// What a column can mean.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Role {
     /// Who bought.
     Customer,
+    /// The day, if the time column has only the time of day.
+    Date,
     /// When.
     Time,
     /// What; without it nothing is said about products.
@@ -29,8 +32,9 @@ pub enum Role {
 }
 
 impl Role {
-    const ALL: [Role; 8] = [
+    const ALL: [Role; 9] = [
         Role::Customer,
+        Role::Date,
         Role::Time,
         Role::Product,
         Role::Quantity,
@@ -43,6 +47,7 @@ impl Role {
     fn word(self) -> &'static str {
         match self {
             Role::Customer => "customer",
+            Role::Date => "date",
             Role::Time => "time",
             Role::Product => "product",
             Role::Quantity => "quantity",
@@ -71,6 +76,8 @@ impl Role {
                 "idcliente",
                 "clienteid",
             ],
+            // Found by its content: see `Columns::pair_date_and_time`.
+            Role::Date => &[],
             Role::Time => &[
                 "time",
                 "timestamp",
@@ -167,6 +174,21 @@ impl Mapping {
         }
         Ok(Mapping(mapping))
     }
+
+    /// How many fields these names have a column for.
+    pub(super) fn recognized(&self, names: &[String]) -> usize {
+        Role::ALL.into_iter().filter_map(|role| self.position(role, names)).count()
+    }
+
+    fn position(&self, role: Role, names: &[String]) -> Option<usize> {
+        let position = |wanted: &str| names.iter().position(|name| normal(name) == wanted);
+        match self.0.get(&role) {
+            Some(wanted) => {
+                names.iter().position(|name| name == wanted).or_else(|| position(&normal(wanted)))
+            }
+            None => role.common_names().iter().find_map(|known| position(known)),
+        }
+    }
 }
 
 /// The columns of a file.
@@ -179,36 +201,26 @@ impl Columns {
     /// Finds a column for every role that needs one.
     pub(super) fn find(
         path: &Path,
-        names: Vec<String>,
+        names: &[String],
         mapping: &Mapping,
     ) -> Result<Columns, InputError> {
         let missing =
             |role| InputError::NoColumn { path: path.to_owned(), role, found: names.join(", ") };
         let mut found = BTreeMap::new();
         for role in Role::ALL {
-            let index = match mapping.0.get(&role) {
-                Some(wanted) => {
-                    let exact = names.iter().position(|name| name == wanted);
-                    let loose = || names.iter().position(|name| normal(name) == normal(wanted));
-                    let Some(index) = exact.or_else(loose) else {
-                        let given = format!("{role}={wanted}");
-                        let problem = format!(
-                            "{} has no such column; available columns: {}",
-                            path.display(),
-                            names.join(", ")
-                        );
-                        return Err(InputError::Map { given, problem });
-                    };
-                    Some(index)
-                }
-                None => role
-                    .common_names()
-                    .iter()
-                    .find_map(|known| names.iter().position(|name| normal(name) == *known)),
-            };
-            if let Some(index) = index {
+            if let Some(index) = mapping.position(role, names) {
                 found.insert(role, (index, names[index].clone()));
+            } else if let Some(wanted) = mapping.0.get(&role) {
+                let (path, names) = (path.display(), names.join(", "));
+                let problem = format!("{path} has no such column; available columns: {names}");
+                return Err(InputError::Map { given: format!("{role}={wanted}"), problem });
             }
+        }
+        // A date column can be the time column too.
+        if let Some(date) = found.get(&Role::Date).cloned()
+            && *found.entry(Role::Time).or_insert(date.clone()) == date
+        {
+            found.remove(&Role::Date);
         }
         // People who map a column of unit prices to the amount mean what the column says.
         if let Some((_, name)) = found.get(&Role::Amount)
@@ -228,6 +240,34 @@ impl Columns {
         Ok(Columns { found })
     }
 
+    /// Finds the other column if the first row has the date and the time of day apart.
+    pub(super) fn pair_date_and_time(&mut self, names: &[String], row: &Row, mapping: &Mapping) {
+        let Some(time) = self.text(row, Role::Time).filter(|_| !self.has(Role::Date)) else {
+            return;
+        };
+        let is_clock = |index: usize| matches!(row.cells.get(index), Some(Cell::Text(text)) if time_of_day(text).is_some());
+        let find = |is_wanted: &dyn Fn(usize, &str) -> bool| {
+            let index =
+                (0..names.len()).find(|index| is_wanted(*index, &normal(&names[*index])))?;
+            Some((index, names[index].clone()))
+        };
+        if time_of_day(&time).is_some() {
+            let date = Role::Time
+                .common_names()
+                .iter()
+                .find_map(|known| find(&|index, name| name == *known && !is_clock(index)));
+            self.found.extend(date.map(|date| (Role::Date, date)));
+        } else if !time.contains(':') && !mapping.0.contains_key(&Role::Time) {
+            // `order_time` belongs to `order_date`.
+            let wanted =
+                normal(self.name(Role::Time)).replace("date", "time").replace("data", "hora");
+            if let Some(clock) = find(&|index, name| name == wanted && is_clock(index)) {
+                let date = self.found.insert(Role::Time, clock);
+                self.found.extend(date.map(|date| (Role::Date, date)));
+            }
+        }
+    }
+
     /// Whether there is such a column.
     pub(super) fn has(&self, role: Role) -> bool {
         self.found.contains_key(&role)
@@ -238,31 +278,32 @@ impl Columns {
         self.found.get(&role).map_or("", |(_, name)| name)
     }
 
-    /// The text of a cell; None if there is no such column or nothing in the cell.
-    pub(super) fn text(&self, row: &Row, role: Role) -> Option<String> {
-        let (index, name) = self.found.get(&role)?;
-        let cell = match &row.cells {
-            Cells::ByIndex(cells) => cells.get(*index),
-            Cells::ByName(cells) => cells.get(name),
-        };
-        // Spreadsheets that were made through floating point write customers as 17850.0.
-        let cell = cell?.as_str();
-        let whole = cell.strip_suffix(".0").filter(|text| {
-            matches!(role, Role::Customer | Role::Order)
-                && text.bytes().all(|byte| byte.is_ascii_digit())
-        });
-        Some(whole.unwrap_or(cell).to_owned()).filter(|text| !text.is_empty())
+    /// None if there is no such column or nothing in the cell.
+    pub(super) fn cell<'a>(&self, row: &'a Row, role: Role) -> Option<&'a Cell> {
+        let cell = row.cells.get(self.found.get(&role)?.0);
+        cell.filter(|cell| !matches!(cell, Cell::Text(text) if text.is_empty()))
     }
 
-    /// The number in a cell; an error says which column and what stands there.
-    pub(super) fn number(&self, row: &Row, role: Role) -> Result<Option<f64>, String> {
-        let Some(text) = self.text(row, role) else { return Ok(None) };
-        match number(&text) {
-            Some(number) => Ok(Some(number)),
-            None => Err(format!(
-                "the {role} '{text}' in column {} is not a number; correct or remove the row",
-                self.name(role)
-            )),
+    /// The text of a [`Columns::cell`].
+    pub(super) fn text(&self, row: &Row, role: Role) -> Option<String> {
+        let text = match self.cell(row, role)? {
+            Cell::Text(text) => text.clone(),
+            Cell::Number(number) => number.to_string(),
+        };
+        // Spreadsheets that were made through floating point write customers as 17850.0.
+        let whole = text.strip_suffix(".0").filter(|digits| {
+            matches!(role, Role::Customer | Role::Order)
+                && !digits.is_empty()
+                && digits.bytes().all(|byte| byte.is_ascii_digit())
+        });
+        Some(whole.map(str::to_owned).unwrap_or(text))
+    }
+
+    /// The date and time of a row, from one column or two.
+    pub(super) fn time(&self, row: &Row) -> Option<String> {
+        match (self.text(row, Role::Date), self.text(row, Role::Time)) {
+            (Some(date), Some(time)) => Some(format!("{date} {time}")),
+            (date, time) => date.or(time),
         }
     }
 }
@@ -281,49 +322,9 @@ fn normal(name: &str) -> String {
     name.chars().filter(|c| c.is_alphanumeric()).flat_map(char::to_lowercase).collect()
 }
 
-/// A number as people write it: `1234.5`, `1,234.50`, `1.234,50`, `2,55`, `R$ 10`.
-fn number(text: &str) -> Option<f64> {
-    let text: String = text
-        .chars()
-        .skip_while(|c| !c.is_ascii_digit() && !matches!(c, '-' | '+' | '.' | ','))
-        .filter(|c| !c.is_whitespace())
-        .collect();
-    let text = match (text.rfind('.'), text.rfind(',')) {
-        (Some(point), Some(comma)) if comma > point => text.replace('.', "").replace(',', "."),
-        (Some(_), Some(_)) => text.replace(',', ""),
-        // A lone comma before exactly three digits separates thousands, any other is decimal.
-        (None, Some(comma)) if text.len() - comma == 4 || text.matches(',').count() > 1 => {
-            text.replace(',', "")
-        }
-        (None, Some(_)) => text.replace(',', "."),
-        _ => text,
-    };
-    text.parse::<f64>().ok().filter(|number| number.is_finite())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn numbers_are_read_as_people_write_them() {
-        for (text, expected) in [
-            ("12", 12.0),
-            ("-3", -3.0),
-            ("2.55", 2.55),
-            ("2,55", 2.55),
-            ("1,234.50", 1234.5),
-            ("1.234,50", 1234.5),
-            ("1,234", 1234.0),
-            ("R$ 10,90", 10.9),
-            ("1e3", 1000.0),
-        ] {
-            assert_eq!(number(text), Some(expected), "{text}");
-        }
-        for text in ["", "abc", "1.2.3", "--1", "inf", "12 pieces"] {
-            assert_eq!(number(text), None, "{text}");
-        }
-    }
 
     #[test]
     fn a_malformed_map_says_what_is_wrong() {

@@ -2,211 +2,291 @@
 
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
 
 use client::words::plural;
 use serde_json::Value;
+use text::{Encoding, Lines};
+use unicode_normalization::UnicodeNormalization;
 
 use super::InputError;
 
-/// A line longer than this is no row of sales.
-const LINE_BYTES_MAX: u64 = 1 << 20;
+/// The longest line, and the longest row of several lines.
+const ROW_BYTES_MAX: usize = 1 << 20;
+/// How many lines are searched for the header.
+const HEAD_LINES_MAX: usize = 50;
+const DELIMITERS: [u8; 4] = *b",;\t|";
+/// Follows the last line. Text has no zero bytes, so a cell with one has an unclosed quote.
+const END: &str = "\0";
+const UNCLOSED_QUOTE: &str = "a quote is never closed; close or remove it";
 
 /// What kind of file it is.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Format {
-    Csv { delimiter: u8 },
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Layout {
+    Csv { delimiter: u8, lines_above_header: usize },
     Ndjson,
 }
 
-impl Format {
-    /// Looks at the first line: an object is NDJSON, anything else a CSV header.
-    pub(super) fn detect(path: &Path) -> Result<Format, InputError> {
-        let mut first = String::new();
-        let mut bytes = Vec::new();
-        BufReader::new(open(path)?)
-            .take(LINE_BYTES_MAX)
-            .read_until(b'\n', &mut bytes)
-            .map_err(|source| InputError::Io { path: path.to_owned(), source })?;
-        first.push_str(&decode(&bytes));
-        let first = first.trim_start_matches('\u{feff}').trim();
-        if first.is_empty() {
-            let why = "the first line is empty".to_owned();
+impl Layout {
+    /// Finds the line and the delimiter that give the header with the highest `score`.
+    pub(super) fn detect(
+        path: &Path,
+        score: impl Fn(&[String]) -> usize,
+    ) -> Result<Layout, InputError> {
+        let (mut lines, mut head) = (open(path)?, Vec::new());
+        while head.len() < HEAD_LINES_MAX
+            && let Some(line) = lines.next_line().map_err(|error| io_error(path, error))?
+        {
+            head.push(line.to_owned());
+        }
+        let Some(first) = head.iter().map(|line| line.trim()).find(|line| !line.is_empty()) else {
+            let why = "the file is empty".to_owned();
             return Err(InputError::Empty { path: path.to_owned(), why });
+        };
+        if first.starts_with(['{', '[']) && !first[1..].starts_with(char::is_alphabetic) {
+            return Ok(Layout::Ndjson);
         }
-        if first.starts_with('{') {
-            return Ok(Format::Ndjson);
-        }
-        let delimiter = [b',', b';', b'\t', b'|']
-            .into_iter()
-            .max_by_key(|delimiter| {
-                let count = first.bytes().filter(|byte| byte == delimiter).count();
-                // Of equals the first wins; the comma is the first.
-                (count, *delimiter == b',')
-            })
-            .unwrap_or(b',');
-        Ok(Format::Csv { delimiter })
+        let delimiters = match first.trim_matches('"').strip_prefix("sep=").map(str::as_bytes) {
+            Some([delimiter, ..]) if delimiter.is_ascii() => &[*delimiter][..],
+            _ => &DELIMITERS,
+        };
+        let layouts = (0..head.len()).flat_map(|line| delimiters.iter().map(move |it| (line, *it)));
+        // Of equals, the last is the maximum.
+        let best = layouts.rev().max_by_key(|(line, delimiter)| {
+            // A quoted name may have line breaks.
+            let text = head[*line..head.len().min(line + 10)].join("\n");
+            let record = csv_reader(*delimiter, text.as_bytes()).into_records().next();
+            let names = record.and_then(Result::ok).map(|it| cells(&it)).unwrap_or_default();
+            let words = names.iter().filter(|name| name.starts_with(char::is_alphabetic));
+            // One known name, such as "Total", also occurs outside the header.
+            (score(&names).max(1), words.count())
+        });
+        let (lines_above_header, delimiter) = best.unwrap_or((0, b','));
+        Ok(Layout::Csv { delimiter, lines_above_header })
     }
 }
 
-fn open(path: &Path) -> Result<File, InputError> {
-    File::open(path).map_err(|source| InputError::Io { path: path.to_owned(), source })
-}
-
-/// UTF-8, or else Latin-1: many exports of older sales data are.
-fn decode(bytes: &[u8]) -> String {
-    match std::str::from_utf8(bytes) {
-        Ok(text) => text.to_owned(),
-        Err(_) => bytes.iter().map(|byte| char::from(*byte)).collect(),
-    }
-}
-
-/// One row: its cells by the index of their column.
+/// One row, with a cell for each name of the header.
 #[derive(Debug)]
 pub(super) struct Row {
     pub line: u64,
-    pub cells: Cells,
+    pub cells: Vec<Cell>,
 }
 
+/// A value of a row.
 #[derive(Debug)]
-pub(super) enum Cells {
-    ByIndex(Vec<String>),
-    ByName(BTreeMap<String, String>),
+pub(super) enum Cell {
+    Text(String),
+    /// A JSON number, which needs no format.
+    Number(serde_json::Number),
 }
 
 /// Reads rows one after the other.
-pub(super) struct Rows<R> {
-    path: PathBuf,
-    source: Source<R>,
-    line: u64,
+pub(super) struct Rows {
+    source: Source,
+    /// The header, or the keys of the first object.
+    pub names: Vec<String>,
+    /// The row that [`Rows::peek`] read.
+    peeked: Option<Row>,
 }
 
-enum Source<R> {
-    Csv(Box<csv::Reader<R>>),
-    Ndjson { reader: BufReader<R>, first: Option<Row> },
+enum Source {
+    Csv { reader: Box<csv::Reader<Feed>>, delimiter: u8 },
+    Ndjson(Box<Feed>),
 }
 
-impl Rows<File> {
-    pub(super) fn open(path: &Path, format: &Format) -> Result<Rows<File>, InputError> {
-        Ok(Rows::new(path, format, open(path)?))
-    }
-}
-
-impl<R: Read> Rows<R> {
-    fn new(path: &Path, format: &Format, reader: R) -> Rows<R> {
-        let source = match format {
-            Format::Csv { delimiter } => {
-                let reader = csv::ReaderBuilder::new().delimiter(*delimiter).from_reader(reader);
-                Source::Csv(Box::new(reader))
-            }
-            Format::Ndjson => Source::Ndjson { reader: BufReader::new(reader), first: None },
+impl Rows {
+    pub(super) fn open(path: &Path, layout: Layout) -> Result<Rows, InputError> {
+        let mut feed = Feed::new(path)?;
+        let Layout::Csv { delimiter, lines_above_header } = layout else {
+            let (line, object) = next_object(&mut feed)?.unwrap_or_default();
+            let names: Vec<String> = object.keys().cloned().collect();
+            let peeked = Some(object_row(line, object, &names));
+            return Ok(Rows { source: Source::Ndjson(Box::new(feed)), names, peeked });
         };
-        Rows { path: path.to_owned(), source, line: 0 }
-    }
-
-    /// The line of the row read last.
-    pub(super) fn line(&self) -> u64 {
-        self.line
-    }
-
-    /// The names of the columns; those of an NDJSON file are the keys of its first object.
-    pub(super) fn names(&mut self) -> Result<Vec<String>, InputError> {
-        if let Source::Csv(reader) = &mut self.source {
-            let header = reader.byte_headers().map_err(|error| csv_error(&self.path, &error))?;
-            return Ok(header
-                .iter()
-                .map(|name| decode(name).trim_start_matches('\u{feff}').trim().to_owned())
-                .collect());
+        for _ in 0..lines_above_header {
+            feed.next_line().map_err(|error| io_error(path, error))?;
         }
-        let row = self.next_row()?;
-        let names = match &row {
-            Some(Row { cells: Cells::ByName(cells), .. }) => cells.keys().cloned().collect(),
-            _ => Vec::new(),
-        };
-        if let Source::Ndjson { first, .. } = &mut self.source {
-            *first = row;
-        }
-        Ok(names)
+        let mut reader = Box::new(csv_reader(delimiter, feed));
+        let (_, names) = next_record(&mut reader)?.unwrap_or_default();
+        Ok(Rows { source: Source::Csv { reader, delimiter }, names, peeked: None })
     }
 
-    /// The next row; None at the end of the file.
+    /// The first line so far that was not UTF-8.
+    pub(super) fn windows_1252_line(&self) -> Option<u64> {
+        match &self.source {
+            Source::Csv { reader, .. } => reader.get_ref().windows_1252_line,
+            Source::Ndjson(feed) => feed.windows_1252_line,
+        }
+    }
+
+    pub(super) fn peek(&mut self) -> Result<Option<&Row>, InputError> {
+        self.peeked = self.next_row()?;
+        Ok(self.peeked.as_ref())
+    }
+
+    /// The next row; None at the end of the file. Skips empty rows and repeated headers.
     pub(super) fn next_row(&mut self) -> Result<Option<Row>, InputError> {
-        match &mut self.source {
-            Source::Csv(reader) => {
-                let mut record = csv::ByteRecord::new();
-                let more = reader
-                    .read_byte_record(&mut record)
-                    .map_err(|error| csv_error(&self.path, &error))?;
-                if !more {
-                    return Ok(None);
-                }
-                self.line = record.position().map_or(0, |position| position.line());
-                let cells = record.iter().map(|cell| decode(cell).trim().to_owned()).collect();
-                Ok(Some(Row { line: self.line, cells: Cells::ByIndex(cells) }))
-            }
-            Source::Ndjson { reader, first } => {
-                if let Some(row) = first.take() {
-                    return Ok(Some(row));
-                }
-                next_object(&self.path, reader, &mut self.line)
-            }
+        if let Some(row) = self.peeked.take() {
+            return Ok(Some(row));
         }
+        let (reader, delimiter) = match &mut self.source {
+            Source::Csv { reader, delimiter } => (reader, char::from(*delimiter)),
+            Source::Ndjson(feed) => {
+                let object = next_object(feed)?;
+                return Ok(object.map(|(line, object)| object_row(line, object, &self.names)));
+            }
+        };
+        let named = self.names.iter().rposition(|name| !name.is_empty()).map_or(0, |last| last + 1);
+        while let Some((line, cells)) = next_record(reader)? {
+            if cells == self.names {
+                continue;
+            }
+            // Even an empty extra field may come from a value that was split, so none is allowed.
+            if !(named..=self.names.len()).contains(&cells.len()) {
+                let problem = format!(
+                    "found {}, but the header has {}; complete or remove the row, and quote values \
+                     that contain {delimiter:?}",
+                    plural(cells.len(), "field"),
+                    self.names.len()
+                );
+                return Err(reader.get_ref().error(line, problem));
+            }
+            return Ok(Some(Row { line, cells: cells.into_iter().map(Cell::Text).collect() }));
+        }
+        Ok(None)
     }
 }
 
-fn next_object(
-    path: &Path,
-    reader: &mut impl BufRead,
-    line: &mut u64,
-) -> Result<Option<Row>, InputError> {
-    let bad = |line, problem| InputError::Row { path: path.to_owned(), line, problem };
-    loop {
-        let mut bytes = Vec::new();
-        let read = reader
-            .by_ref()
-            .take(LINE_BYTES_MAX)
-            .read_until(b'\n', &mut bytes)
-            .map_err(|source| InputError::Io { path: path.to_owned(), source })?;
-        if read == 0 {
-            return Ok(None);
+/// The lines of a file. Each `read` returns at most one, so the CSV parser never reads ahead.
+struct Feed {
+    path: PathBuf,
+    lines: Lines<File>,
+    windows_1252_line: Option<u64>,
+    unread: Cursor<String>,
+    is_ended: bool,
+    /// The first line of the current row, and its size so far.
+    row: Option<(u64, usize)>,
+}
+
+impl Feed {
+    fn new(path: &Path) -> Result<Feed, InputError> {
+        Ok(Feed {
+            path: path.to_owned(),
+            lines: open(path)?,
+            windows_1252_line: None,
+            unread: Cursor::default(),
+            is_ended: false,
+            row: None,
+        })
+    }
+
+    fn next_line(&mut self) -> Result<Option<String>, text::Error> {
+        let line = self.lines.next_line()?.map(str::to_owned);
+        if self.lines.encoding() == Encoding::Windows1252 {
+            self.windows_1252_line.get_or_insert(self.lines.number());
         }
-        *line += 1;
-        if read as u64 == LINE_BYTES_MAX {
-            return Err(bad(*line, format!("the line is longer than {LINE_BYTES_MAX} bytes")));
+        Ok(line)
+    }
+
+    fn error(&self, line: u64, problem: String) -> InputError {
+        InputError::Row { path: self.path.clone(), line, problem }
+    }
+}
+
+impl Read for Feed {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let length = self.unread.read(buffer)?;
+        if length > 0 || self.is_ended {
+            return Ok(length);
         }
-        let text = decode(&bytes);
-        let text = text.trim_start_matches('\u{feff}').trim();
-        if text.is_empty() {
+        let is_too_long = self.row.is_some_and(|(_, bytes)| bytes > ROW_BYTES_MAX);
+        let line = if is_too_long { None } else { self.next_line()? };
+        self.is_ended = line.is_none();
+        let line = line.unwrap_or_else(|| END.to_owned());
+        if !line.is_empty() || self.row.is_some() {
+            self.row.get_or_insert((self.lines.number(), 0)).1 += line.len() + 1;
+        }
+        self.unread = Cursor::new(line + "\n");
+        self.unread.read(buffer)
+    }
+}
+
+fn open(path: &Path) -> Result<Lines<File>, InputError> {
+    // The file is read more than once.
+    if path.exists() && !path.is_file() {
+        return Err(io_error(path, io::Error::other("not a regular file; save the input to one")));
+    }
+    Ok(Lines::new(File::open(path).map_err(|error| io_error(path, error))?, ROW_BYTES_MAX))
+}
+
+fn io_error(path: &Path, error: impl Into<io::Error>) -> InputError {
+    InputError::Io { path: path.to_owned(), source: error.into() }
+}
+
+fn csv_reader<R: Read>(delimiter: u8, input: R) -> csv::Reader<R> {
+    let mut builder = csv::ReaderBuilder::new();
+    builder.delimiter(delimiter).has_headers(false).flexible(true).from_reader(input)
+}
+
+/// The next record that is not empty, and its line.
+fn next_record(reader: &mut csv::Reader<Feed>) -> Result<Option<(u64, Vec<String>)>, InputError> {
+    let mut record = csv::StringRecord::new();
+    while reader.read_record(&mut record).map_err(|it| io_error(&reader.get_ref().path, it))? {
+        let (line, _) = reader.get_mut().row.take().unwrap_or_default();
+        if record.as_slice() == END {
+            break;
+        }
+        if record.as_slice().contains(END) {
+            return Err(reader.get_ref().error(line, UNCLOSED_QUOTE.to_owned()));
+        }
+        let cells = cells(&record);
+        if cells.iter().any(|cell| !cell.is_empty()) {
+            return Ok(Some((line, cells)));
+        }
+    }
+    Ok(None)
+}
+
+fn cells(record: &csv::StringRecord) -> Vec<String> {
+    // The parser keeps quotes that follow a space: `a, "b"`.
+    let unquoted = record.iter().map(|cell| {
+        cell.strip_prefix(" \"").and_then(|rest| rest.strip_suffix('"')).unwrap_or(cell)
+    });
+    unquoted.map(normalize).collect()
+}
+
+/// Makes values equal that look equal.
+fn normalize(text: &str) -> String {
+    if text.is_ascii() {
+        return text.trim().to_owned();
+    }
+    let is_space = |it: char| it.is_whitespace() && !it.is_ascii();
+    text.trim().nfc().map(|it| if is_space(it) { ' ' } else { it }).collect()
+}
+
+type Object = BTreeMap<String, Value>;
+
+fn next_object(feed: &mut Feed) -> Result<Option<(u64, Object)>, InputError> {
+    while let Some(text) = feed.next_line().map_err(|error| io_error(&feed.path, error))? {
+        if text.trim().is_empty() {
             continue;
         }
-        let object: BTreeMap<String, Value> = serde_json::from_str(text)
-            .map_err(|error| bad(*line, format!("not a JSON object: {error}")))?;
-        let cells = object
-            .into_iter()
-            .map(|(name, value)| {
-                let cell = match value {
-                    Value::Null => String::new(),
-                    Value::String(text) => text.trim().to_owned(),
-                    other => other.to_string(),
-                };
-                (name, cell)
-            })
-            .collect();
-        return Ok(Some(Row { line: *line, cells: Cells::ByName(cells) }));
+        let line = feed.lines.number();
+        return serde_json::from_str(&text).map(|object| Some((line, object))).map_err(|error| {
+            feed.error(line, format!("not a JSON object: {error}; write one object per line"))
+        });
     }
+    Ok(None)
 }
 
-fn csv_error(path: &Path, error: &csv::Error) -> InputError {
-    let line = error.position().map_or(0, csv::Position::line);
-    let problem = match error.kind() {
-        csv::ErrorKind::UnequalLengths { expected_len, len, .. } => {
-            format!(
-                "found {}, but the header has {expected_len}; check for a missing quote",
-                plural(len, "field")
-            )
-        }
-        _ => error.to_string(),
-    };
-    InputError::Row { path: path.to_owned(), line, problem }
+fn object_row(line: u64, mut object: Object, names: &[String]) -> Row {
+    let cells = names.iter().map(|name| match object.remove(name) {
+        None | Some(Value::Null) => Cell::Text(String::new()),
+        Some(Value::String(text)) => Cell::Text(normalize(&text)),
+        Some(Value::Number(number)) => Cell::Number(number),
+        Some(other) => Cell::Text(other.to_string()),
+    });
+    Row { line, cells: cells.collect() }
 }

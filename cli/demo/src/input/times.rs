@@ -1,142 +1,142 @@
-//! How a file writes its times: found out by trying all ways on all rows.
+//! Dates and times as people write them. Those without a zone are in UTC.
 
-use jiff::civil::{Date, DateTime};
+use std::ops::{Range, RangeInclusive};
+use std::str::FromStr;
+
+use jiff::Timestamp;
+use jiff::civil::Time;
+use jiff::fmt::strtime::{self, BrokenDownTime};
 use jiff::tz::TimeZone;
-use jiff::{Timestamp, fmt::strtime};
 
-/// Ways to write a time, the likelier first where two fit the same text.
-const FORMATS: [Way; 21] = [
-    Way::Instant,
-    Way::Unix,
-    Way::DateTime("%Y-%m-%d %H:%M:%S%.f"),
-    Way::DateTime("%Y-%m-%dT%H:%M:%S%.f"),
-    Way::DateTime("%Y-%m-%d %H:%M"),
-    Way::DateTime("%Y-%m-%dT%H:%M"),
-    Way::Date("%Y-%m-%d"),
-    Way::DateTime("%Y/%m/%d %H:%M:%S"),
-    Way::Date("%Y/%m/%d"),
-    Way::DateTime("%m/%d/%Y %H:%M:%S"),
-    Way::DateTime("%m/%d/%Y %H:%M"),
-    Way::Date("%m/%d/%Y"),
-    Way::DateTime("%d/%m/%Y %H:%M:%S"),
-    Way::DateTime("%d/%m/%Y %H:%M"),
-    Way::Date("%d/%m/%Y"),
-    Way::DateTime("%m/%d/%y %H:%M"),
-    Way::DateTime("%d/%m/%y %H:%M"),
-    Way::DateTime("%d-%m-%Y %H:%M"),
-    Way::Date("%d-%m-%Y"),
-    Way::DateTime("%d.%m.%Y %H:%M"),
-    Way::Date("%d.%m.%Y"),
-];
+use super::candidates::Format;
 
-/// One way to write a time; without a zone it is taken as UTC.
+/// How to read `3/1/2024`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Way {
-    /// With a zone or offset, as in RFC 3339.
+pub enum DateOrder {
+    /// 3 January
+    DayFirst,
+    /// 1 March
+    MonthFirst,
+}
+
+const DATES: [&str; 18] = [
+    "%Y-%m-%d",
+    "%Y/%m/%d",
+    "%Y.%m.%d",
+    "%Y%m%d",
+    "%m/%d/%Y",
+    "%d/%m/%Y",
+    "%m/%d/%y",
+    "%d/%m/%y",
+    "%m-%d-%Y",
+    "%d-%m-%Y",
+    "%d.%m.%Y",
+    "%d.%m.%y",
+    "%d %b %Y",
+    "%d %B %Y",
+    "%d-%b-%Y",
+    "%d-%b-%y",
+    "%b %d, %Y",
+    "%B %d, %Y",
+];
+const CLOCKS: [&str; 4] = ["%H:%M:%S%.f", "%H:%M", "%I:%M:%S %p", "%I:%M %p"];
+/// Excludes a two-digit year that was read as a whole one.
+const YEARS: RangeInclusive<i16> = 1950..=2200;
+/// The spreadsheet serial numbers of the years 1970 to 2099.
+const SERIAL_DAYS: Range<f64> = 25_569.0..73_051.0;
+const DAY_SECONDS: f64 = 86_400.0;
+
+/// One way to write a time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum TimeFormat {
+    /// With an offset, as in RFC 3339.
     Instant,
     /// Seconds or milliseconds since 1970.
     Unix,
-    DateTime(&'static str),
+    /// Days since 30 December 1899, as a spreadsheet stores them.
+    Serial,
+    /// A date in this format, and perhaps a time of day.
     Date(&'static str),
 }
 
-impl Way {
-    fn parse(self, text: &str) -> Option<i64> {
-        match self {
-            Way::Instant => text.parse::<Timestamp>().ok().map(|at| at.as_millisecond()),
-            Way::Unix => {
-                let number: i64 = text.parse().ok()?;
-                // Ten digits of seconds reach the year 2286; thirteen are milliseconds.
-                match number {
-                    100_000_000..100_000_000_000 => Some(number * 1000),
-                    100_000_000_000..100_000_000_000_000 => Some(number),
-                    _ => None,
-                }
-            }
-            Way::DateTime(format) => {
-                let time: DateTime = strtime::parse(format, text).ok()?.to_datetime().ok()?;
-                in_utc(time)
-            }
-            Way::Date(format) => {
-                let date: Date = strtime::parse(format, text).ok()?.to_date().ok()?;
-                in_utc(date.at(0, 0, 0, 0))
-            }
+/// A time that was read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct ParsedTime {
+    pub unix_ms: i64,
+    pub has_time_of_day: bool,
+}
+
+impl FromStr for DateOrder {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "dmy" => Ok(Self::DayFirst),
+            "mdy" => Ok(Self::MonthFirst),
+            _ => Err("expected dmy or mdy"),
         }
     }
 }
 
-/// Years in which people sold things by computer; a two-digit year read as four is none of them.
-const YEARS: std::ops::RangeInclusive<i16> = 1950..=2200;
-
-fn in_utc(time: DateTime) -> Option<i64> {
-    if !YEARS.contains(&time.year()) {
-        return None;
+impl TimeFormat {
+    /// All formats, except those with the other order.
+    pub(super) fn all(order: Option<DateOrder>) -> impl Iterator<Item = Self> {
+        let dates = DATES.into_iter().filter(move |format| match order {
+            Some(DateOrder::DayFirst) => !format.starts_with("%m"),
+            Some(DateOrder::MonthFirst) => !format.starts_with("%d") || !format.contains("%m"),
+            None => true,
+        });
+        [Self::Instant, Self::Unix, Self::Serial].into_iter().chain(dates.map(Self::Date))
     }
-    time.to_zoned(TimeZone::UTC).ok().map(|zoned| zoned.timestamp().as_millisecond())
 }
 
-/// The ways that fit all rows so far.
-#[derive(Debug, Clone)]
-pub(super) struct TimeFormats {
-    fitting: Vec<Way>,
+impl Format for TimeFormat {
+    type Value = ParsedTime;
+
+    fn parse(self, text: &str) -> Option<ParsedTime> {
+        let number = || text.replace(',', ".").parse::<f64>().ok();
+        let (unix_ms, has_time_of_day) = match self {
+            Self::Instant => (text.parse::<Timestamp>().ok()?.as_millisecond(), true),
+            // Eleven digits of seconds reach the year 5138; more are milliseconds.
+            Self::Unix => match number()? {
+                seconds @ 1e8..1e11 => ((seconds * 1000.0).round() as i64, true),
+                milliseconds @ 1e11..1e13 => (milliseconds as i64, true),
+                _ => return None,
+            },
+            Self::Serial => {
+                let days = number().filter(|days| SERIAL_DAYS.contains(days))?;
+                let seconds = ((days - SERIAL_DAYS.start) * DAY_SECONDS).round();
+                (seconds as i64 * 1000, days.fract() != 0.0)
+            }
+            Self::Date(format) => {
+                let (date, length) = BrokenDownTime::parse_prefix(format, text).ok()?;
+                let date = date.to_date().ok().filter(|date| YEARS.contains(&date.year()))?;
+                let time = match text.get(length..)? {
+                    "" if format == "%Y%m%d" && length != 8 => return None,
+                    "" => None,
+                    rest => Some(time_of_day(rest.strip_prefix([' ', 'T', ','])?)?),
+                };
+                let zoned = date.to_datetime(time.unwrap_or_default()).to_zoned(TimeZone::UTC);
+                (zoned.ok()?.timestamp().as_millisecond(), time.is_some())
+            }
+        };
+        Some(ParsedTime { unix_ms, has_time_of_day })
+    }
 }
 
-impl TimeFormats {
-    pub(super) fn all() -> TimeFormats {
-        TimeFormats { fitting: FORMATS.to_vec() }
-    }
-
-    /// Drops the ways that do not fit this text; an error if none would be left.
-    pub(super) fn keep_fitting(&mut self, text: &str) -> Result<(), String> {
-        let fits = |way: &Way| way.parse(text).is_some();
-        if !self.fitting.iter().any(fits) {
-            return Err(if self.fitting.len() == FORMATS.len() {
-                format!(
-                    "unrecognized time format '{text}'; use 2024-12-31 23:59:59, RFC 3339 or Unix \
-                     time in seconds"
-                )
-            } else {
-                format!("the time '{text}' does not match the format of the preceding rows")
-            });
-        }
-        self.fitting.retain(fits);
-        Ok(())
-    }
-
-    /// Milliseconds since 1970, by the likeliest way.
-    pub(super) fn parse(&self, text: &str) -> Result<i64, String> {
-        self.fitting
-            .iter()
-            .find_map(|way| way.parse(text))
-            .ok_or_else(|| format!("the time '{text}' does not match the format of the other rows"))
-    }
-
-    /// Whether all rows name days without hours.
-    pub(super) fn are_days_only(&self) -> bool {
-        self.fitting.iter().all(|way| matches!(way, Way::Date(_)))
-    }
-
-    /// A word about times that could be read in two ways.
-    pub(super) fn remark(&self) -> Option<String> {
-        let months_first =
-            |way: &Way| matches!(way, Way::DateTime(f) | Way::Date(f) if f.starts_with("%m"));
-        let days_first =
-            |way: &Way| matches!(way, Way::DateTime(f) | Way::Date(f) if f.starts_with("%d/"));
-        (self.fitting.iter().any(months_first) && self.fitting.iter().any(days_first))
-            .then(|| "the date format is ambiguous; assuming month/day/year".to_owned())
-    }
+/// `08:26`, `8:26:00 PM`
+pub(super) fn time_of_day(text: &str) -> Option<Time> {
+    let text = text.trim().trim_end_matches(" UTC");
+    CLOCKS.iter().find_map(|format| strtime::parse(format, text).ok()?.to_time().ok())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn read(texts: &[&str]) -> Result<i64, String> {
-        let mut formats = TimeFormats::all();
-        for text in texts {
-            formats.keep_fitting(text)?;
-        }
-        formats.parse(texts[0])
+    fn readings(text: &str, order: DateOrder) -> Vec<i64> {
+        let parsed = TimeFormat::all(Some(order)).filter_map(|format| format.parse(text));
+        parsed.map(|time| time.unix_ms).collect()
     }
 
     #[test]
@@ -146,35 +146,37 @@ mod tests {
             "2010-12-01T08:26:00Z",
             "2010-12-01T05:26:00-03:00",
             "2010-12-01 08:26:00",
+            "2010-12-01 08:26:00 UTC",
             "2010-12-01T08:26:00.000",
             "2010-12-01 08:26",
+            "2010/12/01 08:26",
             "12/1/2010 8:26",
             "12/01/2010 08:26:00",
             "12/1/10 8:26",
-            "01.12.2010 08:26",
+            "12/1/2010, 8:26:00 AM",
+            "1 Dec 2010 8:26am",
+            "December 1, 2010 08:26",
             "1291191960",
+            "1291191960.0",
             "1291191960000",
+            "40513.3513888889",
         ] {
-            assert_eq!(read(&[text]), Ok(expected), "{text}");
+            assert_eq!(readings(text, DateOrder::MonthFirst), [expected], "{text}");
         }
-        assert_eq!(read(&["2010-12-01"]), Ok(1_291_161_600_000));
+        for text in ["01.12.2010 08:26", "01.12.10 08:26:00", "1/12/2010 8:26", "01-12-2010 8:26"] {
+            assert_eq!(readings(text, DateOrder::DayFirst), [expected], "{text}");
+        }
+        for text in ["2010-12-01", "20101201", "01-Dec-10", "40513", "2010-12-01 12:00 AM"] {
+            assert_eq!(readings(text, DateOrder::DayFirst), [1_291_161_600_000], "{text}");
+        }
     }
 
     #[test]
-    fn later_rows_decide_between_days_and_months() {
-        assert_eq!(read(&["1/12/2010 8:26", "13/12/2010 9:00"]), Ok(1_291_191_960_000));
-        let mut formats = TimeFormats::all();
-        formats.keep_fitting("1/12/2010 8:26").unwrap();
-        assert!(formats.remark().is_some());
-        formats.keep_fitting("13/12/2010 8:26").unwrap();
-        assert!(formats.remark().is_none());
-    }
-
-    #[test]
-    fn nonsense_and_mixtures_are_refused() {
-        for text in ["yesterday", "2010-13-01 08:26", "12", "2010-12-01 25:00"] {
-            assert!(read(&[text]).is_err(), "{text}");
+    fn other_text_is_no_time() {
+        let texts =
+            "yesterday|2010-13-01 08:26|12|2010111|08:26|2010-12-01 25:00|2010-12-01 8:26 EST";
+        for text in texts.split('|') {
+            assert_eq!(readings(text, DateOrder::DayFirst), [0; 0], "{text}");
         }
-        assert!(read(&["2010-12-01", "12/1/2010 8:26"]).unwrap_err().contains("preceding rows"));
     }
 }

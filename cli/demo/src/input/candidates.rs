@@ -1,0 +1,74 @@
+//! Finds the format of a column by trying every format on every row.
+
+/// One way to write a value.
+pub(super) trait Format: Copy {
+    type Value: PartialEq;
+
+    fn parse(self, text: &str) -> Option<Self::Value>;
+}
+
+/// A cell that an error message can point to.
+#[derive(Debug, Clone)]
+pub(super) struct Sample {
+    pub line: u64,
+    pub text: String,
+}
+
+/// Why a cell has no value.
+#[derive(Debug)]
+pub(super) enum Mismatch {
+    /// It has none of the formats.
+    Unknown,
+    /// It has a format that this earlier cell ruled out.
+    Conflict(Sample),
+}
+
+/// The formats that fit all cells so far.
+#[derive(Debug, Clone)]
+pub(super) struct Candidates<F> {
+    fitting: Vec<F>,
+    /// Each with the cell that it did not fit.
+    ruled_out: Vec<(F, Sample)>,
+    /// The first cell whose value depended on the format.
+    ambiguous: Option<Sample>,
+}
+
+impl<F: Format> Candidates<F> {
+    pub(super) fn new(formats: impl IntoIterator<Item = F>) -> Self {
+        Self { fitting: Vec::from_iter(formats), ruled_out: Vec::new(), ambiguous: None }
+    }
+
+    /// Rules out the formats that do not fit a cell, and returns its value in the first that does.
+    pub(super) fn read(&mut self, line: u64, text: &str) -> Result<F::Value, Mismatch> {
+        let values: Vec<_> = self.fitting.iter().map(|format| format.parse(text)).collect();
+        if values.iter().all(Option::is_none) {
+            let conflict = self.ruled_out.iter().find(|(format, _)| format.parse(text).is_some());
+            return Err(conflict.map_or(Mismatch::Unknown, |it| Mismatch::Conflict(it.1.clone())));
+        }
+        let sample = || Sample { line, text: text.to_owned() };
+        for (format, value) in std::mem::take(&mut self.fitting).into_iter().zip(&values) {
+            match value {
+                Some(_) => self.fitting.push(format),
+                None => self.ruled_out.push((format, sample())),
+            }
+        }
+        let mut values = values.into_iter().flatten();
+        let first = values.next().ok_or(Mismatch::Unknown)?;
+        if self.ambiguous.is_none() && values.any(|value| value != first) {
+            self.ambiguous = Some(sample());
+        }
+        Ok(first)
+    }
+
+    pub(super) fn fitting(&self) -> &[F] {
+        &self.fitting
+    }
+
+    /// A cell on which the remaining formats disagree.
+    pub(super) fn ambiguity(&self) -> Option<&Sample> {
+        self.ambiguous.as_ref().filter(|sample| {
+            let value = |format: &F| format.parse(&sample.text);
+            self.fitting.windows(2).any(|pair| value(&pair[0]) != value(&pair[1]))
+        })
+    }
+}

@@ -1,0 +1,131 @@
+//! The number and time formats of a file. Each column has one, which all its rows decide together.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::candidates::{Candidates, Mismatch, Sample};
+use super::columns::{Columns, Role};
+use super::numbers::{self, DecimalMark};
+use super::rows::{Cell, Row};
+use super::times::{DateOrder, ParsedTime, TimeFormat};
+
+/// Enough to show that a file has several.
+const CURRENCIES_MAX: usize = 4;
+
+/// What the rows that were read say about the formats.
+#[derive(Debug, Clone)]
+pub(super) struct Formats {
+    decimal_mark: Option<DecimalMark>,
+    date_order: Option<DateOrder>,
+    numbers: BTreeMap<Role, Candidates<DecimalMark>>,
+    times: Candidates<TimeFormat>,
+    currencies: BTreeSet<String>,
+}
+
+impl Formats {
+    /// The arguments are what the user specified.
+    pub(super) fn new(decimal_mark: Option<DecimalMark>, date_order: Option<DateOrder>) -> Self {
+        let times = Candidates::new(TimeFormat::all(date_order));
+        let (numbers, currencies) = Default::default();
+        Self { decimal_mark, date_order, numbers, times, currencies }
+    }
+
+    /// The number in a cell, if it is not empty. Before [`Self::decide`], only its sign is certain.
+    pub(super) fn number(
+        &mut self,
+        columns: &Columns,
+        row: &Row,
+        role: Role,
+    ) -> Result<Option<f64>, String> {
+        let text = match columns.cell(row, role) {
+            None => return Ok(None),
+            Some(Cell::Number(number)) => return Ok(number.as_f64()),
+            Some(Cell::Text(text)) => text,
+        };
+        if role != Role::Quantity && self.currencies.len() < CURRENCIES_MAX {
+            self.currencies.extend(numbers::unit(text).map(str::to_owned));
+        }
+        let given = self.decimal_mark;
+        let marks = [DecimalMark::Point, DecimalMark::Comma].into_iter();
+        let marks = marks.filter(|mark| given.is_none_or(|given| given == *mark));
+        let candidates = self.numbers.entry(role).or_insert_with(|| Candidates::new(marks));
+        candidates.read(row.line, text).map(Some).map_err(|mismatch| {
+            let problem = match mismatch {
+                Mismatch::Conflict(Sample { line, text }) => {
+                    format!("has another decimal mark than '{text}' on line {line}")
+                }
+                Mismatch::Unknown if given.is_some() => {
+                    "is not a number with the mark of --decimal-mark".to_owned()
+                }
+                Mismatch::Unknown => "is not a number".to_owned(),
+            };
+            let column = columns.name(role);
+            format!("the {role} '{text}' in column {column} {problem}; correct or remove the row")
+        })
+    }
+
+    /// The time of a row. Before [`Self::decide`], its day and month may be swapped.
+    pub(super) fn time(&mut self, line: u64, text: &str) -> Result<ParsedTime, String> {
+        self.times.read(line, text).map_err(|mismatch| match mismatch {
+            Mismatch::Conflict(other) => format!(
+                "the time '{text}' does not match the format of the preceding rows, such as '{}' on \
+                 line {}; use one format in all rows",
+                other.text, other.line
+            ),
+            Mismatch::Unknown => format!(
+                "unrecognized time format '{text}'; {}use 2024-12-31 23:59:59, RFC 3339 or Unix time \
+                 in seconds",
+                if self.date_order.is_some() { "check --date-order, or " } else { "" }
+            ),
+        })
+    }
+
+    /// Settles the formats after the last row. Returns what it assumed, or an ambiguous line.
+    pub(super) fn decide(&mut self, columns: &Columns) -> Result<Vec<String>, (u64, String)> {
+        self.decide_numbers(columns)?;
+        let mut remarks = Vec::new();
+        if let Some(Sample { line, text }) = self.times.ambiguity().cloned() {
+            if !text.ends_with(['M', 'm']) {
+                let problem = format!(
+                    "the date '{text}' is ambiguous, and no row shows whether the day or the month \
+                     comes first; add --date-order dmy or --date-order mdy"
+                );
+                return Err((line, problem));
+            }
+            self.times = Candidates::new(TimeFormat::all(Some(DateOrder::MonthFirst)));
+            remarks.push(
+                "dates are read as month/day/year because the times have AM or PM (override with \
+                 --date-order dmy)"
+                    .to_owned(),
+            );
+        }
+        if self.times.fitting() == [TimeFormat::Serial] {
+            remarks.push("times are read as the serial dates of a spreadsheet".to_owned());
+        }
+        if self.currencies.len() > 1 {
+            let currencies = client::words::list(&self.currencies);
+            remarks.push(format!("amounts in {currencies} are added without conversion"));
+        }
+        Ok(remarks)
+    }
+
+    /// A column that fits both decimal marks takes the one on which the other columns agree.
+    fn decide_numbers(&mut self, columns: &Columns) -> Result<(), (u64, String)> {
+        let decided = self.numbers.values().map(Candidates::fitting).filter(|it| it.len() == 1);
+        let mut decided: Vec<DecimalMark> = decided.flatten().copied().collect();
+        decided.dedup();
+        for (role, candidates) in &mut self.numbers {
+            let Some(Sample { line, text }) = candidates.ambiguity() else { continue };
+            if decided.len() != 1 {
+                let problem = format!(
+                    "the {role} '{text}' in column {} is ambiguous, and no row shows whether the \
+                     mark separates thousands or decimals; add --decimal-mark point or \
+                     --decimal-mark comma",
+                    columns.name(*role)
+                );
+                return Err((*line, problem));
+            }
+            *candidates = Candidates::new(decided.clone());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,170 @@
+//! Numbers as people write them: `1,234.50`, `1.234,50`, `Rs. 500`, `2,50 €`, `(3)`.
+
+use std::str::FromStr;
+
+use super::candidates::Format;
+
+/// What separates the fraction of a number. The other of the two marks separates thousands.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum DecimalMark {
+    /// `1,234.5`
+    Point,
+    /// `1.234,5`
+    Comma,
+}
+
+const CURRENCY_SIGNS: &str = "$£¥€₹₩₽₺₪₫₱₴₦฿￥円元원";
+/// Other words after a number are rejected, because they may change its value: `2.5k`, `50 ct`.
+const UNITS: [&str; 24] = [
+    "aud", "brl", "cad", "chf", "cny", "dkk", "eur", "euro", "ft", "gbp", "inr", "jpy", "kr", "kč",
+    "lei", "nok", "pcs", "pln", "rs", "sek", "usd", "zł", "грн", "руб",
+];
+/// Longer words before a number are no currency.
+const PREFIX_LETTERS_MAX: usize = 4;
+
+impl FromStr for DecimalMark {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text {
+            "point" | "." => Ok(Self::Point),
+            "comma" | "," => Ok(Self::Comma),
+            _ => Err("expected point or comma"),
+        }
+    }
+}
+
+impl Format for DecimalMark {
+    type Value = f64;
+
+    fn parse(self, text: &str) -> Option<f64> {
+        let (decimal, grouping) = match self {
+            Self::Point => ('.', ','),
+            Self::Comma => (',', '.'),
+        };
+        let Parts { is_negative, digits, .. } = Parts::of(text)?;
+        let plain = if digits.contains(['e', 'E']) {
+            (!digits.contains(grouping)).then(|| digits.replace(decimal, "."))?
+        } else {
+            let (whole, fraction) = digits.split_once(decimal).unwrap_or((digits, ""));
+            format!("{}.{fraction}", ungrouped(whole, grouping)?)
+        };
+        let number = plain.parse::<f64>().ok().filter(|number| number.is_finite())?;
+        Some(if is_negative { -number } else { number })
+    }
+}
+
+/// The currency or unit of a number, if it has one.
+pub(super) fn unit(text: &str) -> Option<&str> {
+    Parts::of(text).map(|parts| parts.unit).filter(|unit| !unit.is_empty())
+}
+
+struct Parts<'a> {
+    is_negative: bool,
+    unit: &'a str,
+    /// With their separators and exponent.
+    digits: &'a str,
+}
+
+impl<'a> Parts<'a> {
+    fn of(text: &'a str) -> Option<Self> {
+        // `5,-` is a whole amount, not a negative one.
+        let text = text.strip_suffix(",-").or(text.strip_suffix(".-")).unwrap_or(text);
+        let mut start = text.find(|it: char| it.is_ascii_digit())?;
+        let end = text.rfind(|it: char| it.is_ascii_digit())? + 1;
+        // The point of `.5` belongs to the number, that of `Rs.5` to the currency.
+        if text[..start]
+            .strip_suffix(['.', ','])
+            .is_some_and(|it| !it.ends_with(char::is_alphabetic))
+        {
+            start -= 1;
+        }
+        let (before, after) = (&text[..start], &text[end..]);
+        let is_sign = |it: char| "+-−–()".contains(it);
+        let signs: String = before.chars().chain(after.chars()).filter(|it| is_sign(*it)).collect();
+        let is_negative = match signs.as_str() {
+            "" | "+" => false,
+            "-" | "−" | "–" | "()" => true,
+            _ => return None,
+        };
+        let [prefix, suffix] = [before, after]
+            .map(|it| it.trim_matches(|it| is_sign(it) || it == ' ').trim_end_matches('.'));
+        let is_currency = |it: char| CURRENCY_SIGNS.contains(it);
+        let is_word = |word: &str| {
+            word.chars().all(|it| it.is_alphabetic() || is_currency(it))
+                && word.chars().count() <= PREFIX_LETTERS_MAX
+        };
+        let is_unit = suffix.chars().all(is_currency) || UNITS.contains(&&*suffix.to_lowercase());
+        let unit = if prefix.is_empty() { suffix } else { prefix };
+        (is_word(prefix) && is_unit).then_some(Self {
+            is_negative,
+            unit,
+            digits: &text[start..end],
+        })
+    }
+}
+
+/// The digits of `1,234,567`, `1 234 567` or the Indian `12,34,567`.
+fn ungrouped(whole: &str, grouping: char) -> Option<String> {
+    let groups: Vec<&str> = whole.split([grouping, ' ', '\'', '’']).collect();
+    let is_valid = match &groups[..] {
+        [first, middle @ .., last] => {
+            (1..=3).contains(&first.len())
+                && !first.starts_with('0')
+                && middle.iter().all(|group| matches!(group.len(), 2 | 3))
+                && last.len() == 3
+        }
+        _ => true,
+    };
+    is_valid.then(|| groups.concat())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn readings(text: &str) -> [Option<f64>; 2] {
+        [DecimalMark::Point, DecimalMark::Comma].map(|mark| mark.parse(text))
+    }
+
+    #[test]
+    fn most_fractions_fit_one_decimal_mark() {
+        for (text, expected) in [
+            ("2.55", 2.55),
+            ("0.125", 0.125),
+            ("$.5", 0.5),
+            ("1234.567", 1234.567),
+            ("1,234.50", 1234.5),
+            ("1,234,567", 1_234_567.0),
+            ("₹12,34,567.5", 1_234_567.5),
+            ("CHF 1'234.50", 1234.5),
+            ("R$ 10.90", 10.9),
+            ("2.50 €", 2.5),
+            ("1.500E+03", 1500.0),
+            ("($2.50)", -2.5),
+        ] {
+            assert_eq!(readings(text), [Some(expected), None], "{text}");
+            let swapped = text.replace('.', "_").replace(',', ".").replace('_', ",");
+            assert_eq!(readings(&swapped), [None, Some(expected)], "{swapped}");
+        }
+        assert_eq!(readings("1,234"), [Some(1234.0), Some(1.234)]);
+    }
+
+    #[test]
+    fn signs_and_currencies_do_not_change_the_digits() {
+        for text in ["500", "+500", "Rs. 500", "Rs.500", "500 kr.", "500,-", "500.", "5e2"] {
+            assert_eq!(readings(text), [Some(500.0); 2], "{text}");
+        }
+        for text in ["-3", "−3", "3-", "(3)", "-$3", "$-3", "-3 EUR"] {
+            assert_eq!(readings(text), [Some(-3.0); 2], "{text}");
+        }
+    }
+
+    #[test]
+    fn other_text_is_no_number() {
+        let texts = "|abc|1.2.3|--1|inf|1e999|12 pieces|2.5k|5%|<5|about 5|1 2|1-2|(3|#DIV/0!";
+        for text in texts.split('|') {
+            assert_eq!(readings(text), [None; 2], "{text}");
+        }
+    }
+}
