@@ -1,8 +1,6 @@
 //! Clusters that were given a name: `janus context`, and `--context` of every other command.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::io::ErrorKind;
 use std::path::PathBuf;
 
 use anyhow::{Context as _, Result};
@@ -40,10 +38,9 @@ impl Contexts {
     /// Nothing where there is no file yet.
     pub(crate) fn read() -> Result<Self> {
         let path = path();
-        let text = match fs::read_to_string(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Self::default()),
-            Err(error) => return Err(error).context(format!("cannot read {}", path.display())),
+        let text = match text::read(&path) {
+            Err(error) if error.is_not_found() => return Ok(Self::default()),
+            text => text?,
         };
         let read = serde_json::from_str(&text);
         read.with_context(|| format!("cannot parse {}; correct or remove the file", path.display()))

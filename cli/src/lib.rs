@@ -11,6 +11,9 @@
 //! to any Kafka cluster), `cluster` (clusters on this machine), `lab`, `bench` and `demo`. No metadata is held
 //! here and no decision taken: everything is asked of brokers and controllers.
 
+// `output` escapes what it prints.
+#![warn(clippy::print_stdout, clippy::print_stderr)]
+
 mod arguments;
 mod commands;
 mod contexts;
@@ -18,7 +21,6 @@ mod escapes;
 mod librdkafka;
 mod output;
 
-use std::io::Write;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
@@ -70,7 +72,7 @@ async fn run(build: Build) -> ExitCode {
         Err(error) if error.is::<Told>() => ExitCode::FAILURE,
         Err(error) if is_broken_pipe(&error) => ExitCode::SUCCESS,
         Err(error) => {
-            let _ = writeln!(std::io::stderr(), "error: {error:#}");
+            output::print_stderr(&format!("error: {error:#}"));
             ExitCode::from(match error {
                 _ if error.is::<Usage>() => 2,
                 _ if error.is::<Unknown>() => 3,

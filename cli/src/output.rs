@@ -1,4 +1,7 @@
 //! How commands speak: data on stdout in three formats, progress and advice on stderr.
+//!
+//! Clients choose many of the names that commands print, so all text is escaped here. Only
+//! [`print_exact`] is not.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
@@ -8,6 +11,7 @@ use clap::ValueEnum;
 use comfy_table::{Cell, Color, ContentArrangement, presets};
 use indicatif::{ProgressBar, ProgressStyle};
 use serde::Serialize;
+use text::{escape, escape_bytes, escape_json, escape_lines};
 
 use crate::Usage;
 
@@ -28,6 +32,7 @@ pub(crate) struct Output {
     pub format: Format,
     quiet: bool,
     color: bool,
+    is_terminal: bool,
 }
 
 /// Rows under headers, for the formats `table` and `plain`.
@@ -44,7 +49,7 @@ impl Output {
         let terminal = io::stdout().is_terminal();
         let default = if terminal { Format::Table } else { Format::Plain };
         let color = terminal && std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
-        Self { format: format.unwrap_or(default), quiet, color }
+        Self { format: format.unwrap_or(default), quiet, color, is_terminal: terminal }
     }
 
     /// Prints one result: the document, or the same as a table.
@@ -55,8 +60,8 @@ impl Output {
     ) -> io::Result<()> {
         match self.format {
             Format::Json => self.json(document),
-            Format::Plain => print(&table().plain()),
-            Format::Table => print(&table().aligned(self.color)),
+            Format::Plain => print_exact(&table().plain()),
+            Format::Table => print_exact(&table().aligned(self.color)),
         }
     }
 
@@ -74,11 +79,31 @@ impl Output {
 
     /// Prints a JSON document: indented for people, on one line for pipes.
     fn json<T: Serialize>(&self, document: &T) -> io::Result<()> {
-        let text = match io::stdout().is_terminal() {
-            true => serde_json::to_string_pretty(document),
-            false => serde_json::to_string(document),
+        let text = match self.is_terminal {
+            true => escape_json(&serde_json::to_string_pretty(document)?),
+            false => serde_json::to_string(document)?,
         };
-        print(&format!("{}\n", text.map_err(io::Error::other)?))
+        print_exact(&(text + "\n"))
+    }
+
+    /// Writes one document of a stream, without a line end.
+    pub(crate) fn write_json(
+        &self,
+        out: &mut impl Write,
+        document: &impl Serialize,
+    ) -> io::Result<()> {
+        match self.is_terminal {
+            true => out.write_all(escape_json(&serde_json::to_string(document)?).as_bytes()),
+            false => Ok(serde_json::to_writer(out, document)?),
+        }
+    }
+
+    /// Writes data of a record: exactly into a pipe or a file, escaped to a terminal.
+    pub(crate) fn write_data(&self, out: &mut impl Write, data: &[u8]) -> io::Result<()> {
+        match self.is_terminal {
+            true => out.write_all(escape_bytes(data).as_bytes()),
+            false => out.write_all(data),
+        }
     }
 
     /// Whether anything may be coloured.
@@ -94,9 +119,13 @@ impl Output {
     /// Tells people something that is not data.
     pub(crate) fn note(&self, text: impl AsRef<str>) {
         if !self.quiet {
-            // Nobody is left to tell when stderr is closed.
-            let _ = writeln!(io::stderr(), "{}", text.as_ref());
+            print_stderr(text.as_ref());
         }
+    }
+
+    /// A note about something that is probably a mistake.
+    pub(crate) fn warn(&self, text: impl AsRef<str>) {
+        self.note(format!("warning: {}", escape(text.as_ref())));
     }
 
     /// A spinner on a terminal, nothing elsewhere.
@@ -104,7 +133,7 @@ impl Output {
         if self.quiet || !io::stderr().is_terminal() {
             return ProgressBar::hidden();
         }
-        let bar = ProgressBar::new_spinner().with_message(text.into());
+        let bar = ProgressBar::new_spinner().with_message(escape(&text.into()).into_owned());
         let template = if self.color { "{spinner:.cyan} {msg}" } else { "{spinner} {msg}" };
         bar.set_style(ProgressStyle::with_template(template).expect("the template is constant"));
         bar.enable_steady_tick(Duration::from_millis(80));
@@ -117,25 +146,18 @@ impl Table {
         Self { headers: headers.into(), ..Self::default() }
     }
 
-    /// A line above the table, for people only.
+    /// Lines above the table, for people only.
     pub(crate) fn title(&mut self, title: String) {
-        self.title = Some(title);
+        self.title = Some(escape_lines(&title).into_owned());
     }
 
-    /// A line below the table, for people only.
+    /// Lines below the table, for people only.
     pub(crate) fn footer(&mut self, footer: String) {
-        self.footer = Some(footer);
+        self.footer = Some(escape_lines(&footer).into_owned());
     }
 
     pub(crate) fn row<const N: usize>(&mut self, cells: [String; N]) {
-        self.rows.push(cells.into());
-    }
-
-    /// A row of text that clients chose. Control characters are escaped.
-    pub(crate) fn untrusted_row<const N: usize>(&mut self, cells: [&str; N]) {
-        let escape =
-            |it: char| if it.is_control() { it.escape_debug().to_string() } else { it.to_string() };
-        self.row(cells.map(|cell| cell.chars().map(escape).collect()));
+        self.rows.push(cells.iter().map(|cell| escape(cell).into_owned()).collect());
     }
 
     fn plain(&self) -> String {
@@ -177,8 +199,7 @@ pub(crate) fn confirm(question: &str) -> Result<()> {
         ))
         .into());
     }
-    eprint!("{question} [y/N] ");
-    io::stderr().flush().context("cannot write the prompt")?;
+    write!(io::stderr(), "{} [y/N] ", escape_lines(question)).context("cannot write the prompt")?;
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).context("cannot read the confirmation")?;
     match answer.trim().to_lowercase().as_str() {
@@ -187,8 +208,19 @@ pub(crate) fn confirm(question: &str) -> Result<()> {
     }
 }
 
+/// Writes lines to stderr, even with `--quiet`.
+pub(crate) fn print_stderr(text: &str) {
+    // Nobody is left to tell when stderr is closed.
+    let _ = writeln!(io::stderr(), "{}", escape_lines(text));
+}
+
 /// Writes to stdout. A reader that has gone away (`| head`) is no error: the program just ends.
 pub(crate) fn print(text: &str) -> io::Result<()> {
+    print_exact(&escape_lines(text))
+}
+
+/// Like [`print`], for text that is already escaped or that a program will parse.
+pub(crate) fn print_exact(text: &str) -> io::Result<()> {
     let mut stdout = io::stdout().lock();
     stdout.write_all(text.as_bytes())?;
     stdout.flush()
@@ -208,6 +240,32 @@ mod tests {
     #[test]
     fn plain_rows_are_separated_by_tabs() {
         assert_eq!(table().plain(), "orders\t12\na\t3\n");
+    }
+
+    #[test]
+    fn a_name_cannot_add_rows_fields_or_terminal_commands() {
+        let (name, escaped) = ("a\x1b]0;x\x07\n\tb", r"a\u{1b}]0;x\u{7}\n\tb");
+        let mut table = Table::new(["group"]);
+        table.row([name.into()]);
+        table.title("\x07".into());
+        table.footer("a\x1b[31m\nb".into());
+        assert_eq!(table.plain(), format!("{escaped}\n"));
+        let aligned = format!("\\u{{7}}\n\nGROUP\n{escaped}\n\na\\u{{1b}}[31m\nb\n");
+        assert_eq!(table.aligned(false), aligned);
+    }
+
+    #[test]
+    fn data_is_escaped_only_for_a_terminal_and_json_keeps_its_value() {
+        let written = |is_terminal| {
+            let output = Output { format: Format::Plain, quiet: false, color: false, is_terminal };
+            let (mut data, mut json) = (Vec::new(), Vec::new());
+            output.write_data(&mut data, b"\x1b[2J\xff\r").unwrap();
+            output.write_json(&mut json, &"\x1b\u{9b}").unwrap();
+            assert_eq!(serde_json::from_slice::<String>(&json).unwrap(), "\x1b\u{9b}");
+            (data, json.is_ascii())
+        };
+        assert_eq!(written(false), (b"\x1b[2J\xff\r".into(), false));
+        assert_eq!(written(true), (br"\u{1b}[2J\xff\r".into(), true));
     }
 
     #[test]

@@ -300,7 +300,7 @@ fn table(acls: &[AclBinding], title: Option<&str>) -> Table {
     for acl @ AclBinding { pattern, entry } in acls {
         let [name, principal, host] = acl.texts();
         let (kind, pattern_type) = (pattern.resource_type.name(), pattern.pattern_type.name());
-        table.untrusted_row([
+        let cells = [
             kind,
             pattern_type,
             name,
@@ -308,7 +308,8 @@ fn table(acls: &[AclBinding], title: Option<&str>) -> Table {
             host,
             entry.operation.name(),
             entry.permission.name(),
-        ]);
+        ];
+        table.row(cells.map(str::to_owned));
     }
     table
 }

@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::arguments::Common;
 use crate::commands::up::Interrupts;
-use crate::output::{Format, Output, print};
+use crate::output::{Format, Output, print, print_exact};
 
 const PORT_DEFAULT: u16 = 8080;
 const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -140,7 +140,7 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
         let (columns, rows) = size();
         let picture = Screen { columns, rows: rows - 1, color: output.color() }.draw(&view);
         let picture = picture.replace('\n', "\x1b[K\n");
-        print(&format!("\x1b[H{picture}\x1b[J"))?;
+        print_exact(&format!("\x1b[H{picture}\x1b[J"))?;
         if views.changed().await.is_err() {
             bail!("cluster monitoring stopped unexpectedly");
         }
@@ -164,7 +164,7 @@ struct Alternate;
 
 impl Alternate {
     fn enter() -> Result<Self> {
-        print("\x1b[?1049h\x1b[?25l")?;
+        print_exact("\x1b[?1049h\x1b[?25l")?;
         Ok(Self)
     }
 }
@@ -172,6 +172,6 @@ impl Alternate {
 impl Drop for Alternate {
     fn drop(&mut self) {
         // The terminal may be gone.
-        let _ = print("\x1b[?25h\x1b[?1049l");
+        let _ = print_exact("\x1b[?25h\x1b[?1049l");
     }
 }

@@ -352,7 +352,7 @@ impl Consume {
             };
             match next {
                 Some(Ok(record)) => {
-                    self.print_one(&record, output.format, &mut out)?;
+                    self.print_one(&record, output, &mut out)?;
                     consumer
                         .store_offset_from_message(&record)
                         .context("cannot store the offset")?;
@@ -386,12 +386,12 @@ impl Consume {
     fn print_one(
         &self,
         record: &BorrowedMessage<'_>,
-        format: Format,
+        output: Output,
         out: &mut BufWriter<Stdout>,
     ) -> std::io::Result<()> {
-        match format {
-            Format::Json => serde_json::to_writer(&mut *out, &document(record))?,
-            _ => self.format.write(record, out)?,
+        match output.format {
+            Format::Json => output.write_json(out, &document(record))?,
+            _ => self.format.write(record, output, out)?,
         }
         out.write_all(b"\n")
     }
@@ -513,23 +513,28 @@ impl Template {
         Ok(Self(pieces))
     }
 
-    fn write(&self, record: &BorrowedMessage<'_>, out: &mut impl Write) -> std::io::Result<()> {
+    fn write(
+        &self,
+        record: &BorrowedMessage<'_>,
+        output: Output,
+        out: &mut impl Write,
+    ) -> std::io::Result<()> {
         for piece in &self.0 {
             match piece {
                 Piece::Text(text) => out.write_all(text.as_bytes())?,
-                Piece::Key => out.write_all(record.key().unwrap_or_default())?,
-                Piece::Value => out.write_all(record.payload().unwrap_or_default())?,
+                Piece::Key => output.write_data(out, record.key().unwrap_or_default())?,
+                Piece::Value => output.write_data(out, record.payload().unwrap_or_default())?,
                 Piece::Partition => write!(out, "{}", record.partition())?,
                 Piece::Offset => write!(out, "{}", record.offset())?,
                 Piece::Timestamp => {
                     write!(out, "{}", record.timestamp().to_millis().unwrap_or(-1))?
                 }
-                Piece::Topic => out.write_all(record.topic().as_bytes())?,
+                Piece::Topic => output.write_data(out, record.topic().as_bytes())?,
                 Piece::Headers => {
                     for (index, (key, value)) in headers(record).enumerate() {
                         let comma = if index == 0 { "" } else { "," };
-                        write!(out, "{comma}{key}=")?;
-                        out.write_all(value.unwrap_or_default())?;
+                        output.write_data(out, format!("{comma}{key}=").as_bytes())?;
+                        output.write_data(out, value.unwrap_or_default())?;
                     }
                 }
             }

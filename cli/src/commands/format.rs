@@ -69,6 +69,7 @@ impl FormatCommand {
             write_voters(config, controllers)?;
         }
         let settings = load(config)?;
+        settings.warnings().iter().for_each(|warning| output.warn(warning));
         let cluster_id = ClusterId::parse(cluster_id).map_err(|why| {
             Usage::new(format!(
                 "--cluster-id: {why}; `janus format --random-cluster-id` prints one"
@@ -133,8 +134,7 @@ fn write_voters(config: &Path, controllers: &str) -> Result<()> {
         ))
         .into());
     }
-    let read = || format!("read {}", config.display());
-    let text = std::fs::read_to_string(config).with_context(read)?;
+    let text = text::read(config)?;
     std::fs::write(config, set_in_text(&text, VOTERS, controllers))
         .with_context(|| format!("write {}", config.display()))
 }

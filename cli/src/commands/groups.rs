@@ -187,7 +187,7 @@ fn reconciliation_table(group: &Group) -> Table {
 fn caption(table: &mut Table, group: &Group) {
     table.title(format!(
         "group {}, {}, {}, coordinator {}, type {}",
-        group.group,
+        text::escape(&group.group),
         group.state,
         plural(group.members.len(), "member"),
         group.coordinator,
@@ -198,13 +198,14 @@ fn caption(table: &mut Table, group: &Group) {
 
 impl Delete {
     async fn run(self, common: &Common) -> Result<()> {
-        common.agree_to_delete(&self.groups.join(", "), self.yes)?;
+        let names = text::escape(&self.groups.join(", ")).into_owned();
+        common.agree_to_delete(&names, self.yes)?;
         let mut client = common.client().await?;
         for group in &self.groups {
             client.delete_group(group).await?;
         }
         let document = json!({ "deleted": self.groups });
-        Ok(common.output().say(&document, || format!("deleted {}", self.groups.join(", ")))?)
+        Ok(common.output().say(&document, || format!("deleted {names}"))?)
     }
 }
 

@@ -1,10 +1,9 @@
 //! `janus produce`: lines become records.
 
+mod input;
 mod transaction;
 
 use std::convert::Infallible;
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -22,18 +21,18 @@ use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer, ProducerContext, ThreadedProducer};
 use serde_json::json;
 
+use self::input::{Input, LINE_BYTES_MAX, ReadAs};
 use self::transaction::Transaction;
 use crate::Usage;
 use crate::arguments::{Common, key_value};
 use crate::commands::up::Interrupts;
 use crate::escapes::unescape;
 use crate::librdkafka::Tokens;
+use crate::output::Output;
 use client::Credentials;
 use client::Work;
 use client::words::plural;
 
-/// A line longer than this is no record: brokers take 1 MiB by default.
-const LINE_BYTES_MAX: u64 = 64 << 20;
 /// The longest line, with its key and headers.
 const MESSAGE_BYTES_MAX: u64 = LINE_BYTES_MAX + (1 << 20);
 /// How long to wait while the producer's queue is full.
@@ -51,6 +50,9 @@ pub(crate) struct Produce {
     /// Read lines from a file instead of stdin
     #[arg(long, value_name = "FILE")]
     file: Option<PathBuf>,
+    /// How to read the input [default: text for a text file, bytes for stdin, pipes and binary files]
+    #[arg(long, value_name = "KIND", value_enum)]
+    read_as: Option<ReadAs>,
     /// Split each line into key and value at the first occurrence of C; use \t for a tab
     #[arg(long, value_name = "C", value_parser = |text: &str| Ok::<_, Infallible>(unescape(text)))]
     key_separator: Option<String>,
@@ -132,11 +134,11 @@ impl Produce {
         let topic = self.topic.clone();
         let limit = client.patience.limit();
         let mut interrupts = transaction.as_ref().map(|_| Interrupts::new()).transpose()?;
-        let shared = transaction.clone();
+        let (shared, output) = (transaction.clone(), common.output());
         let (ended, end) = tokio::sync::oneshot::channel();
         // A thread of its own: it may hang in a read when there is reason to give up.
         std::thread::spawn(move || {
-            ended.send(self.produce(&bootstrap, deliveries, shared.as_deref(), limit))
+            ended.send(self.produce(&bootstrap, deliveries, shared.as_deref(), limit, output))
         });
         let work = Work::Write { topic: topic.clone() };
         let gave_up = tokio::select! {
@@ -190,6 +192,7 @@ impl Produce {
         deliveries: Deliveries,
         transaction: Option<&Transaction>,
         limit: Duration,
+        output: Output,
     ) -> Result<()> {
         let limit = limit + GRACE;
         let mut config = ClientConfig::from_iter(Credentials::current().librdkafka());
@@ -214,26 +217,17 @@ impl Produce {
         let producer: ThreadedProducer<Deliveries> =
             config.create_with_context(deliveries.clone()).context("cannot create the producer")?;
         let counts = &deliveries.0;
-        let mut lines = self.lines()?;
+        let separator = self.key_separator.as_deref().unwrap_or_default();
+        let warn = move |warning| output.warn(warning);
+        let mut input = Input::open(self.file.as_deref(), self.read_as, separator, warn)?;
         transaction.map_or(Ok(()), |it| it.begin(&producer, limit))?;
         let mut line = Vec::new();
-        while counts.failure.get().is_none() && read_line(&mut *lines, &mut line)? {
+        while counts.failure.get().is_none() && input.read_line(&mut line)? {
             self.send(&producer, &line)?;
             counts.sent.fetch_add(1, Ordering::Relaxed);
         }
         // Each record has its own limit.
         producer.flush(limit + GRACE).context("cannot flush the producer")
-    }
-
-    fn lines(&self) -> Result<Box<dyn BufRead>> {
-        Ok(match &self.file {
-            Some(path) => {
-                let file =
-                    File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
-                Box::new(BufReader::new(file))
-            }
-            None => Box::new(BufReader::new(std::io::stdin())),
-        })
     }
 
     fn send(&self, producer: &ThreadedProducer<Deliveries>, line: &[u8]) -> Result<()> {
@@ -267,22 +261,6 @@ impl Produce {
     }
 }
 
-/// Reads one line without its end; false at the end of the input.
-fn read_line(lines: &mut dyn BufRead, line: &mut Vec<u8>) -> Result<bool> {
-    line.clear();
-    let read =
-        lines.take(LINE_BYTES_MAX).read_until(b'\n', line).context("cannot read the input")?;
-    if line.last() == Some(&b'\n') {
-        line.pop();
-    } else if read as u64 == LINE_BYTES_MAX {
-        bail!(
-            "an input line is longer than {LINE_BYTES_MAX} bytes; the input must have one record \
-             per line"
-        );
-    }
-    Ok(read > 0)
-}
-
 /// A line without the separator has no key.
 fn split_key<'a>(line: &'a [u8], separator: Option<&str>) -> (Option<&'a [u8]>, &'a [u8]) {
     let Some(separator) = separator.map(str::as_bytes).filter(|it| !it.is_empty()) else {
@@ -305,16 +283,5 @@ mod tests {
         assert_eq!(split_key(b":v", Some(":")), (Some(&b""[..]), &b"v"[..]));
         assert_eq!(split_key(b"v", Some(":")), (None, &b"v"[..]));
         assert_eq!(split_key(b"k:v", None), (None, &b"k:v"[..]));
-    }
-
-    #[test]
-    fn every_line_is_one_record_even_an_empty_or_unfinished_one() {
-        let mut input = std::io::Cursor::new(b"a\n\nlast");
-        let mut lines = Vec::new();
-        let mut line = Vec::new();
-        while read_line(&mut input, &mut line).unwrap() {
-            lines.push(line.clone());
-        }
-        assert_eq!(lines, [b"a".to_vec(), b"".to_vec(), b"last".to_vec()]);
     }
 }

@@ -159,7 +159,7 @@ async fn list(common: &Common, filter: &Entity) -> Result<()> {
     Ok(common.output().show(&rows, || {
         let mut table = Table::new(["entity", "key", "value"]);
         for ((entity, key), value) in &quotas {
-            table.untrusted_row([&entity.to_string(), key.as_str(), &value.to_string()]);
+            table.row([entity.to_string(), key.as_str().to_owned(), value.to_string()]);
         }
         table
     })?)

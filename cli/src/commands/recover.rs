@@ -12,7 +12,7 @@ use recovery::{Cluster, Export, Operator, Options, Plan, Report, Waiting};
 use super::metadata::read_export;
 use super::voters::{Controllers, parse_voter};
 use crate::arguments::Common;
-use crate::output::{Output, confirm};
+use crate::output::{Output, confirm, print_stderr};
 use crate::{Told, Usage};
 
 /// Partitions named in one line. The JSON report has all.
@@ -110,7 +110,7 @@ impl Operator for Terminal<'_> {
         self.plan = Some(plan.clone());
         // Even with --quiet, the operator must see what they are asked to confirm.
         if !self.flags.dry_run && (self.output.wants_notes() || !self.flags.yes) {
-            self.progress.suspend(|| eprintln!("{}", describe(plan, self.flags.accept_data_loss)));
+            self.progress.suspend(|| print_stderr(&describe(plan, self.flags.accept_data_loss)));
         }
     }
 

@@ -261,8 +261,7 @@ impl List {
                     let (broker, partition) = (broker.to_string(), format!("{topic}-{partition}"));
                     let cells: [&str; 7] =
                         [&broker, &partition, &id, reason, offsets, size, detail];
-                    // The name of a directory may contain anything.
-                    table.row(cells.map(|it| it.replace(char::is_control, "?")));
+                    table.row(cells.map(str::to_owned));
                 };
             for (broker, it) in &strays {
                 let (offsets, size) = (

@@ -1,7 +1,6 @@
 //! `janus users`: manages SCRAM credentials. Passwords are hashed here, and never sent.
 
-use std::fs::File;
-use std::io::{self, BufRead, IsTerminal, Read, Write};
+use std::io::{self, BufRead, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -228,7 +227,7 @@ async fn list(client: &mut Client) -> Result<Vec<Credential>> {
 fn table(credentials: &[Credential]) -> Table {
     let mut table = Table::new(["user", "mechanism", "iterations"]);
     for it in credentials {
-        table.untrusted_row([&it.user, it.mechanism, &it.iterations.to_string()]);
+        table.row([it.user.clone(), it.mechanism.to_owned(), it.iterations.to_string()]);
     }
     table
 }
@@ -241,15 +240,13 @@ pub(super) fn mechanism(text: &str) -> Result<ScramMechanism, Usage> {
 /// Reads a password from a file, or else from the terminal or stdin.
 pub(super) fn read_password(file: Option<&Path>) -> Result<String> {
     let text = match file {
-        Some(path) => File::open(path)
-            .and_then(|file| io::read_to_string(file.take(PASSWORD_BYTES_MAX)))
-            .with_context(|| format!("read {}", path.display()))?,
+        Some(path) => text::read_at_most(path, PASSWORD_BYTES_MAX)?,
         None if io::stdin().is_terminal() => {
             let text = prompt("Password: ")?;
             ensure!(text == prompt("Repeat the password: ")?, "the passwords do not match");
             text
         }
-        None => io::read_to_string(io::stdin().take(PASSWORD_BYTES_MAX))
+        None => text::read_from(io::stdin(), PASSWORD_BYTES_MAX)
             .context("read the password from stdin")?,
     };
     Ok(parse_password(&text)?.to_owned())

@@ -123,6 +123,26 @@ fn a_directory_is_formatted_once() {
 }
 
 #[test]
+fn format_reads_a_windows_file_and_warns_about_quotes_and_comments() {
+    let folder = tempfile::tempdir().unwrap();
+    for (value, warning) in [("\"data\"", "its quotes"), ("data # the fast disk", "the '#'")] {
+        let text = format!("\u{feff}node.id=1\r\nlog.dirs={value}\r\n");
+        std::fs::write(folder.path().join("f"), text).unwrap();
+        let mut format = janus("format --config f --cluster-id 5L6g3nShT-eMCtK--X86sw");
+        let output = format.current_dir(folder.path()).output().unwrap();
+        let expected = format!("warning: f:2: log.dirs: the value includes {warning}");
+        assert!(describe(&output).contains(&expected), "{}", describe(&output));
+        assert!(folder.path().join(value).join("meta.properties").exists());
+    }
+}
+
+#[test]
+fn an_error_cannot_send_commands_to_the_terminal() {
+    let error = fails("config explain \x1b]0;title\x07", 2);
+    assert!(error.contains(r"\u{1b}]0;title\u{7}"), "{error:?}");
+}
+
+#[test]
 fn initial_controllers_are_written_where_the_controller_reads_them() {
     let folder = tempfile::tempdir().unwrap();
     let config = folder.path().join("server.properties");

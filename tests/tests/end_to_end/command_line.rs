@@ -114,6 +114,7 @@ fn topics_records_groups_and_configuration_go_the_whole_way() {
         topics(cluster);
         records(cluster);
         groups(cluster);
+        user_text(cluster);
         configuration(cluster);
         let deleted = cluster.json("topics delete orders");
         assert_eq!(deleted, json!({"deleted": ["orders"]}));
@@ -204,6 +205,28 @@ fn groups(cluster: &Cluster) {
     assert_eq!((&described["members"], &described["lag"]), (&json!([]), &json!(0)));
     assert_eq!(cluster.json("groups delete billing"), json!({"deleted": ["billing"]}));
     assert_eq!(cluster.json("groups list"), json!([]));
+}
+
+fn user_text(cluster: &Cluster) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let saved = "\u{feff}k:\x1b[31m\r\n";
+    std::fs::write(file.path(), saved).unwrap();
+    let produce = "produce orders --partition 0 --key-separator :";
+    cluster.janus(produce).argument("--file").argument(file.path()).success();
+    cluster.janus(produce).input(saved).success();
+    let group = "a\x1b]0;title\x07\n\tb";
+    let consume = cluster.janus("consume orders --partition 0 --offset 0 --max 2 --format %k:%v");
+    assert_eq!(consume.success(), format!("k:\x1b[31m\n{saved}"), "decoded, then exact");
+
+    let reset = cluster.janus("groups reset-offsets --topic orders --to earliest --execute");
+    reset.argument(group).success();
+    assert_eq!(cluster.json("groups list")[0]["group"], group);
+    for words in ["groups list -o plain", "groups describe -o table", "groups delete"] {
+        let command = cluster.janus(words);
+        let printed = if words.contains("list") { command } else { command.argument(group) };
+        let printed = printed.success();
+        assert!(printed.contains(r"a\u{1b}]0;title\u{7}\n\tb"), "{printed:?}");
+    }
 }
 
 fn configuration(cluster: &Cluster) {

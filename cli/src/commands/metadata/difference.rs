@@ -105,7 +105,7 @@ impl Difference {
 
 impl std::fmt::Display for Difference {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}\t{}\t{}", self.kind, self.name, self.words())
+        write!(f, "{}\t{}\t{}", self.kind, text::escape(&self.name), self.words())
     }
 }
 

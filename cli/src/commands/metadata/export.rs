@@ -3,7 +3,6 @@
 //! Where the metadata is kept is no part of it: the same cluster exports the same in both modes.
 
 use std::fmt::Write;
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
@@ -15,7 +14,11 @@ use serde_json::{Value, json};
 
 use crate::arguments::Common;
 use crate::commands::voters::Controllers;
-use crate::output::print;
+use crate::output::print_exact;
+use client::words::plural;
+
+/// Far more than the export of the largest supported cluster.
+const BYTES_MAX: u64 = 4 << 30;
 
 /// Export cluster metadata: topics, partitions, configuration, ACLs, credentials, quotas and registrations, without topic data
 #[derive(Debug, Args)]
@@ -61,12 +64,14 @@ impl MetadataExportCommand {
             hash: known.image.hash(),
         };
         let text = render(&header, &known.image);
-        let Some(path) = self.file else { return Ok(print(&text)?) };
+        let Some(path) = self.file else { return Ok(print_exact(&text::escape_json(&text))?) };
         let written = config::private_file::write(&path, text.as_bytes());
         written.with_context(|| format!("write {}", path.display()))?;
         let (file, topics) = (path.display().to_string(), known.image.topics.len());
         let document = json!({ "file": file, "hash": header.hash, "topics": topics });
-        Ok(common.output().say(&document, || format!("exported {topics} topics to {file}"))?)
+        Ok(common
+            .output()
+            .say(&document, || format!("exported {} to {file}", plural(topics, "topic")))?)
     }
 }
 
@@ -87,26 +92,8 @@ fn render(header: &Header, image: &ClusterImage) -> String {
 
 /// Reads an export and verifies its hash.
 pub(crate) fn read(path: &Path) -> Result<(Header, ClusterImage)> {
-    let name = path.display();
-    let bytes = fs::read(path).with_context(|| format!("read {name}"))?;
-    let parsed = decode(&bytes).and_then(|text| parse(&text));
-    parsed.with_context(|| format!("{name} is not a valid metadata export"))
-}
-
-/// Editors add a byte order mark, and a redirection in Windows PowerShell writes UTF-16.
-fn decode(bytes: &[u8]) -> Result<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let units: Vec<u16> = bytes.as_chunks().0.iter().copied().map(unit).collect();
-        String::from_utf16(&units).context("invalid UTF-16")
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
-        [0x1f, 0x8b, ..] => bail!("it is compressed: run gunzip on it first"),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => {
-            Ok(str::from_utf8(rest).context("save it as UTF-8")?.to_owned())
-        }
-    }
+    let text = text::read_at_most(path, BYTES_MAX)?;
+    parse(&text).with_context(|| format!("{} is not a valid metadata export", path.display()))
 }
 
 /// Accepts the JSON values in any layout, and also as one array (`jq --slurp`).
@@ -174,8 +161,10 @@ mod tests {
             json!(values).to_string().into(),
             format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
         ];
+        let file = tempfile::NamedTempFile::new().unwrap();
         for bytes in saved {
-            assert_eq!(parse(&decode(&bytes).unwrap()).unwrap(), (header.clone(), image.clone()));
+            std::fs::write(file.path(), bytes).unwrap();
+            assert_eq!(read(file.path()).unwrap(), (header.clone(), image.clone()));
         }
 
         let cut = text.lines().take(4).collect::<Vec<_>>().join("\n");

@@ -16,6 +16,7 @@ use super::export;
 use crate::arguments::Common;
 use crate::commands::topics::wait_until_visible;
 use crate::commands::voters::{Controllers, submit};
+use client::words::plural;
 
 /// Create the topics, configuration, ACLs, users and quotas of an export in an empty cluster
 #[derive(Debug, Args)]
@@ -74,7 +75,8 @@ impl MetadataImportCommand {
         }
         let document = json!({ "from": header.cluster_id, "topics": created, "configurations": configured.len() });
         Ok(common.output().say(&document, || {
-            format!("created {created} topics of cluster {}, without records", header.cluster_id)
+            let topics = plural(created, "topic");
+            format!("created {topics} of cluster {}, without records", header.cluster_id)
         })?)
     }
 

@@ -1,5 +1,6 @@
 //! `janus metadata watch`: every change of the metadata as it is committed, also after a failover.
 
+use std::io::stdout;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -67,9 +68,10 @@ impl MetadataWatchCommand {
 fn show(common: &Common, known: &Known, change: &Difference) -> Result<()> {
     let epoch = known.epoch.unwrap_or_default();
     let (generation, term, offset) = (epoch.generation, epoch.term, known.offset);
-    let line = match common.output().format {
-        Format::Json => serde_json::to_string(&Line { generation, term, offset, change })?,
-        _ => format!("{offset}\t{change}"),
-    };
-    Ok(print(&(line + "\n"))?)
+    let output = common.output();
+    if output.format == Format::Json {
+        output.write_json(&mut stdout(), &Line { generation, term, offset, change })?;
+        return Ok(print("\n")?);
+    }
+    Ok(print(&format!("{offset}\t{change}\n"))?)
 }

@@ -11,7 +11,7 @@ use cluster::Target;
 use super::resolve;
 use crate::Usage;
 use crate::arguments::Common;
-use crate::output::print;
+use crate::output::print_exact;
 
 /// How often a log is looked at for more.
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(100);
@@ -43,7 +43,7 @@ impl Logs {
             bytes.clear();
             (&mut log).take(1 << 20).read_to_end(&mut bytes).with_context(context)?;
             if !bytes.is_empty() {
-                print(&String::from_utf8_lossy(&bytes))?;
+                print_exact(&String::from_utf8_lossy(&bytes))?;
                 continue;
             }
             if !self.follow {
