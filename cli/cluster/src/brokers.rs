@@ -52,8 +52,7 @@ impl LocalCluster {
         let sibling = state.of_role(Role::Broker).next();
         let text = match sibling.map(|it| it.id.properties(&self.data)) {
             Some(path) => {
-                let text = fs::read_to_string(&path)
-                    .with_context(|| format!("cannot read {}", path.display()))?;
+                let text = text::read(&path)?;
                 properties::for_sibling(&text, server, state.security.is_some(), &self.data)
             }
             None => properties::render(server, &properties::of_server(server, state, &self.data)),

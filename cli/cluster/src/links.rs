@@ -50,8 +50,7 @@ impl LocalCluster {
                 }
             }
             let path = from.id.properties(&self.data);
-            let text =
-                fs::read_to_string(&path).with_context(|| format!("cannot read {path:?}"))?;
+            let text = text::read(&path)?;
             let mut text = set_in_text(&text, "janus.peer.address.map", &peers.join(","));
             // Bootstrap servers are named without ids, so the address map cannot redirect them.
             text =

@@ -257,8 +257,7 @@ impl LocalCluster {
             for (key, value) in &options.set {
                 if applies(key, server.id.role) {
                     let path = server.id.properties(&self.data);
-                    let text = fs::read_to_string(&path)
-                        .with_context(|| format!("read {}", path.display()))?;
+                    let text = text::read(&path)?;
                     write_private(&path, &properties::set_in_text(&text, key, value))?;
                     if server.is_alive() {
                         notes.push(format!("{key} applies to {} when it is restarted", server.id));

@@ -86,8 +86,7 @@ impl LocalCluster {
         let mut outdated = Vec::new();
         for server in state.of_role(Role::Controller) {
             let path = server.id.properties(&self.data);
-            let text = fs::read_to_string(&path);
-            let text = text.with_context(|| format!("cannot read {}", path.display()))?;
+            let text = text::read(&path)?;
             let right = properties::mode_of_controller(&state);
             let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
             let before = outdated.len();
