@@ -123,7 +123,6 @@ const CIRCLES: &[(&str, &str, &str, &str)] = &[
     ("broker/log", "directory", "log", "the error of a log that does not open"),
     ("cli", "arguments", "commands", "clap: the program's arguments are those of its commands"),
     ("cli/bench", "load", "probe", "what is measured after a load belongs to its result"),
-    ("cli/cluster", "zookeeper", "status", "the status of a server is what its probe returns"),
     ("cli/cluster", "health", "status", "a status says how healthy it is, and is judged for that"),
     ("config", "key", "keys", "a key is looked up in the table, whose rows are keys"),
     ("config", "settings", "loader", "settings load themselves"),

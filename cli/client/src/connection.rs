@@ -107,6 +107,11 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Whether the broker is a Janus broker, and so serves JanusStrays.
+    pub fn is_janus(&self) -> bool {
+        self.versions.contains_key(&kafka::ApiKey::JanusStrays.code())
+    }
+
     /// Sends a request in the newest version that both sides know and waits for its answer.
     pub async fn call<R: Request>(&mut self, request: &R) -> Result<R::Response> {
         if self.reauthenticate_at.is_some_and(|at| at <= Instant::now()) {

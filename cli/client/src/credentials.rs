@@ -121,6 +121,11 @@ impl Credentials {
         self.tls.is_some() || self.controller_tls.is_some() || self.login.is_some()
     }
 
+    /// Whether connections use SASL.
+    pub fn has_login(&self) -> bool {
+        self.login.is_some()
+    }
+
     /// Whether this process logs in as `user` with this SASL mechanism.
     pub fn logs_in_as(&self, user: &str, mechanism: &str) -> bool {
         let login = self.login.as_ref().filter(|it| it.mechanism().name() == mechanism);

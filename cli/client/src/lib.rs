@@ -327,22 +327,30 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
 
 /// Opens connections to all at once: a list may name brokers that are gone or paused.
 async fn first_that_answers(addresses: &[String]) -> Result<Connection> {
-    let (mut failures, mut rejection) = (Vec::new(), None);
+    let (mut failures, mut rejection, mut timed_out) = (Vec::new(), None, false);
     let mut openings: futures::stream::FuturesUnordered<_> =
         addresses.iter().map(|address| Connection::open(address, CALL_TIMEOUT)).collect();
     while let Some(opened) = futures::StreamExt::next(&mut openings).await {
         match opened {
             Ok(connection) => return Ok(connection),
             Err(error @ ClientError::Authentication { .. }) => rejection = Some(error),
-            Err(error) => failures.push(error.to_string()),
+            Err(error) => {
+                timed_out |= matches!(&error, ClientError::Unreachable { source, .. } if source.kind() == std::io::ErrorKind::TimedOut);
+                failures.push(error.to_string());
+            }
         }
     }
     if let Some(rejection) = rejection {
         return Err(rejection.into());
     }
-    bail!(
-        "no broker is reachable: {}; start a cluster with `janus up --detach`, or specify one \
-         with --bootstrap HOST:PORT",
-        failures.join(", ")
-    )
+    let advice = match timed_out {
+        true => {
+            "a broker that has just started does not respond until a controller is active, so check \
+                 the controllers as well as the network"
+        }
+        false => {
+            "start a cluster with `janus up --detach`, or specify one with --bootstrap HOST:PORT"
+        }
+    };
+    bail!("no broker is reachable: {}; {advice}", failures.join(", "))
 }

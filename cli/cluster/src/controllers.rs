@@ -26,12 +26,28 @@ const IMAGE_TIMEOUT: Duration = Duration::from_secs(10);
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 const ELECTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// The error for a secret that no controller accepts.
+pub(super) const SECRET_REJECTED: &str = "the controllers reject this secret; check that the secret file is a copy \
+                                   of the cluster's janus.cluster.secret.file";
+
+/// Why a controller did not describe the quorum.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ControllerError {
+    /// It has another secret, or belongs to another cluster.
+    #[error("{0}")]
+    Rejected(String),
+    #[error("{0}")]
+    Unreachable(anyhow::Error),
+}
+
 /// What the controllers say.
 #[derive(Clone, Debug, Default)]
 pub struct Quorum {
     /// The best informed answer, and every controller that gave one.
     pub view: Option<DescribeQuorumReply>,
     pub answered: Vec<i32>,
+    /// How many controllers rejected our secret.
+    pub rejections: usize,
 }
 
 impl Quorum {
@@ -40,7 +56,20 @@ impl Quorum {
         self.view.as_ref().map(|view| view.active_id).filter(|id| *id >= 0)
     }
 
-    fn add(&mut self, reply: DescribeQuorumReply) {
+    /// The same if it has responded itself. The others still name a controller that hangs for a while.
+    pub fn confirmed_active(&self) -> Option<i32> {
+        self.active().filter(|id| self.answered.contains(id))
+    }
+
+    /// Fails if controllers respond, but none accepts our secret.
+    pub fn check_secret(&self) -> Result<()> {
+        if self.view.is_none() && self.rejections > 0 {
+            bail!(SECRET_REJECTED);
+        }
+        Ok(())
+    }
+
+    pub(super) fn add(&mut self, reply: DescribeQuorumReply) {
         self.answered.push(reply.answered_by);
         if self.view.as_ref().is_none_or(|view| rank(view) < rank(&reply)) {
             self.view = Some(reply);
@@ -54,16 +83,20 @@ pub async fn describe_quorum(
     cluster_id: &str,
     credentials: &Credentials,
 ) -> Quorum {
-    let mut answers: FuturesUnordered<_> =
-        endpoints.iter().map(|endpoint| ask(endpoint, cluster_id, credentials)).collect();
+    let mut answers: FuturesUnordered<_> = endpoints
+        .iter()
+        .map(|endpoint| ask(endpoint, cluster_id, credentials, ANSWER_TIMEOUT))
+        .collect();
     let deadline = Instant::now() + ANSWER_TIMEOUT;
     let mut quorum = Quorum::default();
     loop {
         // The active one is waited for: without its answer it does not count as active.
-        let complete = quorum.active().is_some_and(|active| quorum.answered.contains(&active));
+        let complete = quorum.confirmed_active().is_some();
         let until = if complete { deadline.min(Instant::now() + GRACE) } else { deadline };
         match tokio::time::timeout_at(until, answers.next()).await {
-            Ok(Some(answer)) => answer.into_iter().for_each(|reply| quorum.add(reply)),
+            Ok(Some(Ok(reply))) => quorum.add(reply),
+            Ok(Some(Err(ControllerError::Rejected(_)))) => quorum.rejections += 1,
+            Ok(Some(Err(ControllerError::Unreachable(_)))) => {}
             Ok(None) | Err(_) => return quorum,
         }
     }
@@ -78,19 +111,27 @@ fn rank(reply: &DescribeQuorumReply) -> (u32, u64, bool, bool, bool) {
     (epoch.generation, epoch.term, is_active, reply.store_conflict.is_some(), knows)
 }
 
-async fn ask(
+pub(super) async fn ask(
     endpoint: &str,
     cluster_id: &str,
     credentials: &Credentials,
-) -> Option<DescribeQuorumReply> {
-    let mut client =
-        grpc::client::connect(endpoint, ANSWER_TIMEOUT, credentials.clone()).await.ok()?;
+    timeout: Duration,
+) -> Result<DescribeQuorumReply, ControllerError> {
+    let client = grpc::client::connect(endpoint, timeout, credentials.clone()).await;
+    let mut client = client.map_err(|error| ControllerError::Unreachable(error.into()))?;
     let mut request = tonic::Request::new(DescribeQuorumRequest {
         cluster_id: cluster_id.to_owned(),
         ..Default::default()
     });
-    request.set_timeout(ANSWER_TIMEOUT);
-    Some(client.describe_quorum(request).await.ok()?.into_inner())
+    request.set_timeout(timeout);
+    let response = client.describe_quorum(request).await;
+    response.map(tonic::Response::into_inner).map_err(|status| {
+        let message = format!("{endpoint}: {}", status.message());
+        match status.code() {
+            tonic::Code::Unauthenticated => ControllerError::Rejected(message),
+            _ => ControllerError::Unreachable(anyhow::Error::msg(message)),
+        }
+    })
 }
 
 /// The committed metadata, from the controller at `endpoint`. `None`: it is not active, or does not

@@ -14,7 +14,7 @@
 //! (wait until it serves), `stop` (signals, controlled shutdown), `restart` (one after another),
 //! `brokers` (more and fewer of them), `target` (which server is meant),
 //! `zookeeper` (the servers that are not ours), `disk` (disks that fail on purpose), `switch` (to the other mode), and
-//! `view`, `survey`, `status`, `health` and `updates` (what is known of it).
+//! `view`, `status`, `health` and `updates` (what is known of it).
 //! `apache_kafka` runs the servers of Apache Kafka in the same way, to compare with.
 //! [`LocalCluster`] is only a handle: the truth is in the folder, so that several `janus` processes
 //! may act on one cluster.
@@ -45,7 +45,6 @@ mod start;
 mod state;
 mod status;
 mod stop;
-mod survey;
 mod switch;
 mod tail;
 mod target;
@@ -57,7 +56,7 @@ pub use apache_kafka::{KafkaCluster, KafkaOptions, KafkaRelease};
 pub use controllers::{Quorum, describe_quorum, tool_credentials};
 pub use disk::{BadDisk, find_disk_faults};
 pub use features::{Features, ServerBuild};
-pub use health::Health;
+pub use health::{Contact, Health, Probe, Reason, Subject, Unchecked};
 pub use network::{Network, Weather};
 pub use ports::BASE_MAX;
 pub use process::{Process, ProcessState, cpu_ticks};
@@ -65,12 +64,15 @@ pub use properties::set_in_text;
 pub use rejected_store::RejectedStore;
 pub use start::{Started, UpOptions};
 pub use state::{ClusterState, Mode, Role, Server, ServerId};
-pub use status::{BrokerState, BrokerStatus, ControllerRole, ControllerStatus, Status};
+pub use status::{
+    ActiveController, BrokerState, BrokerStatus, ControllerRole, ControllerStatus, QuorumStatus,
+    Status, ZooKeeperServerStatus, ZooKeeperStatus,
+};
 pub use stop::Stopped;
 pub use switch::{OutdatedLine, SwitchEnded};
 pub use target::{Target, Which};
 pub use updates::{Known, Updates};
-pub use view::QuorumView;
+pub use view::{ControllerView, QuorumView};
 pub use zookeeper::can_start_zookeeper;
 
 /// Wrong usage or configuration: the caller must ask for something else.

@@ -1,4 +1,4 @@
-//! Whether servers serve: asked of them directly, again and again until all do.
+//! Waits until servers serve, by asking each of them repeatedly.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,7 +10,9 @@ use kafka::messages::create_topics::CreatableTopic;
 use kafka::messages::{CreateTopicsRequest, MetadataRequest};
 
 use super::controllers::{Quorum, describe_quorum};
+use super::health::missing_vote;
 use super::state::{ClusterState, Role, ServerId};
+use super::view::{QuorumView, View, describe_cluster};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
 use client::{Client, ClientError, Connection};
 
@@ -24,6 +26,9 @@ const DIAGNOSIS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long logins may fail: a broker that has just started may not know its users yet.
 const REJECTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long to wait for the next partition to get a leader. After an unclean shutdown, the controller first compares logs.
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A server whose process is gone.
 #[derive(Debug, thiserror::Error)]
@@ -49,8 +54,8 @@ impl LocalCluster {
         self.wait_for_servers(servers, READY_TIMEOUT).await.map(drop)
     }
 
-    /// The same with a timeout. Returns advice for controllers that run but are not members of the quorum, and fails
-    /// early if the controllers have rejected their store.
+    /// The same with a timeout. Returns advice for controllers that run without a vote and for partitions that remain
+    /// without a leader. Fails early if the controllers have rejected their store.
     pub async fn wait_for_servers(
         &self,
         servers: &[ServerId],
@@ -59,7 +64,38 @@ impl LocalCluster {
         let state = self.state()?;
         let start = Instant::now();
         let mut probe = Probe::new(self, &state, servers)?;
-        let (mut advice, mut diagnosed_at, mut was_halted) = (Vec::new(), start, false);
+        let mut waiting: Vec<ServerId> = probe.waiting.keys().copied().collect();
+        let polled =
+            tokio::time::timeout(timeout, self.poll(&state, &mut probe, &mut waiting)).await;
+        let Ok(advice) = polled else {
+            let names: Vec<String> = waiting.iter().map(ServerId::to_string).collect();
+            let problems = self.status().await.map(|it| it.problems).unwrap_or_default();
+            let cause = problems.first().map(|it| format!(": {it}")).unwrap_or_default();
+            let log = waiting.first().map(|id| self.log_tail(*id)).unwrap_or_default();
+            bail!("{} not ready after {} s{cause}\n{log}", names.join(", "), timeout.as_secs());
+        };
+        let mut advice = advice?;
+        let brokers = servers.iter().filter(|id| id.role == Role::Broker);
+        let endpoints: Vec<String> =
+            brokers.filter_map(|id| Some(state.server(*id).ok()?.endpoint())).collect();
+        let limit = timeout.saturating_sub(start.elapsed());
+        let elections = futures::future::join_all(endpoints.iter().map(|it| wait_for_leaders(it)));
+        let elected = tokio::time::timeout(limit, elections).await;
+        if !elected.is_ok_and(|all| all.iter().all(|it| !matches!(it, Ok(false)))) {
+            advice
+                .push("some partitions have no leader yet; run `janus status` for details".into());
+        }
+        Ok(advice)
+    }
+
+    /// Keeps `waiting` current, so that the caller can name those servers after a timeout.
+    async fn poll(
+        &self,
+        state: &ClusterState,
+        probe: &mut Probe,
+        waiting: &mut Vec<ServerId>,
+    ) -> Result<Vec<String>> {
+        let (mut advice, mut diagnosed_at, mut was_halted) = (Vec::new(), Instant::now(), false);
         let mut rejected_since = None;
         loop {
             match probe.ask().await {
@@ -83,39 +119,69 @@ impl LocalCluster {
                     ),
                     conflict => was_halted = conflict.is_some(),
                 }
-                let outsiders = probe.waiting.extract_if(.., |id, _| is_outside(*id, &quorum));
-                advice.extend(outsiders.map(|(id, (endpoint, _))| {
-                    format!(
-                        "{id} is running but is not a voter; run `janus quorum add {}@{endpoint}`",
-                        id.id
-                    )
-                }));
+                probe.waiting.retain(|id, (endpoint, _)| {
+                    let Some(command) = self.vote_command(*id, endpoint, &quorum) else {
+                        return true;
+                    };
+                    advice.push(format!("{id} is running but is not a voter; run `{command}`"));
+                    false
+                });
                 diagnosed_at = Instant::now();
             }
-            let Some(first) = probe.waiting.keys().next().copied() else { return Ok(advice) };
+            *waiting = probe.waiting.keys().copied().collect();
+            if waiting.is_empty() {
+                return Ok(advice);
+            }
             for id in probe.waiting.keys() {
                 if !state.server(*id)?.is_alive() {
                     return Err(Ended { id: *id, log: self.log_tail(*id) }.into());
                 }
             }
-            if start.elapsed() >= timeout {
-                let names: Vec<String> = probe.waiting.keys().map(ServerId::to_string).collect();
-                let seconds = timeout.as_secs();
-                let log = self.log_tail(first);
-                bail!("{} not ready after {seconds} s\n{log}", names.join(", "));
-            }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+
+    /// A raft leader never contacts a controller without a vote, so waiting for that controller would not end.
+    fn vote_command(&self, id: ServerId, endpoint: &str, quorum: &Quorum) -> Option<String> {
+        let reply = quorum
+            .view
+            .as_ref()
+            .filter(|it| it.active_id >= 0 && it.zookeeper_connect.is_empty())?;
+        if id.role != Role::Controller || !quorum.answered.contains(&id.id) {
+            return None;
+        }
+        let directory = id.meta_property(&self.data, "directory.id");
+        missing_vote(
+            id.id,
+            endpoint,
+            QuorumView::of_reply(reply).controllers.get(&id.id),
+            |member| directory.is_none() || directory == member.directory_id,
+        )
+    }
 }
 
-/// A raft leader never contacts a controller that is not a member, so that controller cannot name it.
-fn is_outside(id: ServerId, quorum: &Quorum) -> bool {
-    let view =
-        quorum.view.as_ref().filter(|it| it.active_id >= 0 && it.zookeeper_connect.is_empty());
-    id.role == Role::Controller
-        && quorum.answered.contains(&id.id)
-        && view.is_some_and(|view| view.members.iter().all(|member| member.id != id.id))
+/// Waits until a broker names a leader for every partition whose replicas are all on unfenced brokers. Other partitions
+/// may need a broker that is not being started. Returns false if the elections make no progress.
+async fn wait_for_leaders(endpoint: &str) -> Result<bool, ClientError> {
+    let (mut fewest, mut progress_at) = (usize::MAX, Instant::now());
+    let mut connection = Connection::open(endpoint, client::CALL_TIMEOUT).await?;
+    let request =
+        MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
+    loop {
+        let asked = Instant::now();
+        let cluster = describe_cluster(&mut connection).await?;
+        let view = View::of_metadata(&connection.call(&request).await?, cluster.as_ref());
+        let serves = |id: &i32| view.brokers.get(id).is_some_and(|it| !it.fenced);
+        let leaderless = view.partitions.iter().filter(|it| it.leader.is_none());
+        let waiting = leaderless.filter(|it| it.replicas.iter().all(serves)).count();
+        if waiting < fewest {
+            (fewest, progress_at) = (waiting, Instant::now());
+        }
+        if waiting == 0 || progress_at.elapsed() >= ELECTION_TIMEOUT {
+            return Ok(waiting == 0);
+        }
+        tokio::time::sleep(POLL_INTERVAL.max(asked.elapsed() * 4)).await;
+    }
 }
 
 /// The servers that do not serve yet, and the connections to those that answer.
@@ -204,15 +270,14 @@ impl Probe {
     }
 }
 
-/// Whether a broker names all of these. One that is fenced, or that it has not heard of, it does not name.
+/// Whether a broker knows all of these as unfenced. Metadata would also name a fenced broker that has just returned.
 pub(super) async fn knows(
     connection: &mut Connection,
     brokers: &[i32],
 ) -> Result<bool, ClientError> {
-    // An empty list of topics: the brokers alone.
-    let metadata = connection.call(&MetadataRequest::default()).await?;
-    let named = |id: &i32| metadata.brokers.iter().any(|broker| broker.node_id == *id);
-    Ok(brokers.iter().all(named))
+    let view =
+        describe_cluster(connection).await?.map(|it| View::of_cluster(&it)).unwrap_or_default();
+    Ok(brokers.iter().all(|id| view.brokers.get(id).is_some_and(|it| !it.fenced)))
 }
 
 enum Answer {

@@ -3,6 +3,7 @@
 use std::fs;
 
 use anyhow::{Context, Result, bail};
+use client::words::plural;
 use config::directory::ClusterId;
 use metadata::features::Levels;
 
@@ -233,8 +234,9 @@ impl LocalCluster {
                 let more =
                     if role == Role::Broker { " (`janus brokers add` adds one)" } else { "" };
                 return Err(Usage::new(format!(
-                    "the cluster in {data} has {has} {role}s, not {wanted}{more}; omit \
-                     --{role}s, or choose another --data"
+                    "the cluster in {data} has {}, not {wanted}{more}; omit --{role}s, or choose \
+                     another --data",
+                    plural(has, &role.to_string())
                 ))
                 .into());
             }

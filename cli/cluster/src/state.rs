@@ -259,6 +259,13 @@ impl ServerId {
         })
     }
 
+    /// A value from the `meta.properties` of its data directory.
+    pub(super) fn meta_property(self, data: &Path, key: &str) -> Option<String> {
+        let text = fs::read_to_string(self.folder(data).join("data/meta.properties")).ok()?;
+        let value = text.lines().find_map(|line| line.strip_prefix(key)?.strip_prefix('='));
+        value.map(|it| it.trim().to_owned())
+    }
+
     /// What it prints.
     pub fn log(self, data: &Path) -> PathBuf {
         self.folder(data).join("server.log")

@@ -1,19 +1,23 @@
-//! The document of `janus status`. `survey` fills it in, `health` judges it.
+//! The document of `janus status`. `health` produces it.
 
 use std::path::PathBuf;
 
 use serde::Serialize;
 
 use super::features::Features;
-use super::health::Health;
+use super::health::{Contact, Health, Reason, Unchecked};
 
 /// The state of a cluster. The names are fixed: scripts read them.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Status {
     /// Whether clients notice anything.
     pub health: Health,
     /// What is wrong, the worst first.
     pub problems: Vec<String>,
+    /// The same as `problems`, in parts.
+    pub reasons: Vec<Reason>,
+    /// What `health` does not cover.
+    pub unchecked: Vec<Unchecked>,
     /// Why servers reject the metadata store, and what to do. Also listed in `problems`.
     pub store_problem: Option<String>,
     /// 22 characters, as Kafka writes a UUID.
@@ -28,12 +32,16 @@ pub struct Status {
     pub bootstrap: String,
     /// `None` while no controller is active.
     pub controller: Option<ActiveController>,
+    /// `None` if no server describes the controllers.
+    pub quorum: Option<QuorumStatus>,
     /// By id.
     pub brokers: Vec<BrokerStatus>,
     /// By id.
     pub controllers: Vec<ControllerStatus>,
     /// `None` where no ensemble is used.
     pub zookeeper: Option<ZooKeeperStatus>,
+    /// Local ZooKeeper servers that still run after a switch to another store.
+    pub unused_zookeeper: Vec<ZooKeeperServerStatus>,
     /// The cluster's own topics included. `None`, as the counts below, when no server tells.
     pub topics: Option<usize>,
     /// Of all topics.
@@ -46,7 +54,7 @@ pub struct Status {
     pub offline_partitions: Vec<String>,
     /// The same.
     pub under_replicated_partitions: Vec<String>,
-    /// Those that refuse writes with `acks=all`, as far as `under_replicated_partitions` names them.
+    /// The first of those that reject writes with `acks=all`.
     pub under_min_isr_partitions: Vec<String>,
     /// Whether its servers are processes of this machine.
     #[serde(skip)]
@@ -62,14 +70,22 @@ pub struct ActiveController {
     pub epoch: u64,
 }
 
+/// The position of the controllers, whether or not one is active.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub struct QuorumStatus {
+    pub epoch: u64,
+    pub committed_offset: Option<u64>,
+}
+
 /// One broker.
-#[derive(Clone, Debug, PartialEq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct BrokerStatus {
     /// Its `node.id`.
     pub id: i32,
     /// Whether it serves.
     pub state: BrokerState,
-    /// Where clients reach it.
+    pub contact: Contact,
+    /// Where clients reach it. Empty for a broker that is known only from its replicas.
     pub host: String,
     /// The port for clients.
     pub port: u16,
@@ -102,7 +118,7 @@ pub struct BrokerStatus {
 }
 
 /// Whether a broker serves.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BrokerState {
     /// The process runs and has not registered yet.
@@ -114,6 +130,7 @@ pub enum BrokerState {
     /// Hands its leaderships over.
     Stopping,
     /// No process.
+    #[default]
     Down,
 }
 
@@ -124,6 +141,18 @@ pub struct ControllerStatus {
     pub id: i32,
     /// Whether it decides.
     pub role: ControllerRole,
+    pub contact: Contact,
+    /// Whether the quorum lists it. In ZooKeeper mode: whether it has a session.
+    pub member: bool,
+    /// Whether it can be elected. `None` if no server describes the quorum.
+    pub voter: Option<bool>,
+    /// Whether the active controller hears from it. `None` if that is not reported.
+    pub in_contact: Option<bool>,
+    /// The disk that the quorum knows it by. `None`, as below, in ZooKeeper mode.
+    pub directory_id: Option<String>,
+    pub log_end_offset: Option<i64>,
+    pub last_fetch_timestamp_ms: Option<i64>,
+    pub last_caught_up_timestamp_ms: Option<i64>,
     /// `HOST:PORT` of its gRPC services.
     pub endpoint: String,
     /// `None` for a controller that is not local or does not run.
@@ -142,7 +171,7 @@ pub enum ControllerRole {
     Standby,
     /// It runs and has no vote: nobody gave it one, or its disk is not the one that has it.
     Observer,
-    /// No process.
+    /// It has no process, or does not respond.
     Down,
 }
 
@@ -151,19 +180,20 @@ pub enum ControllerRole {
 pub struct ZooKeeperStatus {
     /// Its connect string, chroot included.
     pub connect: String,
-    /// Those that are local.
+    /// The servers that the connect string names.
     pub servers: Vec<ZooKeeperServerStatus>,
 }
 
 /// One ZooKeeper server.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ZooKeeperServerStatus {
-    /// Its `myid`.
+    /// Its `myid` if it is local, or else its position in the connect string, from 1.
     pub id: i32,
-    /// `leader`, `follower` or `down`.
+    /// `leader`, `follower`, `down` (it does not serve) or `unknown` (it could not be checked).
     pub role: String,
+    pub contact: Contact,
     /// `HOST:PORT` for its clients.
     pub endpoint: String,
-    /// `None` while it does not run.
+    /// `None` for a server that is not local or does not run.
     pub pid: Option<i32>,
 }

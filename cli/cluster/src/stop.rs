@@ -4,13 +4,14 @@ use std::fs;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use client::{Client, check};
 
 use super::process::{Process, Signal};
 use super::properties::SECRET_FILE;
 use super::secure;
 use super::state::{ClusterState, Role, ServerId, lock};
 use super::target::{Target, Which};
-use super::{LocalCluster, remove_folder, survey, zookeeper};
+use super::{LocalCluster, remove_folder, zookeeper};
 
 /// How long a server may take to leave in order before it is killed.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(30);
@@ -138,7 +139,7 @@ impl LocalCluster {
             }
             Target::ZooKeeper { which: Which::Leading } => zookeeper::leader(&state).await?,
             Target::Leader { topic, partition } => {
-                let leader = survey::leader_of(&state.bootstrap(), topic, *partition).await?;
+                let leader = leader_of(&state.bootstrap(), topic, *partition).await?;
                 ServerId::broker(leader)
             }
         };
@@ -152,6 +153,22 @@ impl LocalCluster {
             _ => bail!("{id} is not running; start it with `janus start {id}`"),
         }
     }
+}
+
+/// The leader of a partition, as the brokers name it.
+async fn leader_of(bootstrap: &str, topic: &str, partition: i32) -> Result<i32> {
+    let mut client = Client::connect(bootstrap).await?;
+    let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
+    let found = metadata.topics.first().context("the response contains no topic")?;
+    check(format!("find topic '{topic}'"), found.error_code, None)?;
+    let partitions = &found.partitions;
+    let found =
+        partitions.iter().find(|it| it.partition_index == partition).with_context(|| {
+            format!("topic '{topic}' has no partition {partition}, only {}", partitions.len())
+        })?;
+    Some(found.leader_id).filter(|id| *id >= 0).with_context(|| {
+        format!("partition {partition} of topic '{topic}' has no leader; run `janus status`")
+    })
 }
 
 /// Controllers decide over leaderships only while most of them run.

@@ -8,6 +8,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use anyhow::Result;
+use config::directory::format_uuid;
+use grpc::DescribeQuorumReply;
 use grpc::auth::Credentials;
 use kafka::messages::{
     DescribeClusterRequest, DescribeClusterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
@@ -17,7 +19,7 @@ use kafka::messages::{
 use metadata::ClusterImage;
 
 use super::controllers::{Quorum, describe_quorum};
-use client::Client;
+use client::{Client, ClientError, Connection};
 
 /// The name of the topic in Kafka that holds the metadata: DescribeQuorum wants it.
 const METADATA_TOPIC: &str = "__cluster_metadata";
@@ -27,6 +29,8 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 pub(super) struct View {
     pub cluster_id: Option<String>,
     pub brokers: BTreeMap<i32, BrokerView>,
+    /// The endpoints of the registered controllers. Brokers do not report them.
+    pub controllers: BTreeMap<i32, String>,
     pub topics: usize,
     pub partitions: Vec<PartitionView>,
 }
@@ -53,10 +57,10 @@ pub(super) struct PartitionView {
     pub isr: Vec<i32>,
 }
 
-/// Voters fetch all the time.
-const SILENCE_MS: i64 = 10_000;
+/// A voter responds to its leader several times per election timeout.
+const SILENCE_MS: i64 = 5_000;
 
-/// The quorum of controllers as a broker tells it.
+/// The quorum of controllers, as a broker or a controller describes it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuorumView {
     pub active: Option<i32>,
@@ -67,15 +71,36 @@ pub struct QuorumView {
     pub store_problem: Option<String>,
 }
 
-/// A voter.
+/// A member of the quorum.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ControllerView {
     /// host:port, empty where the broker does not say.
     pub endpoint: String,
-    pub directory_id: Option<uuid::Uuid>,
-    pub log_end_offset: i64,
+    pub voter: bool,
+    pub directory_id: Option<String>,
+    pub log_end_offset: Option<i64>,
+    pub last_fetch_timestamp_ms: Option<i64>,
+    pub last_caught_up_timestamp_ms: Option<i64>,
     /// The active controller has not heard from it for long.
     pub is_silent: bool,
+}
+
+impl BrokerView {
+    /// `HOST:PORT`
+    pub(super) fn address(&self) -> String {
+        format!("{}:{}", self.host, self.port)
+    }
+
+    fn listed(host: &str, port: i32, rack: Option<&str>, fenced: bool) -> Self {
+        Self {
+            host: host.to_owned(),
+            port: u16::try_from(port).unwrap_or_default(),
+            rack: rack.map(str::to_owned),
+            epoch: None,
+            fenced,
+            stopping: false,
+        }
+    }
 }
 
 impl PartitionView {
@@ -123,6 +148,11 @@ impl View {
         Self {
             cluster_id: image.cluster_id.as_deref().map(str::to_owned),
             brokers: image.brokers.iter().map(|(id, it)| (*id, broker(it))).collect(),
+            controllers: image
+                .controllers
+                .values()
+                .map(|it| (it.id, it.endpoint.clone()))
+                .collect(),
             topics: image.topics.len(),
             partitions: visible.map(|it| partition(it)).collect(),
         }
@@ -133,24 +163,13 @@ impl View {
         metadata: &MetadataResponse,
         cluster: Option<&DescribeClusterResponse>,
     ) -> Self {
-        let view = |host: &str, port: i32, rack: &Option<kafka::Str>, fenced| BrokerView {
-            rack: rack.as_ref().map(ToString::to_string),
-            host: host.to_owned(),
-            port: u16::try_from(port).unwrap_or_default(),
-            epoch: None,
-            fenced,
-            stopping: false,
-        };
-        let mut brokers: BTreeMap<i32, BrokerView> = metadata
-            .brokers
-            .iter()
-            .map(|broker| (broker.node_id, view(&broker.host, broker.port, &broker.rack, false)))
-            .collect();
-        // Metadata goes on to name a broker for a moment after its death; this is the truth.
-        for broker in cluster.iter().flat_map(|cluster| &cluster.brokers) {
-            let known = view(&broker.host, broker.port, &broker.rack, broker.is_fenced);
-            brokers.entry(broker.broker_id).or_insert(known).fenced = broker.is_fenced;
-        }
+        let named = metadata.brokers.iter();
+        let named = named.map(|it| {
+            (it.node_id, BrokerView::listed(&it.host, it.port, it.rack.as_deref(), false))
+        });
+        // Metadata still names a broker for a moment after it was fenced. DescribeCluster is exact.
+        let brokers =
+            named.chain(cluster.into_iter().flat_map(|it| Self::of_cluster(it).brokers)).collect();
         let partitions = metadata.topics.iter().flat_map(|topic| {
             let name: Arc<str> = topic.name.as_deref().unwrap_or_default().into();
             topic.partitions.iter().map(move |partition| (name.clone(), partition))
@@ -158,6 +177,7 @@ impl View {
         Self {
             cluster_id: metadata.cluster_id.as_ref().map(|id| id.to_string()),
             brokers,
+            controllers: BTreeMap::new(),
             topics: metadata.topics.len(),
             partitions: partitions
                 .map(|(topic, partition)| PartitionView {
@@ -171,6 +191,15 @@ impl View {
         }
     }
 
+    /// Only the brokers.
+    pub(super) fn of_cluster(cluster: &DescribeClusterResponse) -> Self {
+        let brokers = cluster.brokers.iter().map(|it| {
+            (it.broker_id, BrokerView::listed(&it.host, it.port, it.rack.as_deref(), it.is_fenced))
+        });
+        let cluster_id = Some(cluster.cluster_id.to_string());
+        Self { cluster_id, brokers: brokers.collect(), ..Self::default() }
+    }
+
     /// Asks the brokers.
     pub(super) async fn fetch(client: &mut Client) -> Result<Self> {
         let metadata = client.metadata(None).await?;
@@ -179,6 +208,27 @@ impl View {
         let cluster = client.call(&request).await.ok().filter(|it| it.error_code == 0);
         Ok(Self::of_metadata(&metadata, cluster.as_ref()))
     }
+}
+
+/// The brokers, including fenced ones if the broker can list them. `None` if it does not serve DescribeCluster.
+pub(super) async fn describe_cluster(
+    connection: &mut Connection,
+) -> Result<Option<DescribeClusterResponse>, ClientError> {
+    for include_fenced_brokers in [true, false] {
+        let request = DescribeClusterRequest { include_fenced_brokers, ..Default::default() };
+        match connection.call(&request).await {
+            Ok(response) => return Ok(Some(response).filter(|it| it.error_code == 0)),
+            // Nothing was sent, so the connection is still usable.
+            Err(ClientError::Encode { .. } | ClientError::Unsupported { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+/// -1 stands for an unknown offset or time.
+fn known(value: i64) -> Option<i64> {
+    Some(value).filter(|value| *value >= 0)
 }
 
 /// Which voters the active controller has not heard for long, given when it heard each of them last; -1: not since it
@@ -204,6 +254,35 @@ impl QuorumView {
             Err(_) => client.call(&Self::request()).await,
         };
         Ok(response.ok().as_ref().and_then(Self::of))
+    }
+
+    /// Whether the active controller reports when it last heard from the voters, as a raft leader does.
+    pub(super) fn has_fetch_times(&self) -> bool {
+        self.controllers.values().any(|it| it.last_fetch_timestamp_ms.is_some())
+    }
+
+    pub(super) fn of_reply(reply: &DescribeQuorumReply) -> Self {
+        let heard_ms: Vec<i64> =
+            reply.members.iter().map(|it| it.last_fetch_timestamp_ms).collect();
+        let members = reply.members.iter().zip(silent(&heard_ms)).map(|(it, is_silent)| {
+            let view = ControllerView {
+                endpoint: it.endpoint.clone(),
+                voter: it.voter,
+                directory_id: Some(it.directory_id.clone()).filter(|id| !id.is_empty()),
+                log_end_offset: known(it.log_end_offset),
+                last_fetch_timestamp_ms: known(it.last_fetch_timestamp_ms),
+                last_caught_up_timestamp_ms: known(it.last_caught_up_timestamp_ms),
+                is_silent,
+            };
+            (it.id, view)
+        });
+        Self {
+            active: Some(reply.active_id).filter(|id| *id >= 0),
+            epoch: reply.epoch.map_or(0, |it| it.term),
+            committed_offset: Some(reply.committed_offset),
+            controllers: members.collect(),
+            store_problem: reply.store_problem(),
+        }
     }
 
     pub(super) fn request() -> DescribeQuorumRequest {
@@ -237,8 +316,13 @@ impl QuorumView {
                     let view = ControllerView {
                         is_silent,
                         endpoint: endpoint(voter.replica_id),
-                        directory_id: Some(voter.replica_directory_id).filter(|id| !id.is_nil()),
-                        log_end_offset: voter.log_end_offset,
+                        voter: true,
+                        directory_id: Some(&voter.replica_directory_id)
+                            .filter(|id| !id.is_nil())
+                            .map(format_uuid),
+                        log_end_offset: known(voter.log_end_offset),
+                        last_fetch_timestamp_ms: known(voter.last_fetch_timestamp),
+                        last_caught_up_timestamp_ms: known(voter.last_caught_up_timestamp),
                     };
                     (voter.replica_id, view)
                 })

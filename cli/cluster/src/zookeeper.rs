@@ -12,7 +12,6 @@ use tokio::net::TcpStream;
 
 use super::secure::ZOOKEEPER_JAAS;
 use super::state::{ClusterState, Role, Server, ServerId, zookeeper_ports};
-use super::status::{ZooKeeperServerStatus, ZooKeeperStatus};
 
 /// Where the package puts the classes, and those that write its log to our file.
 const JAR: &str = "/usr/share/java/zookeeper.jar";
@@ -115,46 +114,18 @@ fn configuration(server: &Server, cluster: &ClusterState, directory: &Path) -> S
     text
 }
 
-/// The ensemble of a local cluster, as its servers are now. `None` without one.
-pub(super) async fn ensemble(state: &ClusterState) -> Option<ZooKeeperStatus> {
-    let connect = state.zookeeper_connect()?;
-    Some(ZooKeeperStatus { connect, servers: servers(state).await })
-}
-
-/// The cluster's own ZooKeeper servers. They may run while its mode does not need them: before a switch to
-/// them, and after one away from them.
-async fn servers(state: &ClusterState) -> Vec<ZooKeeperServerStatus> {
-    let servers = state.of_role(Role::ZooKeeper).map(|server| async move {
-        let process = server.process.as_ref().filter(|process| process.is_alive());
-        let part = match process {
-            Some(_) => part(&server.endpoint()).await,
-            None => None,
-        };
-        let role = match part {
-            Some(Part::Leader) => "leader",
-            Some(Part::Follower) => "follower",
-            None => "down",
-        };
-        ZooKeeperServerStatus {
-            id: server.id.id,
-            role: role.into(),
-            endpoint: server.endpoint(),
-            pid: process.map(|process| process.pid),
-        }
-    });
-    futures::future::join_all(servers).await
-}
-
-/// Which server leads the ensemble.
+/// Which server leads the cluster's own ensemble.
 pub(super) async fn leader(state: &ClusterState) -> Result<ServerId> {
-    let servers = servers(state).await;
-    if servers.is_empty() {
+    if state.of_role(Role::ZooKeeper).next().is_none() {
         bail!("this cluster has no local ZooKeeper servers (mode {})", state.mode);
     }
-    let leader = servers.iter().find(|server| server.role == "leader");
+    let running = state.of_role(Role::ZooKeeper).filter(|server| server.is_alive());
+    let parts = running.map(|server| async move { (server.id, part(&server.endpoint()).await) });
+    let parts = futures::future::join_all(parts).await;
+    let leader = parts.into_iter().find(|(_, part)| *part == Some(Part::Leader));
     let leader =
         leader.context("the ZooKeeper ensemble has no leader; run `janus status` for details")?;
-    Ok(ServerId::zookeeper(leader.id))
+    Ok(leader.0)
 }
 
 /// What part in the ensemble a server plays; `None` while it plays none, or does not answer.
@@ -163,7 +134,7 @@ pub(super) async fn part(endpoint: &str) -> Option<Part> {
     parse_part(&answer.ok()?)
 }
 
-async fn four_letters(endpoint: &str, word: &str) -> std::io::Result<String> {
+pub(super) async fn four_letters(endpoint: &str, word: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(endpoint).await?;
     stream.write_all(word.as_bytes()).await?;
     let mut answer = String::new();
@@ -171,7 +142,7 @@ async fn four_letters(endpoint: &str, word: &str) -> std::io::Result<String> {
     Ok(answer)
 }
 
-fn parse_part(answer: &str) -> Option<Part> {
+pub(super) fn parse_part(answer: &str) -> Option<Part> {
     match answer.lines().find_map(|line| line.strip_prefix("Mode: "))? {
         "leader" | "standalone" => Some(Part::Leader),
         "follower" | "observer" => Some(Part::Follower),

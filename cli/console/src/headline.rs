@@ -1,15 +1,15 @@
-//! What is wrong with a cluster, the worst first, as people would say it.
+//! The verdict of the health model (`cli/cluster/src/health`) as headlines, the most severe first.
 //!
-//! `janus status` knows more of a cluster and judges that (`cli/cluster/src/health.rs`); here speaks somebody
-//! who has watched, and says how a failover went.
+//! The console adds only what a single check cannot know: how a failover went.
 
 use std::sync::Arc;
 
-use client::words::{brokers, count, sentence};
+use client::words::{count, sentence};
+use cluster::{BrokerState, Health, Reason, Status, Subject};
 use serde::Serialize;
 
-use crate::layout::{Partition, Place, Topic};
-use crate::watch::{BrokerState, Watch, some_places};
+use crate::layout::Topic;
+use crate::watch::Watch;
 
 /// The sign beside a verdict, never a colour alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -40,111 +40,77 @@ fn headline(sign: Sign, verdict: String, sentence: impl Into<String>) -> Headlin
     Headline { sign, verdict, sentence: sentence.into() }
 }
 
-/// Never empty.
+/// Never empty. The first one has the sign of the verdict.
 pub(crate) fn headlines(watch: &Watch) -> Vec<Headline> {
-    if let Some((_, reason)) = &watch.silence {
-        return vec![headline(Sign::No, "No broker is reachable".into(), sentence(reason))];
-    }
-    if watch.layout.cluster_id.is_none() && watch.layout.brokers.is_empty() {
-        let what = "Waiting for the first response from the cluster.";
-        return vec![headline(Sign::Open, "Connecting".into(), what)];
-    }
-    let mut found = Vec::new();
-    partitions(watch, &mut found);
-    controllers(watch, &mut found);
-    lost_brokers(watch, &mut found);
-    copying(watch, &mut found);
-    if found.is_empty() {
-        let (serving, all) = (watch.layout.brokers.len(), watch.layout.partitions().count());
-        let sentence = match all {
-            0 => format!("{} online. The cluster has no topics.", count(serving, "broker")),
-            _ => format!(
-                "{} online, hosting {}. All replicas are in sync.",
-                count(serving, "broker"),
-                count(all, "partition")
-            ),
-        };
-        found.push(headline(Sign::Yes, "Healthy".into(), sentence));
-    }
-    found
-}
-
-/// Those that refuse clients.
-fn partitions(watch: &Watch, found: &mut Vec<Headline>) {
-    let places = |wanted: &dyn Fn(&Arc<str>, &Partition) -> bool| {
-        let those = watch.layout.partitions().filter(|(topic, it)| wanted(topic, it));
-        those.map(|(topic, it)| (topic.clone(), it.index)).collect::<Vec<Place>>()
-    };
-    let offline = places(&|_, it| it.leader.is_none());
-    if !offline.is_empty() {
-        let have = if offline.len() == 1 { "has" } else { "have" };
-        let verdict = format!("{} {have} no leader", count(offline.len(), "partition"));
-        let sentence = format!("Reads and writes are unavailable for {}.", some_places(&offline));
-        found.push(headline(Sign::No, verdict, sentence));
-    }
-    let needed = |topic: &Arc<str>| watch.minimums.get(topic).copied().unwrap_or(0);
-    let starved = places(&|topic, it| it.leader.is_some() && it.isr.len() < needed(topic));
-    if !starved.is_empty() {
-        let (are, have) = if starved.len() == 1 { ("is", "has") } else { ("are", "have") };
-        let verdict = format!("{} {are} below the minimum ISR", count(starved.len(), "partition"));
-        let sentence = format!(
-            "{} {have} fewer in-sync replicas than min.insync.replicas. Writes with acks=all are \
-             rejected.",
-            some_places(&starved)
-        );
-        found.push(headline(Sign::No, verdict, sentence));
-    }
-}
-
-fn controllers(watch: &Watch, found: &mut Vec<Headline>) {
-    if watch.coordination.is_told && watch.coordination.controller.is_none() {
-        let sentence = "Leader elections and metadata changes are unavailable. Existing leaders \
-                        continue to serve clients.";
-        found.push(headline(Sign::No, "No controller is active".into(), sentence));
-    }
-}
-
-fn lost_brokers(watch: &Watch, found: &mut Vec<Headline>) {
-    let all = watch.brokers();
-    for (state, word) in [(BrokerState::Down, "down"), (BrokerState::Fenced, "fenced")] {
-        let lost: Vec<i32> = all.iter().copied().filter(|id| watch.state(*id) == state).collect();
-        let Some(last) =
-            lost.iter().filter_map(|id| watch.outages.get(id)).max_by_key(|it| it.at_ms)
-        else {
-            // It was away before anybody watched.
-            if !lost.is_empty() {
-                let are = if lost.len() == 1 { "is" } else { "are" };
-                let verdict = format!("{} {are} {word}", sentence(&brokers(&lost)));
-                let what = "The remaining brokers are serving clients. Another failure could take \
-                            partitions offline.";
-                found.push(headline(Sign::Warn, verdict, what));
+    let Some(status) = &watch.status else {
+        return vec![match &watch.status_error {
+            Some(error) => {
+                headline(Sign::No, "Cannot check the cluster".into(), full_sentence(error))
             }
-            continue;
-        };
-        let are = if lost.len() == 1 { "is" } else { "are" };
-        let verdict = format!("{} {are} {word}", sentence(&brokers(&lost)));
-        let mut what = last.sentence();
-        if lost.len() > 1 {
-            what = format!("Broker {} failed most recently. {what}", last.broker);
-        }
-        found.push(headline(Sign::Warn, verdict, what));
-    }
+            None => headline(
+                Sign::Open,
+                "Connecting".into(),
+                "Waiting for the first response from the cluster.",
+            ),
+        }];
+    };
+    let healthy = (status.health == Health::Healthy).then(|| healthy(status));
+    let reasons = status.reasons.iter().map(|it| of_reason(watch, it));
+    let unchecked = status.unchecked.iter();
+    let unchecked =
+        unchecked.map(|it| headline(Sign::Open, sentence(&it.summary), full_sentence(&it.detail)));
+    healthy.into_iter().chain(reasons).chain(unchecked).collect()
 }
 
-/// Replicas that are behind although their brokers run.
-fn copying(watch: &Watch, found: &mut Vec<Headline>) {
-    let runs = |id: &i32| watch.state(*id) == BrokerState::Running;
-    let behind = watch
-        .layout
-        .partitions()
-        .filter(|(_, it)| it.replicas.iter().any(|id| !it.isr.contains(id) && runs(id)));
-    let behind: Vec<Place> = behind.map(|(topic, it)| (topic.clone(), it.index)).collect();
-    if !behind.is_empty() {
-        let are = if behind.len() == 1 { "is" } else { "are" };
-        let verdict = format!("{} {are} under-replicated", count(behind.len(), "partition"));
-        let sentence = format!("Replicas of {} are catching up.", some_places(&behind));
-        found.push(headline(Sign::Warn, verdict, sentence));
-    }
+fn healthy(status: &Status) -> Headline {
+    let serving = status.brokers.iter().filter(|it| it.state == BrokerState::Running).count();
+    let brokers = count(serving, "broker");
+    let sentence = match status.partitions.unwrap_or(0) {
+        0 => format!("{brokers} online. The cluster has no topics."),
+        all => format!(
+            "{brokers} online, hosting {}. All replicas are in sync.",
+            count(all, "partition")
+        ),
+    };
+    let verdict = if status.unchecked.is_empty() { "Healthy" } else { "Healthy as far as checked" };
+    headline(Sign::Yes, verdict.into(), sentence)
+}
+
+fn of_reason(watch: &Watch, reason: &Reason) -> Headline {
+    let sign = match reason.severity {
+        Health::Failing => Sign::No,
+        Health::Degraded => Sign::Warn,
+        Health::Healthy => Sign::Open,
+    };
+    let detail = reason.detail.as_deref().map(|detail| match reason.subject {
+        // Topic names are case-sensitive.
+        Subject::Partitions if detail.contains('-') => format!("Affected: {detail}."),
+        _ => full_sentence(detail),
+    });
+    let parts: Vec<String> =
+        detail.into_iter().chain(reason.advice.as_deref().map(full_sentence)).collect();
+    let what = failover(watch, reason).unwrap_or_else(|| match reason.severity {
+        _ if !parts.is_empty() => parts.join(" "),
+        Health::Failing => "Requests of clients fail or wait.".into(),
+        Health::Degraded => "Another failure could interrupt clients.".into(),
+        Health::Healthy => "Clients are not affected yet.".into(),
+    });
+    headline(sign, sentence(&reason.summary), what)
+}
+
+/// How the latest failover of these brokers went, if the console saw it.
+fn failover(watch: &Watch, reason: &Reason) -> Option<String> {
+    let outages = reason.servers.iter().filter_map(|id| watch.outages.get(id));
+    let outages = outages.filter(|it| reason.subject == Subject::Brokers && it.back_ms.is_none());
+    let last = outages.max_by_key(|it| it.at_ms)?;
+    Some(match reason.servers.len() {
+        1 => last.sentence(),
+        _ => format!("Broker {} failed most recently. {}", last.broker, last.sentence()),
+    })
+}
+
+fn full_sentence(text: &str) -> String {
+    format!("{}.", sentence(text))
 }
 
 impl Watch {

@@ -9,17 +9,11 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::Result;
 use client::{ClientError, Credentials, Disks, Isolation, LATEST};
-use cluster::{LocalCluster, ServerId};
+use cluster::{LocalCluster, Probe, ServerId};
 use futures::future::join_all;
-use kafka::ErrorCode;
-use kafka::messages::describe_configs::DescribeConfigsResource;
-use kafka::messages::describe_quorum::{PartitionData, TopicData};
 use kafka::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
-use kafka::messages::{
-    DescribeConfigsRequest, DescribeQuorumRequest, ListGroupsRequest, ListOffsetsRequest,
-    MetadataRequest, OffsetFetchRequest,
-};
+use kafka::messages::{ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest};
 use serde_json::Value;
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -30,7 +24,7 @@ use crate::layout::{Layout, Place};
 use crate::links::{AnyLink, Link, Links};
 use crate::markers::Markers;
 use crate::view::View;
-use crate::watch::{Committed, Coordination, Ends, News, Switching, Watch};
+use crate::watch::{Committed, Ends, News, Switching, Watch};
 
 /// For one answer. A paused broker gives none.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -49,10 +43,8 @@ const KNOCK_INTERVAL: Duration = Duration::from_millis(200);
 const SECURED_PROBE_LIFETIME: Duration = Duration::from_secs(3);
 /// More groups than this are not looked at.
 const GROUPS_MAX: usize = 500;
-/// Topics that are short of replicas, and of which it is asked how many they need.
-const MINIMUMS_MAX: usize = 50;
-/// The topic that holds the metadata: DescribeQuorum wants its name.
-const METADATA_TOPIC: &str = "__cluster_metadata";
+/// A health check reads all metadata, so the pause between two checks grows with it: 10 s at 100,000 partitions.
+const HEALTH_REST_PER_PARTITION: Duration = Duration::from_micros(100);
 
 /// Watches one cluster.
 #[derive(Debug)]
@@ -65,6 +57,9 @@ pub struct Observer {
     news: Notify,
     /// A broker is gone: who leads now?
     alarm: Notify,
+    probe: tokio::sync::Mutex<Probe>,
+    /// The brokers or partitions have changed, so the health may have too.
+    changed: Notify,
     shop: Mutex<Option<Arc<Value>>>,
     pub(crate) switching: Mutex<Option<Switching>>,
     views: watch::Sender<Arc<View>>,
@@ -73,6 +68,12 @@ pub struct Observer {
 impl Observer {
     /// `bootstrap`: `HOST:PORT,...` of any cluster.
     pub fn new(bootstrap: String, local: Option<LocalCluster>) -> Arc<Self> {
+        let probe = local.clone().map_or_else(|| Probe::remote(&bootstrap, None), Probe::local);
+        Self::with_probe(bootstrap, local, probe)
+    }
+
+    /// The same with a health probe that may have the secret of a remote cluster.
+    pub fn with_probe(bootstrap: String, local: Option<LocalCluster>, probe: Probe) -> Arc<Self> {
         let known = Watch::default();
         let (views, _) = watch::channel(Arc::new(known.view(now_ms())));
         Arc::new(Self {
@@ -81,6 +82,8 @@ impl Observer {
             watch: Mutex::new(known),
             news: Notify::new(),
             alarm: Notify::new(),
+            probe: probe.into(),
+            changed: Notify::new(),
             shop: Mutex::default(),
             switching: Mutex::default(),
             views,
@@ -105,7 +108,7 @@ impl Observer {
             self.measure(),
             self.weigh(),
             self.visit_groups(),
-            self.ask_who_decides(),
+            self.check_health(),
             self.publish(),
         );
     }
@@ -119,7 +122,12 @@ impl Observer {
         if matches!(news, News::Gone(_)) {
             self.alarm.notify_one();
         }
+        let is_about_brokers =
+            matches!(news, News::Layout(_) | News::Silence(_) | News::Gone(_) | News::Reached(_));
         if self.known().hear(now_ms(), news) {
+            if is_about_brokers {
+                self.changed.notify_one();
+            }
             self.news.notify_one();
         }
     }
@@ -243,11 +251,10 @@ impl Observer {
         }
     }
 
-    /// Consumer groups and what they have committed; and what topics need that are short of replicas.
+    /// Consumer groups and what they have committed.
     async fn visit_groups(&self) {
         let mut markers = Markers::default();
         let mut links = Links::new(ANSWER_TIMEOUT);
-        let mut any = AnyLink::new(&self.bootstrap, ANSWER_TIMEOUT);
         loop {
             let asked = Instant::now();
             let layout = self.known().layout.clone();
@@ -261,26 +268,22 @@ impl Observer {
                 self.hear(News::Groups(groups));
                 markers.count(&mut links, unknown).await;
             }
-            any.follow(&layout);
-            if let Ok(minimums) = minimums(&mut any, &layout).await {
-                self.hear(News::Minimums(minimums));
-            }
             tokio::time::sleep(rest(asked.elapsed(), SECOND)).await;
         }
     }
 
-    /// The active controller, and the mode where the cluster is ours.
-    async fn ask_who_decides(&self) {
-        let mut links = AnyLink::new(&self.bootstrap, ANSWER_TIMEOUT);
+    /// The verdict, the controllers and the ensemble.
+    async fn check_health(&self) {
+        let mut probe = self.probe.lock().await;
         loop {
-            let asked = Instant::now();
-            links.follow(&self.known().layout.clone());
-            let coordination = match &self.local {
-                Some(cluster) => of_controllers(cluster).await.ok(),
-                None => of_brokers(&mut links).await.ok(),
-            };
-            coordination.into_iter().for_each(|it| self.hear(News::Coordination(it)));
-            tokio::time::sleep(rest(asked.elapsed(), SECOND / 2)).await;
+            let status = probe.status().await.map(Arc::new).map_err(|error| format!("{error:#}"));
+            let partitions = status.as_ref().ok().and_then(|it| it.partitions).unwrap_or(0);
+            self.hear(News::Status(status));
+            let rest =
+                HEALTH_REST_PER_PARTITION.saturating_mul(partitions.try_into().unwrap_or(u32::MAX));
+            let rest = rest.clamp(SECOND, REST_MAX);
+            tokio::time::sleep(rest / 5).await;
+            let _ = tokio::time::timeout(rest - rest / 5, self.changed.notified()).await;
         }
     }
 }
@@ -404,58 +407,4 @@ async fn groups(
         }
     }
     Ok(groups)
-}
-
-/// `min.insync.replicas` of the topics that are short of replicas.
-async fn minimums(links: &mut AnyLink, layout: &Layout) -> Result<BTreeMap<Arc<str>, usize>> {
-    let short = layout.topics.iter().filter(|(_, it)| it.partitions.iter().any(|it| it.is_short()));
-    let resources = short.take(MINIMUMS_MAX).map(|(name, _)| DescribeConfigsResource {
-        resource_type: 2,
-        resource_name: (&**name).into(),
-        configuration_keys: Some(vec!["min.insync.replicas".into()]),
-    });
-    let resources: Vec<_> = resources.collect();
-    if resources.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let response = links.call(&DescribeConfigsRequest { resources, ..Default::default() }).await?;
-    let minimum = response.results.iter().filter_map(|it| {
-        let value = it.configs.first()?.value.as_deref()?.parse().ok()?;
-        Some(((&*it.resource_name).into(), value))
-    });
-    Ok(minimum.collect())
-}
-
-/// Controllers of a cluster on this machine say everything.
-async fn of_controllers(cluster: &LocalCluster) -> Result<Coordination> {
-    let quorum = cluster.describe_quorum().await?;
-    // One that hangs is still called active for a while.
-    let controller = quorum.active().filter(|id| quorum.answered.contains(id));
-    let view = quorum.view.as_ref();
-    let mode = match view {
-        Some(view) => view.mode.clone(),
-        None => cluster.state()?.mode.to_string(),
-    };
-    Ok(Coordination {
-        mode: Some(mode),
-        generation: view.map(|it| it.generation),
-        controller,
-        epoch: view.and_then(|it| it.epoch).map(|it| it.term as i64),
-        is_told: true,
-    })
-}
-
-/// What brokers tell everybody: who is active. An error where nobody answers, or nobody knows the question.
-async fn of_brokers(links: &mut AnyLink) -> Result<Coordination> {
-    let partition = PartitionData { partition_index: 0 };
-    let topic = TopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] };
-    let response = links.call(&DescribeQuorumRequest { topics: vec![topic] }).await?;
-    let partition = response.topics.first().and_then(|it| it.partitions.first());
-    let told = partition.filter(|it| it.error_code == ErrorCode::None.code());
-    Ok(Coordination {
-        controller: told.map(|it| it.leader_id).filter(|id| *id >= 0),
-        epoch: told.map(|it| i64::from(it.leader_epoch)),
-        is_told: response.error_code != ErrorCode::ClusterAuthorizationFailed.code(),
-        ..Default::default()
-    })
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use cluster::Status;
 use serde::Serialize;
 use serde_json::Value;
 
@@ -29,6 +30,11 @@ pub struct View {
     pub cluster_id: Option<String>,
     /// What is wrong, the worst first; never empty.
     pub headlines: Vec<Headline>,
+    /// The document of `janus status`, from which the headlines are derived. `None` until a check has succeeded.
+    pub status: Option<Arc<Status>>,
+    /// Whether a health check has ended, with a status or with an error.
+    #[serde(skip)]
+    pub is_checked: bool,
     /// No broker answers.
     pub silent: bool,
     /// Who decides.
@@ -183,6 +189,8 @@ impl Watch {
             at_ms: now_ms,
             cluster_id: self.layout.cluster_id.clone(),
             headlines: headlines(self),
+            status: self.status.clone(),
+            is_checked: self.status.is_some() || self.status_error.is_some(),
             silent: self.silence.is_some(),
             coordination: self.coordination.clone(),
             partitions: partitions().count(),

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use client::Disks;
-use client::words::{brokers, count, list, sentence};
-use cluster::Mode;
+use client::words::{brokers, count, sentence};
+use cluster::{Health, Mode, Status};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -42,10 +42,8 @@ pub(crate) enum News {
     Disks(i32, Disks),
     /// Every consumer group, and what it has committed.
     Groups(BTreeMap<String, Committed>),
-    /// Who decides.
-    Coordination(Coordination),
-    /// `min.insync.replicas` of topics that are short of replicas.
-    Minimums(BTreeMap<Arc<str>, usize>),
+    /// The result of a health check.
+    Status(Result<Arc<Status>, String>),
 }
 
 /// A consumer group as it was listed.
@@ -142,7 +140,9 @@ pub(crate) struct Watch {
     measured_ms: Option<u64>,
     pub groups: BTreeMap<String, Group>,
     pub stored: BTreeMap<i32, Stored>,
-    pub minimums: BTreeMap<Arc<str>, usize>,
+    pub status: Option<Arc<Status>>,
+    /// Why the last health check has no result.
+    pub status_error: Option<String>,
     pub coordination: Coordination,
     pub outages: BTreeMap<i32, Outage>,
     /// Who led a partition before its present leader, and until when.
@@ -181,11 +181,7 @@ impl Watch {
                 self.hear_groups(now_ms, groups);
                 false
             }
-            News::Coordination(coordination) => self.hear_coordination(now_ms, coordination),
-            News::Minimums(minimums) => {
-                self.minimums = minimums;
-                false
-            }
+            News::Status(status) => self.hear_status(now_ms, status),
         }
     }
 
@@ -422,6 +418,21 @@ impl Watch {
         news.into_iter().for_each(|text| self.tell(now_ms, false, text));
     }
 
+    fn hear_status(&mut self, now_ms: u64, result: Result<Arc<Status>, String>) -> bool {
+        let before = std::mem::replace(&mut self.status, result.as_ref().ok().cloned());
+        self.status_error = result.err();
+        let Some(status) = self.status.clone() else { return true };
+        let coordination = Coordination {
+            mode: status.mode.clone(),
+            generation: status.generation,
+            controller: status.controller.map(|it| it.id),
+            epoch: status.quorum.map(|it| it.epoch as i64),
+            is_told: status.quorum.is_some() || status.health == Health::Failing,
+        };
+        self.hear_coordination(now_ms, coordination)
+            || before.is_none_or(|it| it.reasons != status.reasons)
+    }
+
     fn hear_coordination(&mut self, now_ms: u64, new: Coordination) -> bool {
         if self.coordination == new {
             return false;
@@ -445,15 +456,6 @@ impl Watch {
             _ => {}
         }
         true
-    }
-}
-
-/// Names of topics for a sentence, at most three.
-pub(crate) fn some_places(places: &[Place]) -> String {
-    let names = places.iter().take(3).map(|(topic, partition)| format!("{topic}-{partition}"));
-    match places.len().saturating_sub(3) {
-        0 => list(names),
-        more => format!("{} and {more} more", names.collect::<Vec<_>>().join(", ")),
     }
 }
 

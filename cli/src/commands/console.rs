@@ -88,11 +88,14 @@ pub(crate) async fn bind_beside() -> Result<Address> {
 
 async fn observe(common: &Common) -> Result<Arc<Observer>> {
     let (local, bootstrap) = (common.local()?, common.bootstrap()?);
-    if local.is_none() {
-        // Fails now, and clearly, where nobody answers. A cluster of our own may be down and come up.
-        drop(common.client_of(&bootstrap).await?);
+    let mut probe = super::status::probe(common)?;
+    // A local cluster may be down and start later. For a remote one, a wrong address or secret is more likely.
+    if local.is_none()
+        && let Some(problem) = probe.status().await?.unreachable()
+    {
+        bail!("{problem}");
     }
-    Ok(Observer::new(bootstrap, local))
+    Ok(Observer::with_probe(bootstrap, local, probe))
 }
 
 fn announce(address: &Address, output: &Output) -> Result<()> {
@@ -147,9 +150,15 @@ async fn show(observer: &Observer, output: &Output) -> Result<()> {
     }
 }
 
-/// Whether there is something to say: rates, or that nobody answers.
+/// A snapshot needs the verdict. It waits for rates only while nothing fails, because a server may hang.
 fn is_telling(view: &View) -> bool {
-    view.rates.at_ms.len() >= RATES_MIN || view.silent
+    let is_known = |status: &cluster::Status| {
+        let hangs = status.brokers.iter().any(|it| it.contact == cluster::Contact::Silent);
+        let has_layout = view.cluster_id.is_some() || status.topics.is_none();
+        view.rates.at_ms.len() >= RATES_MIN
+            || (has_layout && (hangs || status.health == cluster::Health::Failing))
+    };
+    view.is_checked && (view.silent || view.status.as_deref().is_none_or(is_known))
 }
 
 fn size() -> (usize, usize) {

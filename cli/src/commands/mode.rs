@@ -210,7 +210,14 @@ impl ModeStatusCommand {
 impl ModePlanCommand {
     async fn run(self, common: &Common) -> Result<()> {
         let controllers = Controllers::find(common).await?;
-        let connect = self.target.zookeeper.unwrap_or_default();
+        let connect = match self.target.zookeeper {
+            Some(connect) => connect,
+            // In ZooKeeper mode, the plan then reports that the cluster is there already.
+            None if self.target.to == To::ZooKeeper => {
+                Seen::ask(&controllers).await?.hint.home.zookeeper_connect().to_owned()
+            }
+            None => String::new(),
+        };
         if self.target.to == To::ZooKeeper && connect.is_empty() {
             if common.local()?.is_none() {
                 return Err(crate::Usage::new(NAME_ENSEMBLE).into());
@@ -249,10 +256,13 @@ impl ModeSwitchCommand {
         let (output, to) = (common.output(), self.target.to);
         let controllers = Controllers::find(common).await?;
         let from = Seen::ask(&controllers).await?.hint.home.mode();
+        if from.to_string() == to.to_string() {
+            bail!("the cluster is already in {to} mode");
+        }
         let progress = output.progress(format!("switching from {from} to {to}"));
         let connect = match self.target.zookeeper {
             Some(connect) => connect,
-            None if to == To::ZooKeeper && from != Coordination::ZooKeeper => {
+            None if to == To::ZooKeeper => {
                 progress.set_message("starting a ZooKeeper ensemble");
                 own_ensemble(common).await?
             }
@@ -262,7 +272,18 @@ impl ModeSwitchCommand {
         let report = switch(&controllers, to, &connect, limit, |step| progress.set_message(step));
         let report = report.await?;
         progress.finish_and_clear();
-        Ok(output.say(&report, || report.to_string())?)
+        output.say(&report, || report.to_string())?;
+        if let Some(cluster) = common.local()?.filter(|_| to == To::Raft) {
+            let running = cluster.running_servers()?;
+            let unused = running.iter().filter(|it| it.role == cluster::Role::ZooKeeper).count();
+            if unused > 0 {
+                output.note(format!(
+                    "the local ensemble ({}) is no longer used and keeps running; stop it with `janus stop zookeeper N`",
+                    plural(unused, "server")
+                ));
+            }
+        }
+        Ok(())
     }
 }
 
@@ -338,7 +359,9 @@ impl Seen {
         loop {
             match Self::ask_once(controllers).await {
                 None if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
-                seen => return seen.context("no controller reported the current metadata store"),
+                seen => {
+                    return seen.context("no controller responds; run `janus status` for details");
+                }
             }
         }
     }

@@ -1,15 +1,15 @@
 //! `janus quorum`: the controllers, and how far each of them is; `voters` changes who they are.
 
-use anyhow::{Context, Result};
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use super::recover::{RecoverOptions, recover};
+use super::status::{probe, word};
 use super::voters::{QuorumAddCommand, QuorumRemoveCommand, QuorumReplaceCommand};
 use crate::arguments::Common;
 use crate::output::Table;
-use client::Client;
-use cluster::{Quorum as Told, QuorumView, tool_credentials};
+use cluster::{ControllerRole, Status, Subject};
 
 /// Inspect the controller quorum and change its voters
 #[derive(Debug, Subcommand)]
@@ -53,7 +53,7 @@ struct QuorumStatus {
 #[derive(Debug, Serialize)]
 struct Member {
     id: i32,
-    role: &'static str,
+    role: ControllerRole,
     voter: bool,
     endpoint: String,
     directory_id: Option<String>,
@@ -71,85 +71,52 @@ impl Quorum {
             Self::Replace(command) => command.run(common).await?,
             Self::Recover(command) => return recover(common, command.options).await,
         }
-        let status = fetch(common).await?;
+        let status = QuorumStatus::of(probe(common)?.status().await?)?;
         Ok(common.output().show(&status, || table(&status))?)
     }
 }
 
-async fn fetch(common: &Common) -> Result<QuorumStatus> {
-    if let Some(cluster) = common.local()? {
-        return of_controllers(cluster.describe_quorum().await?)
-            .context("no controller responds; check `janus status`");
-    }
-    let mut client = Client::connect(&common.bootstrap()?).await?;
-    let view = QuorumView::fetch(&mut client)
-        .await?
-        .context("the cluster does not describe its controller quorum; with ACLs, this requires Describe on the cluster")?;
-    if let (Some(secret), Some(cluster_id)) = (common.secret()?, client.cluster_id.as_deref()) {
-        let told = view.ask(cluster_id, &tool_credentials(&secret, cluster_id)).await;
-        return of_controllers(told).context(
-            "the controllers do not respond; check the secret file, any TLS key store, and that \
-             the cluster runs Janus",
-        );
-    }
-    Ok(of_remote(client.cluster_id.clone(), &view))
-}
-
-fn of_controllers(quorum: Told) -> Option<QuorumStatus> {
-    let answered = quorum.answered.clone();
-    let active = quorum.active();
-    let view = quorum.view?;
-    let known = |value: i64| Some(value).filter(|value| *value >= 0);
-    let members = view.members.iter().map(|it| Member {
-        id: it.id,
-        role: match it.id {
-            id if !answered.contains(&id) => "down",
-            id if Some(id) == active => "active",
-            _ => "standby",
-        },
-        voter: it.voter,
-        endpoint: it.endpoint.clone(),
-        directory_id: Some(it.directory_id.clone()).filter(|id| !id.is_empty()),
-        log_end_offset: known(it.log_end_offset),
-        last_fetch_timestamp_ms: known(it.last_fetch_timestamp_ms),
-        last_caught_up_timestamp_ms: known(it.last_caught_up_timestamp_ms),
-    });
-    Some(QuorumStatus {
-        members: members.collect(),
-        cluster_id: Some(view.cluster_id),
-        mode: Some(view.mode),
-        generation: Some(view.generation),
-        active,
-        epoch: view.epoch.map_or(0, |epoch| epoch.term),
-        committed_offset: Some(view.committed_offset),
-        zookeeper: Some(view.zookeeper_connect).filter(|connect| !connect.is_empty()),
-    })
-}
-
-fn of_remote(cluster_id: Option<String>, view: &QuorumView) -> QuorumStatus {
-    let members = view.controllers.iter().map(|(id, controller)| Member {
-        id: *id,
-        role: match controller.is_silent {
-            _ if Some(*id) == view.active => "active",
-            true => "down",
-            false => "standby",
-        },
-        voter: true,
-        endpoint: controller.endpoint.clone(),
-        directory_id: controller.directory_id.map(|id| config::directory::format_uuid(&id)),
-        log_end_offset: Some(controller.log_end_offset).filter(|offset| *offset >= 0),
-        last_fetch_timestamp_ms: None,
-        last_caught_up_timestamp_ms: None,
-    });
-    QuorumStatus {
-        cluster_id,
-        mode: None,
-        generation: None,
-        active: view.active,
-        epoch: view.epoch,
-        committed_offset: view.committed_offset,
-        members: members.collect(),
-        zookeeper: None,
+impl QuorumStatus {
+    fn of(status: Status) -> Result<Self> {
+        let Some(quorum) = status.quorum else {
+            let problem = status.reasons.iter().find(|it| {
+                matches!(it.subject, Subject::Cluster | Subject::Store | Subject::Controllers)
+            });
+            let causes = [
+                status.unreachable().map(str::to_owned),
+                problem.map(ToString::to_string),
+                status
+                    .unchecked
+                    .iter()
+                    .find(|it| it.subject == Subject::Controllers)
+                    .map(|it| it.detail.clone()),
+            ];
+            let cause = causes.into_iter().flatten().next().map(|it| format!(": {it}"));
+            bail!(
+                "the cluster does not describe its controller quorum{}",
+                cause.unwrap_or_default()
+            );
+        };
+        let members = status.controllers.into_iter().filter(|it| it.member).map(|it| Member {
+            id: it.id,
+            role: it.role,
+            voter: it.voter == Some(true),
+            endpoint: it.endpoint,
+            directory_id: it.directory_id,
+            log_end_offset: it.log_end_offset,
+            last_fetch_timestamp_ms: it.last_fetch_timestamp_ms,
+            last_caught_up_timestamp_ms: it.last_caught_up_timestamp_ms,
+        });
+        Ok(Self {
+            cluster_id: Some(status.cluster_id).filter(|id| !id.is_empty()),
+            mode: status.mode,
+            generation: status.generation,
+            active: status.controller.map(|it| it.id),
+            epoch: quorum.epoch,
+            committed_offset: quorum.committed_offset,
+            members: members.collect(),
+            zookeeper: status.zookeeper.map(|it| it.connect),
+        })
     }
 }
 
@@ -159,7 +126,7 @@ fn table(status: &QuorumStatus) -> Table {
     for it in &status.members {
         table.row([
             it.id.to_string(),
-            it.role.to_owned(),
+            word(&it.role),
             if it.voter { "yes" } else { "no" }.to_owned(),
             it.endpoint.clone(),
             it.log_end_offset.map_or_else(dash, |offset| offset.to_string()),

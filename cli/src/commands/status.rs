@@ -1,8 +1,6 @@
-//! `janus status`: how a cluster is, in one look, and what is wrong with it before anything else.
+//! `janus status`: the health of a cluster, its problems, and its servers.
 
-use std::time::Duration;
-
-use anyhow::Result;
+use anyhow::{Result, bail};
 use clap::Args;
 use indicatif::HumanBytes;
 use serde::Serialize;
@@ -10,14 +8,13 @@ use serde::Serialize;
 use crate::Told;
 use crate::arguments::Common;
 use crate::output::{Format, Table};
-use client::{Client, ClientError, Credentials};
-use cluster::{Health, Status};
-
-const LOGIN_TIMEOUT: Duration = Duration::from_secs(3);
+use client::words::plural;
+use cluster::{Health, Probe, Status};
 
 /// Show cluster health, problems and servers
 ///
-/// The exit status is 1 if client requests are failing or blocked.
+/// The exit status is 1 if client requests are failing or blocked. For a remote cluster, pass --secret-file so that
+/// the controllers and the ZooKeeper ensemble are checked directly.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus status\n  janus status -o json\n  \
     janus status --bootstrap localhost:9092")]
@@ -26,21 +23,22 @@ pub(crate) struct StatusCommand {}
 impl StatusCommand {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let output = common.output();
-        let status = fetch(common).await?;
+        let status = probe(common)?.status().await?;
+        if let Some(problem) = status.unreachable() {
+            if output.format == Format::Json {
+                output.say(&status, String::new)?;
+            }
+            bail!("{problem}");
+        }
         if output.format == Format::Plain {
             status.problems.iter().for_each(|problem| output.note(problem));
+            status.unchecked.iter().for_each(|item| output.note(item.to_string()));
         }
         output.show(&status, || table(&status))?;
         if let Some(advice) = status.features.as_ref().and_then(|it| it.advice())
             && output.format != Format::Json
         {
             output.note(advice);
-        }
-        if status.controllers.is_empty() && Credentials::current().is_secure() {
-            output.note(
-                "the controllers were not checked, which requires Describe on the cluster; ACLs \
-                 may also hide topics",
-            );
         }
         match status.health {
             Health::Healthy | Health::Degraded => Ok(()),
@@ -49,31 +47,31 @@ impl StatusCommand {
     }
 }
 
-/// Of the local cluster, or of the one that is named.
+/// The status for other commands, to which an unreachable cluster is an error.
 pub(super) async fn fetch(common: &Common) -> Result<Status> {
-    if let Some(cluster) = common.local()? {
-        let status = cluster.status().await?;
-        // Servers that reject our credentials must not be reported as down.
-        if status.topics.is_none()
-            && cluster.client_properties().is_some()
-            && let Ok(Err(error)) =
-                tokio::time::timeout(LOGIN_TIMEOUT, Client::connect(&status.bootstrap)).await
-            && matches!(error.downcast_ref(), Some(ClientError::Authentication { .. }))
-        {
-            return Err(error);
-        }
-        return Ok(status);
+    match common.local()? {
+        Some(cluster) => cluster.status().await,
+        None => Status::fetch(&common.bootstrap()?, common.secret()?.as_ref()).await,
     }
-    Status::fetch(&common.bootstrap()?, common.secret()?.as_ref()).await
+}
+
+/// A probe of the local cluster, or of the one that is named.
+pub(super) fn probe(common: &Common) -> Result<Probe> {
+    Ok(match common.local()? {
+        Some(cluster) => Probe::local(cluster),
+        None => Probe::remote(&common.bootstrap()?, common.secret()?),
+    })
 }
 
 fn table(status: &Status) -> Table {
     let headers = ["server", "state", "address", "pid", "epoch", "leaders", "replicas", "size"];
     let mut table = Table::new(headers);
     let pid = |pid: Option<i32>| optional(pid);
-    for it in status.zookeeper.iter().flat_map(|zookeeper| &zookeeper.servers) {
+    let used = status.zookeeper.iter().flat_map(|zookeeper| &zookeeper.servers);
+    let unused = status.unused_zookeeper.iter().map(|it| (it, "unused"));
+    for (it, role) in used.map(|it| (it, it.role.as_str())).chain(unused) {
         let name = format!("zookeeper {}", it.id);
-        let (role, endpoint) = (it.role.clone(), it.endpoint.clone());
+        let (role, endpoint) = (role.to_owned(), it.endpoint.clone());
         table.row([name, role, endpoint, pid(it.pid), dash(), dash(), dash(), dash()]);
     }
     for it in &status.controllers {
@@ -93,7 +91,7 @@ fn table(status: &Status) -> Table {
         table.row([
             format!("broker {}", it.id),
             word(&it.state),
-            format!("{}:{}", it.host, it.port),
+            if it.port == 0 { dash() } else { format!("{}:{}", it.host, it.port) },
             pid(it.pid),
             optional(it.epoch),
             it.leaders.to_string(),
@@ -102,13 +100,15 @@ fn table(status: &Status) -> Table {
         ]);
     }
     table.title(title(status));
-    table.footer(format!(
-        "{} topics, {} partitions, {} under-replicated, {} offline",
-        optional(status.topics),
-        optional(status.partitions),
-        optional(status.under_replicated),
-        optional(status.offline)
-    ));
+    if let Some((topics, partitions)) = status.topics.zip(status.partitions) {
+        table.footer(format!(
+            "{}, {}, {} under-replicated, {} offline",
+            plural(topics, "topic"),
+            plural(partitions, "partition"),
+            optional(status.under_replicated),
+            optional(status.offline)
+        ));
+    }
     table
 }
 
@@ -116,17 +116,22 @@ fn table(status: &Status) -> Table {
 fn title(status: &Status) -> String {
     let verdict = match status.health {
         Health::Healthy => {
-            let well = "healthy: all servers are running and all replicas are in sync".to_owned();
-            [vec![well], status.problems.clone()].concat().join("\n  but: ")
+            let summary = match status.unchecked.is_empty() {
+                true => "healthy: all servers are running and all replicas are in sync",
+                false => "healthy as far as checked",
+            };
+            [vec![summary.to_owned()], status.problems.clone()].concat().join("\n  but: ")
         }
         health => format!("{}: {}", word(&health), status.problems.join("\n  also: ")),
     };
+    let unchecked: String =
+        status.unchecked.iter().map(|it| ["\n  note: ", &it.to_string()].concat()).collect();
     let mode = status.mode.as_deref().unwrap_or("-");
     let generation = optional(status.generation);
     let builds =
         status.features.as_ref().map(|it| format!(", {}", it.summary())).unwrap_or_default();
     format!(
-        "{verdict}\n\ncluster {}, mode {mode}, generation {generation}{builds}",
+        "{verdict}{unchecked}\n\ncluster {}, mode {mode}, generation {generation}{builds}",
         status.cluster_id
     )
 }

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use client::words::plural;
 use serde_json::json;
 use tokio::signal::unix::{SignalKind, signal};
 
@@ -50,7 +51,7 @@ pub(crate) struct Up {
     /// Run in the background and return when the cluster is ready
     #[arg(long)]
     detach: bool,
-    /// Also serve the web console
+    /// Also serve the web console. Every user of this machine can change the cluster and kill its servers there
     #[arg(long, conflicts_with = "detach")]
     console: bool,
 }
@@ -147,7 +148,7 @@ async fn start(cluster: &LocalCluster, options: &UpOptions, output: &Output) -> 
     for note in &started.notes {
         progress.suspend(|| output.note(note));
     }
-    progress.set_message(format!("waiting for {} servers", started.servers.len()));
+    progress.set_message(format!("waiting for {}", plural(started.servers.len(), "server")));
     cluster.wait_until_started(&mut started).await?;
     progress.finish_and_clear();
     let state = cluster.state()?;
@@ -213,11 +214,12 @@ impl Down {
         });
         Ok(output.say(&document, || {
             let data = cluster.data().display();
+            let servers = plural(stopped.servers.len(), "server");
             match (exists, self.wipe) {
                 (false, _) => format!("there is no cluster in {data}"),
-                (true, false) => format!("stopped {} servers", stopped.servers.len()),
+                (true, false) => format!("stopped {servers}"),
                 (true, true) => {
-                    format!("stopped {} servers and removed {data}", stopped.servers.len())
+                    format!("stopped {servers} and removed {data}")
                 }
             }
         })?)

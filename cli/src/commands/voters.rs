@@ -15,7 +15,8 @@ use tokio::time::timeout;
 use crate::arguments::Common;
 use client::Client;
 use cluster::{
-    LocalCluster, Quorum, QuorumView, RejectedStore, Role, describe_quorum, tool_credentials,
+    LocalCluster, Quorum, QuorumView, RejectedStore, Role, Status, describe_quorum,
+    tool_credentials,
 };
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -141,19 +142,38 @@ impl Controllers {
             "the controllers require the cluster secret: pass its file with \
              --secret-file",
         )?;
-        let (cluster_id, view) = match RejectedStore::fetch(&common.bootstrap()?).await {
-            Some(rejected) => (rejected.cluster_id, rejected.quorum),
-            None => {
-                let mut client = common.client().await?;
-                let untold =
-                    "the cluster does not describe its controller quorum; does it run Janus?";
-                let cluster_id = client.cluster_id.clone().context(untold)?;
-                (cluster_id, QuorumView::fetch(&mut client).await?.context(untold)?)
+        let bootstrap = common.bootstrap()?;
+        let relayed = async {
+            if let Some(rejected) = RejectedStore::fetch(&bootstrap).await {
+                return Some((rejected.cluster_id, rejected.quorum));
             }
+            let mut client = Client::connect(&bootstrap).await.ok()?;
+            Some((client.cluster_id.clone()?, QuorumView::fetch(&mut client).await.ok()??))
         };
+        let (cluster_id, known): (_, BTreeMap<i32, String>) =
+            match timeout(CONNECT_TIMEOUT, relayed).await {
+                Ok(Some((id, view))) => {
+                    (id, view.controllers.into_iter().map(|(id, it)| (id, it.endpoint)).collect())
+                }
+                // Brokers describe the quorum only while a controller is active.
+                _ => {
+                    let status = Status::fetch(&bootstrap, Some(&secret)).await?;
+                    if status.controllers.is_empty() {
+                        let unchecked = status.unchecked.iter().map(ToString::to_string);
+                        let cause = status.problems.into_iter().chain(unchecked).next();
+                        let cause = cause.unwrap_or_else(|| "does the cluster run Janus?".into());
+                        bail!("cannot find the controllers: {cause}");
+                    }
+                    (
+                        status.cluster_id,
+                        status.controllers.into_iter().map(|it| (it.id, it.endpoint)).collect(),
+                    )
+                }
+            };
         let credentials = tool_credentials(&secret, &cluster_id);
-        let quorum = view.ask(&cluster_id, &credentials).await;
-        let known = view.controllers.iter().map(|(id, it)| (*id, it.endpoint.clone())).collect();
+        let endpoints: Vec<String> = known.values().cloned().collect();
+        let quorum = describe_quorum(&endpoints, &cluster_id, &credentials).await;
+        quorum.check_secret()?;
         Ok(Self { cluster_id, credentials, quorum, known })
     }
 
@@ -184,6 +204,7 @@ impl Controllers {
                 quorum = view.ask(&state.cluster_id, &credentials).await;
             }
         }
+        quorum.check_secret()?;
         Ok(Self { cluster_id: state.cluster_id, credentials, quorum, known })
     }
 
@@ -237,6 +258,11 @@ impl Controllers {
         match there.answered.first() {
             Some(found) if *found == id => Ok(()),
             Some(found) => bail!("{endpoint} is controller {found}, not {id}"),
+            None if there.rejections > 0 => {
+                bail!(
+                    "the controller at {endpoint} has another secret, or belongs to another cluster"
+                )
+            }
             None => bail!(
                 "no controller of this cluster responds at {endpoint}: format its disk (`janus \
                  format`) and start it first"

@@ -130,7 +130,7 @@ fn a_page_goes_on_when_its_command_or_its_cluster_was_restarted() {
         let (_second, _) = console(cluster, &format!("--port {port}"));
         browser.wait_for("it is live again", is_live);
         cluster.json("down");
-        browser.wait_for("it says so", &contains("No broker is reachable"));
+        browser.wait_for("it says so", &contains("No server is running"));
         cluster.json("up --detach");
         browser.wait_for("the cluster is back", &contains("Healthy"));
     });

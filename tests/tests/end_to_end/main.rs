@@ -21,6 +21,7 @@ mod exactly_once;
 mod follower_fetching;
 mod gaps;
 mod groups;
+mod health;
 mod hostile;
 mod kafka_tools;
 mod kills;

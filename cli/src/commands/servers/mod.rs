@@ -15,9 +15,16 @@ pub(crate) use kill_and_pause::{Kill, Pause, Resume};
 pub(crate) use logs::Logs;
 pub(crate) use start_and_stop::{Restart, Start, Stop};
 
+/// The servers to signal. `all` means those that are running.
 async fn resolve(common: &Common, target: &Target) -> Result<(LocalCluster, Vec<ServerId>)> {
     let cluster = common.cluster_to_change()?;
-    let ids = cluster.resolve(target).await?;
+    let mut ids = cluster.resolve(target).await?;
+    if *target == Target::All {
+        let running = cluster.running_servers()?;
+        for id in ids.extract_if(.., |id| !running.contains(id)) {
+            common.output().note(format!("{id} is not running"));
+        }
+    }
     Ok((cluster, ids))
 }
 

@@ -1,0 +1,117 @@
+//! The health model that `janus status`, `top`, `start`, the console and the lab share.
+//!
+//! ```text
+//!  servers --> probe --Observation--> model --> rules --> Status
+//!              (concurrent,           (state of  (reasons,
+//!               with timeouts)         a server)  verdict)
+//! ```
+//!
+//! Only `probe` and `requests` do IO. A local cluster differs from a remote one only in what is known before the
+//! first request: its servers and their processes.
+
+use std::fmt;
+
+use serde::Serialize;
+
+mod model;
+mod observation;
+mod probe;
+mod quorum;
+mod requests;
+mod rules;
+
+pub use probe::Probe;
+pub(crate) use quorum::missing_vote;
+
+/// Whether clients notice anything.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Health {
+    /// Every server that was checked runs, and every replica is in sync.
+    Healthy,
+    /// Clients are served, with less redundancy.
+    Degraded,
+    /// Some requests of clients fail or wait. Also the verdict before anything was observed.
+    #[default]
+    Failing,
+}
+
+/// One reason for the verdict.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Reason {
+    /// `Healthy` marks a notice, which does not affect clients yet.
+    pub severity: Health,
+    pub subject: Subject,
+    /// The IDs of the servers that it is about, if any.
+    pub servers: Vec<i32>,
+    /// What is wrong, in lower case and without a full stop: `broker 2 is down`.
+    pub summary: String,
+    /// The cause, or the affected partitions.
+    pub detail: Option<String>,
+    /// The consequence, or what to do.
+    pub advice: Option<String>,
+}
+
+/// A part of the cluster that the verdict does not cover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Unchecked {
+    pub subject: Subject,
+    /// `the controllers were not checked`
+    pub summary: String,
+    /// Why, and what would allow the check.
+    pub detail: String,
+}
+
+/// The part of a cluster that a [`Reason`] or an [`Unchecked`] is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Subject {
+    /// All servers.
+    Cluster,
+    /// The metadata store.
+    Store,
+    ZooKeeper,
+    Controllers,
+    Brokers,
+    /// Log directories, and the logs in them.
+    Disks,
+    Partitions,
+}
+
+/// The result of this machine's attempt to reach a server.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Contact {
+    Responding,
+    /// It responds, but does not accept our credentials.
+    Rejected,
+    /// No process listens at its address.
+    Refused,
+    /// It hangs, is still starting, or cannot be reached.
+    Silent,
+    /// No request was sent to it.
+    #[default]
+    Unknown,
+}
+
+impl Contact {
+    /// Whether a request was sent and got no response.
+    pub fn is_lost(self) -> bool {
+        matches!(self, Self::Refused | Self::Silent)
+    }
+}
+
+impl fmt::Display for Reason {
+    /// `SUMMARY: DETAIL; ADVICE`
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.summary)?;
+        self.detail.iter().try_for_each(|detail| write!(f, ": {detail}"))?;
+        self.advice.iter().try_for_each(|advice| write!(f, "; {advice}"))
+    }
+}
+
+impl fmt::Display for Unchecked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.summary, self.detail)
+    }
+}

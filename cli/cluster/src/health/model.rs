@@ -1,0 +1,193 @@
+//! Turns an observation into a status: the state of every server, the counts, and then the verdict.
+
+use std::collections::BTreeMap;
+
+use grpc::DescribeQuorumReply;
+
+use super::observation::{LocalServer, Observation, ZooKeeperMode, contact, ensemble_addresses};
+use super::quorum::Controllers;
+use super::{Contact, rules};
+use crate::features::Features;
+use crate::state::{Role, ServerId};
+use crate::status::{BrokerState, BrokerStatus, Status, ZooKeeperServerStatus, ZooKeeperStatus};
+use crate::view::{BrokerView, PartitionView};
+
+/// How many partitions are named. The counts are complete.
+const NAMES_MAX: usize = 100;
+
+/// A pure function of what was observed.
+pub(super) fn assess(seen: &Observation) -> Status {
+    let controllers = Controllers::of(seen);
+    let (local, reply, view) =
+        (seen.local.as_ref(), controllers.reply.as_ref(), seen.view.as_ref());
+    let brokers = brokers(seen);
+    let serving = brokers.iter().filter(|it| it.state == BrokerState::Running);
+    let bootstrap: Vec<String> = match local {
+        Some(_) => seen.local_servers(Role::Broker).map(|(_, it)| it.endpoint.clone()).collect(),
+        None => serving.map(|it| format!("{}:{}", it.host, it.port)).collect(),
+    };
+    let partitions = || view.into_iter().flat_map(|it| &it.partitions);
+    let names = |wanted: &dyn Fn(&PartitionView) -> bool| -> Vec<String> {
+        partitions().filter(|it| wanted(it)).take(NAMES_MAX).map(ToString::to_string).collect()
+    };
+    let relayed_problem = seen.relayed.view().and_then(|it| it.store_problem.clone());
+    let has_controller = controllers.active.is_some()
+        || (controllers.quorum.is_none() && rules::broker_is_controller(seen));
+    let mut status = Status {
+        store_problem: reply
+            .and_then(store_problem)
+            .or(local.and_then(|it| it.store_problem.clone()))
+            .or(relayed_problem.filter(|_| reply.is_none() || controllers.active.is_none())),
+        cluster_id: seen.cluster_id().unwrap_or_default().to_owned(),
+        mode: reply.map(|it| it.mode.clone()).or(local.map(|it| it.mode.clone())),
+        generation: reply.map(|it| it.generation),
+        features: reply.and_then(Features::of),
+        bootstrap: bootstrap.join(","),
+        controller: controllers.active,
+        quorum: controllers.quorum,
+        brokers,
+        controllers: controllers.all.clone(),
+        zookeeper: ensemble(seen, has_controller),
+        unused_zookeeper: unused_ensemble(seen),
+        topics: view.map(|it| it.topics),
+        partitions: view.map(|it| it.partitions.len()),
+        under_replicated: view.map(|_| partitions().filter(|it| it.misses_replicas()).count()),
+        offline: view.map(|_| partitions().filter(|it| it.leader.is_none()).count()),
+        offline_partitions: names(&|it| it.leader.is_none()),
+        under_replicated_partitions: names(&PartitionView::misses_replicas),
+        under_min_isr_partitions: names(&|it| rules::is_under_min_isr(seen, it)),
+        is_local: local.is_some(),
+        ..Status::default()
+    };
+    rules::apply(&mut status, seen, &controllers);
+    status
+}
+
+/// Names the ensemble in use, so that a mistyped address is visible.
+fn store_problem(reply: &DescribeQuorumReply) -> Option<String> {
+    let problem = reply.store_problem()?;
+    Some(match reply.zookeeper_connect.as_str() {
+        "" => problem,
+        connect => format!("{problem} (controller {} uses ZooKeeper {connect})", reply.answered_by),
+    })
+}
+
+fn brokers(seen: &Observation) -> Vec<BrokerStatus> {
+    let listed = seen.listing.as_ref().map(|it| &it.brokers);
+    let registered = seen.view.as_ref().map(|it| &it.brokers).or(listed);
+    let mut brokers: BTreeMap<i32, BrokerStatus> = BTreeMap::new();
+    // Apache Kafka before 4.0 does not list a dead broker, but its replicas name it.
+    for partition in seen.view.iter().flat_map(|it| &it.partitions) {
+        for id in &partition.replicas {
+            let broker = brokers.entry(*id).or_default();
+            broker.replicas += 1;
+            broker.leaders += usize::from(partition.leader == Some(*id));
+        }
+    }
+    let ids = registered.into_iter().flat_map(|it| it.keys().copied());
+    for id in ids.chain(seen.local_servers(Role::Broker).map(|(id, _)| id)) {
+        brokers.entry(id).or_default();
+    }
+    // If only a bootstrap address responds, as through a tunnel, the advertised ones say nothing about their brokers.
+    let mut advertised = listed.into_iter().flat_map(|it| it.values());
+    let are_reachable = seen.local.is_some()
+        || advertised.any(|it| contact(&seen.brokers, &it.address()) == Contact::Responding);
+    for (id, broker) in &mut brokers {
+        let registration = registered.and_then(|it| it.get(id));
+        let local = seen.local_server(ServerId::broker(*id));
+        // The controller knows all listeners of a broker, and the brokers know the one that we use.
+        let advertised = listed.and_then(|it| it.get(id)).or(registration);
+        let address = local.map(|it| it.endpoint.clone()).or(advertised.map(BrokerView::address));
+        let address = address.unwrap_or_default();
+        let (host, port) = address.rsplit_once(':').unwrap_or_default();
+        broker.id = *id;
+        (broker.host, broker.port) = (host.to_owned(), port.parse().unwrap_or_default());
+        broker.contact = match local {
+            Some(LocalServer { pid: None, .. }) => Contact::Refused,
+            _ if are_reachable => contact(&seen.brokers, &address),
+            _ => Contact::Unknown,
+        };
+        broker.state = broker_state(local, registration, broker.contact);
+        broker.rack = registration.and_then(|it| it.rack.clone());
+        broker.epoch = registration.and_then(|it| it.epoch);
+        broker.pid = local.and_then(|it| it.pid);
+        broker.metrics = local.and_then(|it| it.metrics.clone());
+        if let Some(Ok(storage)) = seen.storage.get(&address) {
+            broker.size_bytes = Some(storage.disks.size());
+            (broker.free_bytes, broker.disk_bytes) = storage.disks.space.unzip();
+            broker.failed_directory = storage.disks.failed.first().cloned();
+            broker.strays = storage.strays;
+            broker.halted_replicas.clone_from(&storage.halted);
+            broker.offline_replicas.clone_from(&storage.offline);
+        }
+    }
+    brokers.into_values().collect()
+}
+
+fn broker_state(
+    local: Option<&LocalServer>,
+    registration: Option<&BrokerView>,
+    contact: Contact,
+) -> BrokerState {
+    match (local.map(|it| it.pid.is_some()), registration) {
+        (Some(false), _) | (None, None) => BrokerState::Down,
+        (Some(true), None) => BrokerState::Starting,
+        (_, Some(BrokerView { fenced: true, .. })) => BrokerState::Fenced,
+        (_, Some(BrokerView { stopping: true, .. })) => BrokerState::Stopping,
+        (None, _) if contact == Contact::Refused => BrokerState::Down,
+        _ => BrokerState::Running,
+    }
+}
+
+fn ensemble(seen: &Observation, has_controller: bool) -> Option<ZooKeeperStatus> {
+    let connect = seen.zookeeper_connect()?;
+    let addresses = ensemble_addresses(&connect);
+    let local =
+        |address: &str| seen.local_servers(Role::ZooKeeper).find(|it| it.1.endpoint == address);
+    // A controller is active only while the ensemble serves. If no server responds to us then, the fault is on our side.
+    let are_reachable = !has_controller
+        || addresses
+            .iter()
+            .any(|it| local(it).is_some() || contact(&seen.zookeeper, it) == Contact::Responding);
+    let servers = (1..).zip(&addresses).map(|(position, address)| {
+        let server = zookeeper_server(seen, position, address, local(address));
+        match are_reachable {
+            true => server,
+            false => ZooKeeperServerStatus { role: "unknown".into(), ..server },
+        }
+    });
+    Some(ZooKeeperStatus { servers: servers.collect(), connect })
+}
+
+fn unused_ensemble(seen: &Observation) -> Vec<ZooKeeperServerStatus> {
+    let is_unused = seen.local.as_ref().is_some_and(|it| !it.needs_own_ensemble);
+    let running =
+        seen.local_servers(Role::ZooKeeper).filter(|(_, it)| is_unused && it.pid.is_some());
+    running.map(|(id, it)| zookeeper_server(seen, id, &it.endpoint, Some((id, it)))).collect()
+}
+
+fn zookeeper_server(
+    seen: &Observation,
+    position: i32,
+    address: &str,
+    local: Option<(i32, &LocalServer)>,
+) -> ZooKeeperServerStatus {
+    let pid = local.and_then(|(_, it)| it.pid);
+    let has_no_process = local.is_some() && pid.is_none();
+    let role = match seen.zookeeper.get(address) {
+        _ if has_no_process => "down",
+        Some(Ok(ZooKeeperMode::Leader)) => "leader",
+        Some(Ok(ZooKeeperMode::Follower)) => "follower",
+        // A local server allows the command, but closes connections while it starts.
+        Some(Ok(ZooKeeperMode::Undisclosed)) if local.is_some() => "down",
+        Some(Ok(ZooKeeperMode::NotServing) | Err(_)) => "down",
+        Some(Ok(ZooKeeperMode::Undisclosed)) | None => "unknown",
+    };
+    ZooKeeperServerStatus {
+        id: local.map_or(position, |(id, _)| id),
+        role: role.into(),
+        contact: if has_no_process { Contact::Refused } else { contact(&seen.zookeeper, address) },
+        endpoint: address.to_owned(),
+        pid,
+    }
+}

@@ -1,0 +1,196 @@
+//! What one probe of a cluster has found out. It is plain data, and the only input of the model.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use client::Disks;
+use grpc::DescribeQuorumReply;
+
+use super::Contact;
+use crate::controllers::Quorum;
+use crate::state::{Role, ServerId};
+use crate::view::{BrokerView, QuorumView, View};
+
+const ZOOKEEPER_PORT_DEFAULT: u16 = 2181;
+
+/// The response to each request, by the `HOST:PORT` that it was sent to.
+pub(super) type Responses<T> = BTreeMap<String, Result<T, Failure>>;
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Observation {
+    pub local: Option<Local>,
+    /// Whether the controllers can be asked directly.
+    pub has_secret: bool,
+    pub brokers: Responses<()>,
+    /// What the brokers that responded say about each other.
+    pub listing: Option<Listing>,
+    pub storage: BTreeMap<String, Result<Storage, String>>,
+    pub relayed: Relayed,
+    pub controllers: Responses<DescribeQuorumReply>,
+    /// `zookeeper.connect` of an Apache Kafka broker.
+    pub kafka_ensemble: Option<String>,
+    pub zookeeper: Responses<ZooKeeperMode>,
+    pub view: Option<View>,
+    /// `min.insync.replicas` of the topics that have under-replicated partitions.
+    pub min_isr: BTreeMap<Arc<str>, usize>,
+}
+
+/// What the directory and the processes of a local cluster show.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Local {
+    pub cluster_id: String,
+    pub mode: String,
+    pub servers: BTreeMap<ServerId, LocalServer>,
+    pub zookeeper_connect: Option<String>,
+    /// Whether the cluster uses its own ZooKeeper servers, or is switching to them.
+    pub needs_own_ensemble: bool,
+    /// A controller's disk belongs to another cluster.
+    pub store_problem: Option<String>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct LocalServer {
+    pub endpoint: String,
+    pub pid: Option<i32>,
+    pub metrics: Option<String>,
+    /// From a controller's `meta.properties`.
+    pub directory_id: Option<String>,
+}
+
+/// Why a request has no usable response.
+#[derive(Clone, Debug)]
+pub(super) struct Failure {
+    pub contact: Contact,
+    pub message: String,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Listing {
+    pub cluster_id: Option<String>,
+    /// Empty if the broker has rejected the metadata store before it had any metadata.
+    pub brokers: BTreeMap<i32, BrokerView>,
+    /// Meaningful only for Apache Kafka with ZooKeeper, where a broker is the controller.
+    pub controller_id: Option<i32>,
+}
+
+/// The log directories of one broker.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Storage {
+    pub disks: Disks,
+    /// Only Janus reports these.
+    pub strays: Option<usize>,
+    pub halted: Vec<String>,
+    pub offline: Vec<String>,
+}
+
+/// The result of DescribeQuorum, which a broker passes on to the active controller.
+#[derive(Clone, Debug, Default)]
+pub(super) enum Relayed {
+    #[default]
+    NotAsked,
+    /// The broker has no such API, or returned an error that says nothing about the controllers.
+    Unsupported,
+    Denied,
+    /// The broker responds to other requests, so it has no active controller.
+    TimedOut,
+    Described(QuorumView),
+}
+
+/// A ZooKeeper server's response to `srvr`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum ZooKeeperMode {
+    Leader,
+    Follower,
+    /// It runs, but is not part of a quorum.
+    NotServing,
+    /// The command is not allowed, or the port requires TLS.
+    Undisclosed,
+}
+
+impl Relayed {
+    pub(super) fn view(&self) -> Option<&QuorumView> {
+        match self {
+            Self::Described(view) => Some(view),
+            _ => None,
+        }
+    }
+
+    pub(super) fn active(&self) -> Option<i32> {
+        self.view()?.active
+    }
+
+    /// Keeps the more informative of two brokers' results.
+    pub(super) fn merge(&mut self, other: Self) {
+        let rank = |it: &Self| match it {
+            Self::NotAsked => 0,
+            Self::Unsupported => 1,
+            Self::Denied => 2,
+            Self::TimedOut => 3,
+            Self::Described(view) => 4 + u8::from(view.active.is_some()),
+        };
+        if rank(self) < rank(&other) {
+            *self = other;
+        }
+    }
+}
+
+impl Observation {
+    pub(super) fn local_servers(&self, role: Role) -> impl Iterator<Item = (i32, &LocalServer)> {
+        let servers = self.local.iter().flat_map(|local| &local.servers);
+        servers.filter(move |(id, _)| id.role == role).map(|(id, server)| (id.id, server))
+    }
+
+    pub(super) fn local_server(&self, id: ServerId) -> Option<&LocalServer> {
+        self.local.as_ref()?.servers.get(&id)
+    }
+
+    pub(super) fn cluster_id(&self) -> Option<&str> {
+        let local = self.local.as_ref().map(|it| it.cluster_id.as_str());
+        local.or(self.listing.as_ref().and_then(|it| it.cluster_id.as_deref()))
+    }
+
+    /// What the controllers themselves say.
+    pub(super) fn direct(&self) -> Quorum {
+        let mut quorum = Quorum::default();
+        self.controllers.values().flatten().for_each(|reply| quorum.add(reply.clone()));
+        quorum
+    }
+
+    /// A controller's own response, and the address that it came from.
+    pub(super) fn reply_of(&self, id: i32) -> Option<(&String, &DescribeQuorumReply)> {
+        let mut replies =
+            self.controllers.iter().filter_map(|(at, it)| Some((at, it.as_ref().ok()?)));
+        replies.find(|(_, reply)| reply.answered_by == id)
+    }
+
+    /// The connect string of the ensemble in use.
+    pub(super) fn zookeeper_connect(&self) -> Option<String> {
+        if let Some(local) = &self.local {
+            return local.zookeeper_connect.clone();
+        }
+        let connect = self.direct().view.map(|it| it.zookeeper_connect);
+        connect.or(self.kafka_ensemble.clone()).filter(|it| !it.is_empty())
+    }
+}
+
+pub(super) fn contact<T>(responses: &Responses<T>, address: &str) -> Contact {
+    match responses.get(address) {
+        None => Contact::Unknown,
+        Some(Ok(_)) => Contact::Responding,
+        Some(Err(failure)) => failure.contact,
+    }
+}
+
+pub(super) fn failures<T>(responses: &Responses<T>) -> impl Iterator<Item = &Failure> {
+    responses.values().filter_map(|it| it.as_ref().err())
+}
+
+/// The `HOST:PORT` of each server in `HOST[:PORT],...[/CHROOT]`.
+pub(super) fn ensemble_addresses(connect: &str) -> Vec<String> {
+    let hosts = connect.split('/').next().unwrap_or_default().split(',');
+    let address = |host: &str| match host.contains(':') && !host.ends_with(']') {
+        true => host.to_owned(),
+        false => format!("{host}:{ZOOKEEPER_PORT_DEFAULT}"),
+    };
+    hosts.map(str::trim).filter(|it| !it.is_empty()).map(address).collect()
+}

@@ -1,0 +1,455 @@
+//! Sends the requests from which the model gets its observation.
+//!
+//! All servers are asked at once, and a response immediately leads to requests to the servers that it names. No request
+//! waits for another one's timeout, so any number of hanging servers costs one timeout.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
+use grpc::DescribeQuorumReply;
+use grpc::auth::{Credentials, Secret};
+use tokio::time::timeout;
+
+use super::model::assess;
+use super::observation::{
+    Failure, Listing, Local, LocalServer, Observation, Relayed, Storage, ZooKeeperMode,
+    ensemble_addresses, failures,
+};
+use super::requests::{Configured, Connections, zookeeper_mode};
+use super::{Contact, Health};
+use crate::LocalCluster;
+use crate::controllers::{SECRET_REJECTED, ask, fetch_image, tool_credentials};
+use crate::state::{ClusterState, Role, Server, ServerId};
+use crate::status::{BrokerState, Status};
+use crate::view::View;
+
+/// How long a server may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
+/// Requests that start late end by then, but get half of the usual time at least.
+const DEADLINE: Duration = Duration::from_millis(2000);
+/// For all metadata, from a server that has just responded.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(10);
+const CONFIGS_TIMEOUT: Duration = Duration::from_millis(700);
+/// A controller replaces the leaders of a killed broker in less.
+const FAILOVER_GRACE: Duration = Duration::from_millis(300);
+/// How many brokers are asked about the controllers. One of them may be cut off.
+const RELAYS_MAX: usize = 3;
+/// How many servers one probe contacts.
+const SERVERS_MAX: usize = 1000;
+/// For how many topics `min.insync.replicas` is read.
+const TOPICS_MAX: usize = 1000;
+
+/// Checks one cluster, once or repeatedly.
+#[derive(Debug)]
+pub struct Probe {
+    target: Target,
+    /// The brokers of the last observation, which may outlive the bootstrap servers.
+    known_brokers: Vec<String>,
+    connections: Connections,
+}
+
+#[derive(Debug)]
+enum Target {
+    Local(LocalCluster),
+    Remote { bootstrap: String, secret: Option<Secret> },
+}
+
+impl LocalCluster {
+    /// The health of the cluster, whichever of its servers run.
+    pub async fn status(&self) -> Result<Status> {
+        Probe::local(self.clone()).status().await
+    }
+}
+
+impl Status {
+    /// The health of a remote cluster. It is an error if no broker responds.
+    pub async fn fetch(bootstrap: &str, secret: Option<&Secret>) -> Result<Self> {
+        let status = Probe::remote(bootstrap, secret.cloned()).status().await?;
+        match status.unreachable() {
+            Some(problem) => bail!("{problem}"),
+            None => Ok(status),
+        }
+    }
+
+    /// Why nothing is known about a remote cluster.
+    pub fn unreachable(&self) -> Option<&str> {
+        let is_unknown = self.cluster_id.is_empty() && self.brokers.is_empty();
+        self.problems.first().map(String::as_str).filter(|_| is_unknown)
+    }
+}
+
+impl Probe {
+    pub fn local(cluster: LocalCluster) -> Self {
+        Self::new(Target::Local(cluster))
+    }
+
+    /// `bootstrap` is `HOST:PORT,...` of any Kafka cluster. With its secret, a Janus cluster's controllers are asked too.
+    pub fn remote(bootstrap: &str, secret: Option<Secret>) -> Self {
+        Self::new(Target::Remote { bootstrap: bootstrap.to_owned(), secret })
+    }
+
+    fn new(target: Target) -> Self {
+        Self { target, known_brokers: Vec::new(), connections: Connections::default() }
+    }
+
+    /// Servers that are down are part of the result. Rejected credentials are an error.
+    pub async fn status(&mut self) -> Result<Status> {
+        let start = Instant::now();
+        let status = assess(&self.observe().await?);
+        let is_failing_over = status.health == Health::Failing
+            && status.controller.is_some()
+            && status.brokers.iter().any(|it| it.state == BrokerState::Down && it.leaders > 0);
+        if !is_failing_over || start.elapsed() > FAILOVER_GRACE {
+            return Ok(status);
+        }
+        tokio::time::sleep(FAILOVER_GRACE).await;
+        Ok(assess(&self.observe().await?))
+    }
+
+    async fn observe(&mut self) -> Result<Observation> {
+        let mut round = Round::new(&self.connections);
+        match &self.target {
+            Target::Local(cluster) => round.start_local(cluster)?,
+            Target::Remote { bootstrap, secret } => {
+                round.secret = secret.as_ref();
+                round.seen.has_secret = secret.is_some();
+                let bootstrap = bootstrap.split(',').map(str::trim).filter(|it| !it.is_empty());
+                for address in bootstrap.chain(self.known_brokers.iter().map(String::as_str)) {
+                    round.ask_broker(address);
+                }
+            }
+        }
+        round.collect().await;
+        let seen = round.fetch_metadata().await;
+        if let Some(listing) = &seen.listing {
+            self.known_brokers = listing.brokers.values().map(|it| it.address()).collect();
+        }
+        self.connections.retain(|address| seen.brokers.get(address).is_some_and(Result::is_ok));
+        check_credentials(&seen)?;
+        Ok(seen)
+    }
+}
+
+/// Servers that reject our credentials must not be reported as down.
+fn check_credentials(seen: &Observation) -> Result<()> {
+    let is_rejection = |it: &&Failure| it.contact == Contact::Rejected;
+    if seen.listing.is_none()
+        && seen.view.is_none()
+        && let Some(failure) = failures(&seen.brokers).find(is_rejection)
+    {
+        bail!("{}", failure.message);
+    }
+    let none_accepts = seen.controllers.values().all(Result::is_err);
+    if seen.local.is_none()
+        && none_accepts
+        && failures(&seen.controllers).any(|it| is_rejection(&it))
+    {
+        bail!(SECRET_REJECTED);
+    }
+    Ok(())
+}
+
+/// The outcome of one request, with the address that it was sent to.
+enum Response {
+    Broker(String, Result<Listing, Failure>),
+    Storage(String, Result<Storage, String>),
+    Relayed(String, Relayed),
+    Configured(Configured),
+    Controller(String, Box<Result<DescribeQuorumReply, Failure>>),
+    ZooKeeper(String, Result<ZooKeeperMode, Failure>),
+}
+
+/// One pass over all servers.
+struct Round<'a> {
+    connections: &'a Connections,
+    secret: Option<&'a Secret>,
+    credentials: Option<Credentials>,
+    start: Instant,
+    seen: Observation,
+    asked: BTreeSet<(Role, String)>,
+    pending: FuturesUnordered<BoxFuture<'a, Response>>,
+    /// Requests about the controllers. They are dropped once the active one is known.
+    relays: FuturesUnordered<BoxFuture<'a, Response>>,
+    relays_sent: usize,
+    /// A broker that has reached the active controller, and so has current metadata.
+    current_broker: Option<String>,
+    /// The first broker that responded with metadata.
+    first_broker: Option<String>,
+    has_asked_config: bool,
+    configured: Configured,
+}
+
+impl<'a> Round<'a> {
+    fn new(connections: &'a Connections) -> Self {
+        Self {
+            connections,
+            secret: None,
+            credentials: None,
+            start: Instant::now(),
+            seen: Observation::default(),
+            asked: BTreeSet::new(),
+            pending: FuturesUnordered::new(),
+            relays: FuturesUnordered::new(),
+            relays_sent: 0,
+            current_broker: None,
+            first_broker: None,
+            has_asked_config: false,
+            configured: Configured::default(),
+        }
+    }
+
+    fn start_local(&mut self, cluster: &LocalCluster) -> Result<()> {
+        let state = cluster.state()?;
+        self.credentials = Some(cluster.credentials(&state.cluster_id)?);
+        self.seen.has_secret = true;
+        self.seen.local = Some(read_local(&state, cluster.data()));
+        for server in &state.servers {
+            match server.id.role {
+                Role::Controller => self.ask_controller(&server.endpoint()),
+                _ if !server.is_alive() => {}
+                Role::Broker => self.ask_broker(&server.endpoint()),
+                Role::ZooKeeper => self.ask_zookeeper(&server.endpoint()),
+            }
+        }
+        if state.foreign_zookeeper.is_some() {
+            self.ask_ensemble();
+        }
+        Ok(())
+    }
+
+    async fn collect(&mut self) {
+        loop {
+            if self.pending.is_empty() && self.knows_active() {
+                return;
+            }
+            let response = tokio::select! {
+                Some(response) = self.pending.next() => response,
+                Some(response) = self.relays.next() => response,
+                else => return,
+            };
+            self.receive(response);
+            if self.seen.local.is_none() {
+                self.ask_ensemble();
+            }
+        }
+    }
+
+    fn knows_active(&self) -> bool {
+        self.seen.relayed.active().is_some() || self.seen.direct().confirmed_active().is_some()
+    }
+
+    fn receive(&mut self, response: Response) {
+        match response {
+            Response::Broker(address, Ok(listing)) => self.receive_listing(address, listing),
+            Response::Broker(address, Err(failure)) => {
+                self.seen.brokers.insert(address, Err(failure));
+            }
+            Response::Storage(address, storage) => drop(self.seen.storage.insert(address, storage)),
+            Response::Relayed(address, relayed) => {
+                let voters = relayed.view().into_iter().flat_map(|it| &it.controllers);
+                voters.for_each(|(id, it)| self.ask_member(*id, &it.endpoint));
+                if relayed.active().is_some() {
+                    self.current_broker.get_or_insert(address);
+                }
+                self.seen.relayed.merge(relayed);
+            }
+            Response::Configured(configured) => {
+                configured.controllers.iter().for_each(|it| self.ask_controller(it));
+                self.configured = configured;
+            }
+            Response::Controller(address, reply) => {
+                let members = reply.iter().flat_map(|it| &it.members);
+                members.for_each(|it| self.ask_member(it.id, &it.endpoint));
+                self.seen.controllers.insert(address, *reply);
+            }
+            Response::ZooKeeper(address, mode) => drop(self.seen.zookeeper.insert(address, mode)),
+        }
+        // After a mode switch, the file of a Janus broker may name an ensemble that is no longer used.
+        if matches!(self.seen.relayed, Relayed::Unsupported) {
+            self.seen.kafka_ensemble.clone_from(&self.configured.zookeeper_connect);
+        }
+    }
+
+    fn receive_listing(&mut self, address: String, listing: Listing) {
+        let ids = self.seen.cluster_id().zip(listing.cluster_id.as_deref());
+        if let Some((_, found)) = ids.filter(|(expected, found)| expected != found) {
+            let message = format!("{address} belongs to cluster {found}");
+            self.seen.brokers.insert(address, Err(Failure { contact: Contact::Refused, message }));
+            return;
+        }
+        if let Some((secret, cluster_id)) = self.secret.zip(listing.cluster_id.as_deref()) {
+            self.credentials.get_or_insert_with(|| tool_credentials(secret, cluster_id));
+        }
+        for (id, broker) in &listing.brokers {
+            if self.seen.local_server(ServerId::broker(*id)).is_none() {
+                self.ask_broker(&broker.address());
+            }
+        }
+        let id = listing.brokers.iter().find(|(_, it)| it.address() == address).map(|(id, _)| *id);
+        if !listing.brokers.is_empty() {
+            self.first_broker.get_or_insert(address.clone());
+        }
+        self.ask_details(&address, id);
+        self.seen.brokers.insert(address, Ok(()));
+        let known = self.seen.listing.get_or_insert_with(|| listing.clone());
+        known.controller_id = known.controller_id.or(listing.controller_id);
+        for (id, broker) in listing.brokers {
+            known.brokers.entry(id).or_insert(broker);
+        }
+    }
+
+    /// `id` is `None` for an address that no broker advertises.
+    fn ask_details(&mut self, address: &str, id: Option<i32>) {
+        let (connections, limit, is_local) =
+            (self.connections, self.limit(), self.seen.local.is_some());
+        if self.relays_sent < RELAYS_MAX && !self.knows_active() {
+            self.relays_sent += 1;
+            let address = address.to_owned();
+            self.relays.push(Box::pin(async move {
+                let relayed = timeout(limit, connections.quorum(&address)).await;
+                Response::Relayed(address, relayed.unwrap_or(Relayed::TimedOut))
+            }));
+        }
+        if id.is_some() || is_local {
+            let address = address.to_owned();
+            self.pending.push(Box::pin(async move {
+                let storage = match timeout(limit, connections.storage(&address)).await {
+                    Ok(storage) => storage.map_err(|error| format!("{error:#}")),
+                    Err(_) => Err(Failure::timed_out(&address, limit).message),
+                };
+                Response::Storage(address, storage)
+            }));
+        }
+        // Without an active controller, only a broker's configuration says where the controllers are.
+        if let Some(id) = id.filter(|_| !is_local && !self.has_asked_config) {
+            self.has_asked_config = true;
+            let address = address.to_owned();
+            self.pending.push(Box::pin(async move {
+                let configured = timeout(limit, connections.configured(&address, id)).await;
+                Response::Configured(configured.ok().and_then(Result::ok).unwrap_or_default())
+            }));
+        }
+    }
+
+    fn ask_broker(&mut self, address: &str) {
+        let (connections, to) = (self.connections, address.to_owned());
+        let request = async move { connections.listing(&to).await };
+        self.send(Role::Broker, address, request.boxed(), Response::Broker);
+    }
+
+    /// A local controller is asked at its own port, because the others may know it by a proxy.
+    fn ask_member(&mut self, id: i32, address: &str) {
+        let local = self.seen.local_server(ServerId::controller(id));
+        if local.is_none_or(|it| it.pid.is_none()) {
+            self.ask_controller(address);
+        }
+    }
+
+    fn ask_controller(&mut self, address: &str) {
+        let Some(credentials) = self.credentials.clone() else { return };
+        let (to, cluster_id) =
+            (address.to_owned(), self.seen.cluster_id().unwrap_or_default().to_owned());
+        let request = async move {
+            ask(&to, &cluster_id, &credentials, METADATA_TIMEOUT).await.map_err(Failure::from)
+        };
+        let wrap = |address, reply| Response::Controller(address, Box::new(reply));
+        self.send(Role::Controller, address, request.boxed(), wrap);
+    }
+
+    fn ask_ensemble(&mut self) {
+        let connect = self.seen.zookeeper_connect().unwrap_or_default();
+        ensemble_addresses(&connect).iter().for_each(|address| self.ask_zookeeper(address));
+    }
+
+    fn ask_zookeeper(&mut self, address: &str) {
+        let to = address.to_owned();
+        let request = async move { zookeeper_mode(&to).await };
+        self.send(Role::ZooKeeper, address, request.boxed(), Response::ZooKeeper);
+    }
+
+    /// Sends the first request to a server, unless that was done already.
+    fn send<T: 'a>(
+        &mut self,
+        role: Role,
+        address: &str,
+        request: BoxFuture<'a, Result<T, Failure>>,
+        wrap: fn(String, Result<T, Failure>) -> Response,
+    ) {
+        let (address, limit) = (address.to_owned(), self.limit());
+        if address.is_empty()
+            || self.asked.len() >= SERVERS_MAX
+            || !self.asked.insert((role, address.clone()))
+        {
+            return;
+        }
+        self.pending.push(Box::pin(async move {
+            let result = timeout(limit, request).await;
+            let result = result.unwrap_or_else(|_| Err(Failure::timed_out(&address, limit)));
+            wrap(address, result)
+        }));
+    }
+
+    fn limit(&self) -> Duration {
+        DEADLINE.saturating_sub(self.start.elapsed()).clamp(RESPONSE_TIMEOUT / 2, RESPONSE_TIMEOUT)
+    }
+
+    /// Reads the partitions from the active controller, or else from the best informed broker.
+    async fn fetch_metadata(self) -> Observation {
+        let Self { mut seen, connections, credentials, .. } = self;
+        let broker = self.current_broker.or(self.first_broker);
+        let active = seen.direct().confirmed_active().and_then(|id| seen.reply_of(id));
+        if let Some(((address, reply), credentials)) = active.zip(credentials) {
+            let image = fetch_image(address, &reply.cluster_id, &credentials).await;
+            seen.view = image.map(|image| View::of_image(&image));
+        }
+        let Some(broker) = broker else { return seen };
+        if seen.view.is_none() {
+            let view = timeout(METADATA_TIMEOUT, connections.view(&broker)).await;
+            seen.view = view.ok().and_then(Result::ok);
+        }
+        let partitions = seen.view.iter().flat_map(|view| &view.partitions);
+        let topics: BTreeSet<&str> =
+            partitions.filter(|it| it.misses_replicas()).map(|it| &*it.topic).collect();
+        if !topics.is_empty() {
+            let topics: Vec<&str> = topics.into_iter().take(TOPICS_MAX).collect();
+            let min_isr = timeout(CONFIGS_TIMEOUT, connections.min_isr(&broker, &topics)).await;
+            seen.min_isr = min_isr.ok().and_then(Result::ok).unwrap_or_default();
+        }
+        seen
+    }
+}
+
+fn read_local(state: &ClusterState, data: &Path) -> Local {
+    let server = |server: &Server| LocalServer {
+        endpoint: server.endpoint(),
+        pid: server.process.as_ref().filter(|it| it.is_alive()).map(|it| it.pid),
+        metrics: server.metrics_endpoint(),
+        directory_id: server.id.meta_property(data, "directory.id"),
+    };
+    // Such a controller rejects every request, so only its disk shows the cause.
+    let store_problem = state.of_role(Role::Controller).find_map(|server| {
+        let found = server.id.meta_property(data, "cluster.id")?;
+        (found != state.cluster_id).then(|| {
+            format!(
+                "metadata store rejected as foreign: {} is formatted for cluster {found}; attach the \
+                 right disk, or format an empty one with --cluster-id {} and, if the store is lost, run \
+                 `janus mode recover`",
+                server.id, state.cluster_id
+            )
+        })
+    });
+    let uses_own = state.zookeeper_connect().is_some() && state.foreign_zookeeper.is_none();
+    Local {
+        cluster_id: state.cluster_id.clone(),
+        mode: state.mode.to_string(),
+        servers: state.servers.iter().map(|it| (it.id, server(it))).collect(),
+        zookeeper_connect: state.zookeeper_connect(),
+        needs_own_ensemble: uses_own || state.prepares_ensemble,
+        store_problem,
+    }
+}

@@ -1,0 +1,251 @@
+//! The single requests of a probe. The caller limits the time that each may take.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::Result;
+use client::{CALL_TIMEOUT, ClientError, Connection, Disks};
+use kafka::messages::describe_configs::DescribeConfigsResource;
+use kafka::messages::{DescribeConfigsRequest, MetadataRequest};
+use kafka::{ErrorCode, Request};
+
+use super::Contact;
+use super::observation::{Failure, Listing, Relayed, Storage, ZooKeeperMode};
+use crate::controllers::ControllerError;
+use crate::view::{QuorumView, View, describe_cluster};
+use crate::zookeeper;
+
+const TOPIC_RESOURCE: i8 = 2;
+const BROKER_RESOURCE: i8 = 4;
+
+/// Idle connections to brokers, so that repeated probes do not log in again.
+#[derive(Debug, Default)]
+pub(super) struct Connections(Mutex<BTreeMap<String, Vec<Connection>>>);
+
+/// Where a broker's configuration says that the metadata is.
+#[derive(Debug, Default)]
+pub(super) struct Configured {
+    pub controllers: Vec<String>,
+    pub zookeeper_connect: Option<String>,
+}
+
+impl Connections {
+    pub(super) fn retain(&self, keep: impl Fn(&String) -> bool) {
+        self.idle().retain(|address, _| keep(address));
+    }
+
+    /// The first request to a broker. It also discards idle connections that have broken.
+    pub(super) async fn listing(&self, address: &str) -> Result<Listing, Failure> {
+        let reused = self.idle().remove(address).and_then(|mut idle| idle.pop());
+        if let Some(mut connection) = reused
+            && let Ok(listing) = list_brokers(&mut connection).await
+        {
+            self.put(address, connection);
+            return Ok(listing);
+        }
+        let mut connection = self.take(address).await?;
+        let listing = list_brokers(&mut connection).await.map_err(|error| match error {
+            // A SASL listener responds to ApiVersions, and closes the connection at any other request.
+            ClientError::Unreachable { .. } if !client::Credentials::current().has_login() => {
+                let advice =
+                    "if the listener requires SASL, pass credentials with --command-config";
+                Failure { contact: Contact::Silent, message: format!("{error} ({advice})") }
+            }
+            error => error.into(),
+        })?;
+        self.put(address, connection);
+        Ok(listing)
+    }
+
+    pub(super) async fn storage(&self, address: &str) -> Result<Storage> {
+        let mut connection = self.take(address).await?;
+        let mut storage =
+            Storage { disks: Disks::fetch(&mut connection).await?, ..Storage::default() };
+        if connection.is_janus() {
+            let report = connection.strays(&strays::StraysRequest::Status).await?;
+            let name = |topic: &str, partition| format!("{}-{partition}", topic.escape_debug());
+            storage.strays = Some(report.stray_count);
+            storage.halted = report.halted.iter().map(|it| name(&it.topic, it.partition)).collect();
+            storage.offline =
+                report.offline.iter().map(|it| name(&it.topic, it.partition)).collect();
+        }
+        self.put(address, connection);
+        Ok(storage)
+    }
+
+    pub(super) async fn quorum(&self, address: &str) -> Relayed {
+        let response = match self.call(address, &QuorumView::request()).await {
+            Ok(response) => response,
+            Err(ClientError::Unsupported { .. }) => return Relayed::Unsupported,
+            Err(_) => return Relayed::NotAsked,
+        };
+        let partitions = response.topics.iter().flat_map(|it| &it.partitions);
+        let code = partitions.map(|it| it.error_code).next().unwrap_or(response.error_code);
+        match ErrorCode::from(code) {
+            ErrorCode::ClusterAuthorizationFailed => Relayed::Denied,
+            ErrorCode::RequestTimedOut
+            | ErrorCode::NotController
+            | ErrorCode::NotLeaderOrFollower => Relayed::TimedOut,
+            _ => QuorumView::of(&response).map_or(Relayed::Unsupported, Relayed::Described),
+        }
+    }
+
+    /// `id` must be that of the broker at `address`.
+    pub(super) async fn configured(&self, address: &str, id: i32) -> Result<Configured> {
+        let keys = [
+            "controller.quorum.bootstrap.servers",
+            "controller.quorum.voters",
+            "zookeeper.connect",
+        ];
+        let resources = vec![resource(BROKER_RESOURCE, &id.to_string(), &keys)];
+        let request = DescribeConfigsRequest { resources, ..Default::default() };
+        let response = self.call(address, &request).await?;
+        let [servers, voters, connect] = keys.map(|key| {
+            let mut configs = response.results.iter().flat_map(|it| &it.configs);
+            configs.find(|it| &*it.name == key).and_then(|it| it.value.as_deref())
+        });
+        let entries = servers.into_iter().chain(voters).flat_map(|list| list.split(','));
+        let endpoints = entries.filter_map(|it| it.trim().rsplit('@').next());
+        Ok(Configured {
+            controllers: endpoints.filter(|it| !it.is_empty()).map(str::to_owned).collect(),
+            zookeeper_connect: connect.map(str::to_owned),
+        })
+    }
+
+    pub(super) async fn view(&self, address: &str) -> Result<View> {
+        let mut connection = self.take(address).await?;
+        let metadata = connection.call(&metadata_request(None)).await?;
+        let cluster = describe_cluster(&mut connection).await?;
+        self.put(address, connection);
+        Ok(View::of_metadata(&metadata, cluster.as_ref()))
+    }
+
+    /// Leaves out the topics whose configuration we may not read.
+    pub(super) async fn min_isr(
+        &self,
+        address: &str,
+        topics: &[&str],
+    ) -> Result<BTreeMap<Arc<str>, usize>> {
+        let resources =
+            topics.iter().map(|it| resource(TOPIC_RESOURCE, it, &["min.insync.replicas"]));
+        let request =
+            DescribeConfigsRequest { resources: resources.collect(), ..Default::default() };
+        let response = self.call(address, &request).await?;
+        let minimums = response.results.iter().filter_map(|it| {
+            let value = it.configs.first()?.value.as_deref()?.parse().ok()?;
+            Some(((&*it.resource_name).into(), value))
+        });
+        Ok(minimums.collect())
+    }
+
+    async fn call<R: Request>(
+        &self,
+        address: &str,
+        request: &R,
+    ) -> Result<R::Response, ClientError> {
+        let mut connection = self.take(address).await?;
+        let response = connection.call(request).await?;
+        self.put(address, connection);
+        Ok(response)
+    }
+
+    /// A request that fails or is cancelled drops its connection.
+    async fn take(&self, address: &str) -> Result<Connection, ClientError> {
+        let idle = self.idle().get_mut(address).and_then(Vec::pop);
+        match idle {
+            Some(connection) => Ok(connection),
+            None => Connection::open(address, CALL_TIMEOUT).await,
+        }
+    }
+
+    fn put(&self, address: &str, connection: Connection) {
+        self.idle().entry(address.to_owned()).or_default().push(connection);
+    }
+
+    fn idle(&self) -> MutexGuard<'_, BTreeMap<String, Vec<Connection>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+async fn list_brokers(connection: &mut Connection) -> Result<Listing, ClientError> {
+    let (view, controller_id) = match describe_cluster(connection).await? {
+        Some(cluster) => (View::of_cluster(&cluster), cluster.controller_id),
+        None => {
+            let metadata = connection.call(&metadata_request(Some(Vec::new()))).await?;
+            (View::of_metadata(&metadata, None), metadata.controller_id)
+        }
+    };
+    let controller_id = Some(controller_id).filter(|id| *id >= 0);
+    Ok(Listing { cluster_id: view.cluster_id, brokers: view.brokers, controller_id })
+}
+
+fn metadata_request(
+    topics: Option<Vec<kafka::messages::metadata::MetadataRequestTopic>>,
+) -> MetadataRequest {
+    MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() }
+}
+
+fn resource(resource_type: i8, name: &str, keys: &[&str]) -> DescribeConfigsResource {
+    DescribeConfigsResource {
+        resource_type,
+        resource_name: name.into(),
+        configuration_keys: Some(keys.iter().map(|key| (*key).into()).collect()),
+    }
+}
+
+pub(super) async fn zookeeper_mode(address: &str) -> Result<ZooKeeperMode, Failure> {
+    match zookeeper::four_letters(address, "srvr").await {
+        Ok(response) => Ok(match zookeeper::parse_part(&response) {
+            Some(zookeeper::Part::Leader) => ZooKeeperMode::Leader,
+            Some(zookeeper::Part::Follower) => ZooKeeperMode::Follower,
+            None if response.contains("not currently serving") => ZooKeeperMode::NotServing,
+            None => ZooKeeperMode::Undisclosed,
+        }),
+        // A TLS port closes the connection, or sends an alert.
+        Err(error)
+            if matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::InvalidData) =>
+        {
+            Ok(ZooKeeperMode::Undisclosed)
+        }
+        Err(error) => {
+            Err(Failure { contact: contact_after(&error), message: format!("{address}: {error}") })
+        }
+    }
+}
+
+fn contact_after(error: &std::io::Error) -> Contact {
+    if error.kind() == ErrorKind::ConnectionRefused { Contact::Refused } else { Contact::Silent }
+}
+
+impl Failure {
+    pub(super) fn timed_out(address: &str, limit: Duration) -> Self {
+        let message = format!("no response from {address} within {} ms", limit.as_millis());
+        Self { contact: Contact::Silent, message }
+    }
+}
+
+impl From<ClientError> for Failure {
+    fn from(error: ClientError) -> Self {
+        let contact = match &error {
+            ClientError::Unreachable { source, .. } => contact_after(source),
+            ClientError::Authentication { .. } => Contact::Rejected,
+            _ => Contact::Silent,
+        };
+        Self { contact, message: error.to_string() }
+    }
+}
+
+impl From<ControllerError> for Failure {
+    fn from(error: ControllerError) -> Self {
+        let contact = match &error {
+            ControllerError::Rejected(_) => Contact::Rejected,
+            ControllerError::Unreachable(error) => {
+                let mut causes = error.chain().filter_map(|it| it.downcast_ref());
+                causes.next().map_or(Contact::Silent, contact_after)
+            }
+        };
+        Self { contact, message: error.to_string() }
+    }
+}

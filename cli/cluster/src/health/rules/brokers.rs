@@ -1,0 +1,160 @@
+//! The rules for brokers, their disks and their partitions.
+
+use std::collections::BTreeSet;
+
+use client::words::plural;
+
+use super::{Rules, is_under_min_isr, some, were};
+use crate::health::Health::{Degraded, Failing, Healthy};
+use crate::health::observation::failures;
+use crate::health::{Contact, Subject};
+use crate::status::{BrokerState, BrokerStatus};
+use crate::view::PartitionView;
+
+/// A disk with less free space gets a notice.
+const FREE_PERCENT_MIN: u64 = 5;
+
+impl Rules<'_> {
+    pub(super) fn brokers(&mut self) {
+        let status = self.status;
+        let ids = |wanted: &dyn Fn(&BrokerStatus) -> bool| -> Vec<i32> {
+            status.brokers.iter().filter(|it| wanted(it)).map(|it| it.id).collect()
+        };
+        let is_down = |it: &BrokerStatus| {
+            it.state == BrokerState::Down || (it.contact == Contact::Refused && it.pid.is_none())
+        };
+        let down = ids(&is_down);
+        if down.len() == status.brokers.len() {
+            // Brokers that have rejected the store respond, but list no broker.
+            if status.is_local || status.store_problem.is_none() {
+                self.add(Failing, Subject::Brokers, "no broker is running");
+            }
+            return;
+        }
+        if status.brokers.iter().all(|it| it.state != BrokerState::Running || it.contact.is_lost())
+        {
+            self.add(Failing, Subject::Brokers, "no broker is serving");
+        }
+        let reason = self.add_servers(Degraded, Subject::Brokers, &down, ("is down", "are down"));
+        if let Some(reason) = reason.filter(|_| status.is_local) {
+            match down[..] {
+                [id] => reason.advice(format!("`janus start broker {id}` starts it")),
+                _ => reason.advice("`janus start all` starts them"),
+            };
+        }
+        let of_state = |state| ids(&|it| it.state == state && !is_down(it));
+        let fenced = of_state(BrokerState::Fenced);
+        if let Some(reason) =
+            self.add_servers(Degraded, Subject::Brokers, &fenced, ("is fenced", "are fenced"))
+        {
+            reason
+                .detail("unreachable, starting, out of disk space, or running an outdated release");
+        }
+        let silent = ids(&|it| it.state == BrokerState::Running && it.contact.is_lost());
+        for (ids, verbs) in [
+            (silent, ("does not respond", "do not respond")),
+            (of_state(BrokerState::Starting), ("is starting", "are starting")),
+            (of_state(BrokerState::Stopping), ("is stopping", "are stopping")),
+        ] {
+            self.add_servers(Degraded, Subject::Brokers, &ids, verbs);
+        }
+        let unasked = ids(&|it| {
+            it.state == BrokerState::Running
+                && matches!(it.contact, Contact::Unknown | Contact::Rejected)
+        });
+        if !unasked.is_empty() {
+            let cause = failures(&self.seen.brokers).next().map(|it| format!(" ({})", it.message));
+            let detail =
+                format!("the state is taken from the metadata{}", cause.unwrap_or_default());
+            let summary = format!("{} not checked directly", were(unasked.len(), "broker"));
+            self.skip(Subject::Brokers, summary, detail);
+        }
+    }
+
+    pub(super) fn disks(&mut self) {
+        let status = self.status;
+        for broker in &status.brokers {
+            self.logs(broker);
+            if let Some(directory) = &broker.failed_directory {
+                let what = format!("cannot use {}", directory.display());
+                self.add_servers(Degraded, Subject::Disks, &[broker.id], (&what, ""));
+            }
+            if let Some((free, all)) = broker.free_bytes.zip(broker.disk_bytes)
+                && free < all / 100 * FREE_PERCENT_MIN
+            {
+                let percent = free * 100 / all.max(1);
+                let summary = format!("a disk of broker {} has {percent} % free space", broker.id);
+                self.add(Healthy, Subject::Disks, summary).servers.push(broker.id);
+            }
+        }
+        let errors: Vec<&String> =
+            self.seen.storage.values().filter_map(|it| it.as_ref().err()).collect();
+        if let Some(error) = errors.first() {
+            let summary =
+                format!("the disks of {} were not checked", plural(errors.len(), "broker"));
+            self.skip(Subject::Disks, summary, error);
+        }
+    }
+
+    fn logs(&mut self, broker: &BrokerStatus) {
+        let mut add = |severity, what: String, detail: Option<&str>| {
+            if let Some(reason) =
+                self.add_servers(severity, Subject::Disks, &[broker.id], (&what, ""))
+            {
+                reason.advice("see `janus strays list`").detail = detail.map(str::to_owned);
+            }
+        };
+        let (halted, offline) = (&broker.halted_replicas, &broker.offline_replicas);
+        if !halted.is_empty() {
+            let what = format!("stopped replicating {}", some(halted));
+            add(Failing, what, Some("the leader lacks committed records"));
+        }
+        // A replica stays offline only while it is, or may become, the leader.
+        if !offline.is_empty() {
+            add(Failing, format!("has no usable log of {}", some(offline)), None);
+        }
+        if let Some(count @ 1..) = broker.strays {
+            add(Healthy, format!("keeps {}", plural(count, "stray log")), None);
+        }
+    }
+
+    pub(super) fn partitions(&mut self) {
+        let (status, seen) = (self.status, self.seen);
+        let Some(view) = &seen.view else {
+            self.add(Failing, Subject::Partitions, "partition state is unknown")
+                .detail("no broker or active controller responded");
+            return;
+        };
+        let lost = status.brokers.iter().filter(|it| it.contact.is_lost());
+        let lost: BTreeSet<i32> = lost.map(|it| it.id).collect();
+        let mut add = |severity, what: &str, wanted: &dyn Fn(&PartitionView) -> bool| {
+            let those: Vec<&PartitionView> =
+                view.partitions.iter().filter(|it| wanted(it)).collect();
+            let have = if those.len() == 1 { "has" } else { "have" };
+            if !those.is_empty() {
+                let summary = format!("{} {have} {what}", plural(those.len(), "partition"));
+                self.add(severity, Subject::Partitions, summary).detail(some(&those));
+            }
+        };
+        add(Failing, "no leader", &|it| it.leader.is_none());
+        add(Failing, "a leader that does not respond", &|it| {
+            it.leader.is_some_and(|id| lost.contains(&id))
+        });
+        let what = "fewer in-sync replicas than min.insync.replicas, so writes with acks=all fail";
+        add(Failing, what, &|it| is_under_min_isr(seen, it));
+        let behind = || view.partitions.iter().filter(|it| it.misses_replicas());
+        if behind().any(|it| !is_under_min_isr(seen, it)) {
+            add(Degraded, "out-of-sync replicas", &PartitionView::misses_replicas);
+        }
+        let unread =
+            behind().filter(|it| it.leader.is_some() && !seen.min_isr.contains_key(&it.topic));
+        let unread: BTreeSet<&str> = unread.map(|it| &*it.topic).collect();
+        if !unread.is_empty() {
+            let summary =
+                format!("min.insync.replicas of {} was not checked", plural(unread.len(), "topic"));
+            let detail =
+                "writes with acks=all may fail; the check needs DescribeConfigs on the topic";
+            self.skip(Subject::Partitions, summary, detail);
+        }
+    }
+}

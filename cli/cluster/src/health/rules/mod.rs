@@ -1,0 +1,173 @@
+//! The reasons for a verdict, the most severe first, and what the verdict does not cover.
+
+use std::cmp::Reverse;
+use std::fmt::Display;
+
+use client::words::plural;
+
+use super::Health::{Failing, Healthy};
+use super::observation::{Observation, Relayed, failures};
+use super::quorum::Controllers;
+use super::{Contact, Health, Reason, Subject, Unchecked};
+use crate::status::{ControllerRole, Status};
+use crate::view::PartitionView;
+
+mod brokers;
+mod coordination;
+
+/// How many names a sentence lists.
+const NAMES_MAX: usize = 3;
+
+struct Rules<'a> {
+    status: &'a Status,
+    seen: &'a Observation,
+    controllers: &'a Controllers,
+    reasons: Vec<Reason>,
+    unchecked: Vec<Unchecked>,
+}
+
+/// Fills in `health`, `problems`, `reasons` and `unchecked` from the rest.
+pub(super) fn apply(status: &mut Status, seen: &Observation, controllers: &Controllers) {
+    let mut rules = Rules { status, seen, controllers, reasons: Vec::new(), unchecked: Vec::new() };
+    if !rules.whole_cluster() {
+        rules.store();
+        rules.ensemble();
+        rules.active_controller();
+        rules.other_controllers();
+        rules.brokers();
+        rules.disks();
+        rules.partitions();
+        rules.unchecked_coordination();
+    }
+    let Rules { mut reasons, unchecked, .. } = rules;
+    // The sort is stable, so that a cause comes before its effects.
+    reasons.sort_by_key(|it| Reverse(it.severity));
+    status.health = reasons.first().map_or(Healthy, |it| it.severity);
+    status.problems = reasons.iter().map(ToString::to_string).collect();
+    (status.reasons, status.unchecked) = (reasons, unchecked);
+}
+
+/// Whether one of the brokers is the active controller, as in Apache Kafka with ZooKeeper.
+pub(super) fn broker_is_controller(seen: &Observation) -> bool {
+    matches!(seen.relayed, Relayed::Unsupported)
+        && seen.listing.as_ref().is_some_and(|it| it.controller_id.is_some())
+}
+
+/// A partition without a leader rejects everything, and is reported separately.
+pub(super) fn is_under_min_isr(seen: &Observation, partition: &PartitionView) -> bool {
+    partition.leader.is_some()
+        && partition.misses_replicas()
+        && seen.min_isr.get(&partition.topic).is_some_and(|min| partition.isr.len() < *min)
+}
+
+impl Reason {
+    fn detail(&mut self, text: impl AsRef<str>) -> &mut Self {
+        self.detail = Some(printable(text));
+        self
+    }
+
+    fn advice(&mut self, text: impl AsRef<str>) -> &mut Self {
+        self.advice = Some(printable(text));
+        self
+    }
+}
+
+impl Rules<'_> {
+    fn add(&mut self, severity: Health, subject: Subject, summary: impl AsRef<str>) -> &mut Reason {
+        let (summary, servers) = (printable(summary), Vec::new());
+        self.reasons.push(Reason {
+            severity,
+            subject,
+            servers,
+            summary,
+            detail: None,
+            advice: None,
+        });
+        self.reasons.last_mut().expect("it was just added")
+    }
+
+    /// Adds `broker 2 is down` or `brokers 2 and 3 are down`, unless there are no IDs.
+    fn add_servers(
+        &mut self,
+        severity: Health,
+        subject: Subject,
+        ids: &[i32],
+        (one, many): (&str, &str),
+    ) -> Option<&mut Reason> {
+        let kind = match subject {
+            Subject::ZooKeeper => "zookeeper",
+            Subject::Controllers => "controller",
+            _ => "broker",
+        };
+        let summary = match ids {
+            [] => return None,
+            [id] => format!("{kind} {id} {one}"),
+            _ => format!("{kind}s {} {many}", some(ids)),
+        };
+        let reason = self.add(severity, subject, summary);
+        reason.servers = ids.to_vec();
+        Some(reason)
+    }
+
+    fn skip(&mut self, subject: Subject, summary: impl Into<String>, detail: impl AsRef<str>) {
+        self.unchecked.push(Unchecked {
+            subject,
+            summary: summary.into(),
+            detail: printable(detail),
+        });
+    }
+
+    /// Returns true if one reason says everything.
+    fn whole_cluster(&mut self) -> bool {
+        let (status, seen) = (self.status, self.seen);
+        if status.is_local {
+            let is_down =
+                status.brokers.iter().all(|it| it.contact == Contact::Refused && it.pid.is_none())
+                    && status
+                        .controllers
+                        .iter()
+                        .all(|it| it.role == ControllerRole::Down && it.pid.is_none());
+            if is_down {
+                self.add(Failing, Subject::Cluster, "no server is running")
+                    .advice("start the cluster with `janus up --detach`");
+            }
+            return is_down;
+        }
+        if seen.listing.is_some() {
+            return false;
+        }
+        let messages: Vec<&str> = failures(&seen.brokers).map(|it| it.message.as_str()).collect();
+        let advice = match failures(&seen.brokers).all(|it| it.contact == Contact::Refused) {
+            true => "check the address, and that the brokers are running",
+            false => {
+                "a broker that has just started does not respond until a controller is active, \
+                      so check the controllers as well as the network"
+            }
+        };
+        self.add(Failing, Subject::Brokers, "no broker is reachable")
+            .detail(some(&messages))
+            .advice(advice);
+        let summary = "the controllers, disks and partitions were not checked";
+        self.skip(Subject::Cluster, summary, "they are found through the brokers");
+        true
+    }
+}
+
+/// Servers choose these texts.
+fn printable(text: impl AsRef<str>) -> String {
+    text.as_ref().replace(char::is_control, " ")
+}
+
+/// `1 broker was`, `2 brokers were`
+fn were(count: usize, noun: &str) -> String {
+    format!("{} {}", plural(count, noun), if count == 1 { "was" } else { "were" })
+}
+
+/// The first names, and how many more there are.
+fn some<T: Display>(names: &[T]) -> String {
+    let shown: Vec<String> = names.iter().take(NAMES_MAX).map(ToString::to_string).collect();
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}

@@ -1,0 +1,165 @@
+//! Local status, remote status and the console give one verdict, whichever servers are down.
+
+use std::fs;
+use std::time::Instant;
+
+use serde_json::{Value, json};
+use tests::{Cluster, FULL_ENSEMBLE, Mode, Program, eventually, janus, report, with_cluster_in};
+
+fn remote(cluster: &Cluster, words: &str) -> Program {
+    let secret = cluster.data().join("secret");
+    janus(&format!("--bootstrap {} {words} --secret-file", cluster.bootstrap)).argument(secret)
+}
+
+fn document(program: Program) -> Value {
+    let finished = program.words("-o json").run();
+    serde_json::from_str(&finished.stdout).unwrap_or_else(|error| panic!("{error}: {finished}"))
+}
+
+/// Waits until all four views have this verdict, with a problem that contains `problem`. Returns the remote status.
+fn agree(cluster: &Cluster, health: &str, problem: &str) -> Value {
+    let sign = match health {
+        "healthy" => "yes",
+        "degraded" => "warn",
+        _ => "no",
+    };
+    let fits = |status: &Value| {
+        status["health"] == health && status["problems"].to_string().contains(problem)
+    };
+    eventually(&format!("all views are {health}: {problem}"), || {
+        let start = Instant::now();
+        let programs = [
+            cluster.janus("status"),
+            remote(cluster, "status"),
+            cluster.janus("top"),
+            remote(cluster, "top"),
+        ];
+        let [local, remote, local_top, remote_top] = std::thread::scope(|scope| {
+            programs.map(|it| scope.spawn(|| document(it))).map(|it| it.join().unwrap())
+        });
+        report(format!("  {health} ({problem}): four views in {} ms", start.elapsed().as_millis()));
+        let shows = |top: &Value| fits(&top["status"]) && top["headlines"][0]["sign"] == sign;
+        (fits(&local) && fits(&remote) && shows(&local_top) && shows(&remote_top)).then_some(remote)
+    })
+}
+
+fn each(cluster: &Cluster, command: &str, role: &str, ids: &[i64]) {
+    ids.iter().for_each(|id| drop(cluster.json(&format!("{command} {role} {id}"))));
+}
+
+fn standbys(cluster: &Cluster) -> Vec<i64> {
+    let active = cluster.active_controller();
+    (101..=103).filter(|id| *id != active).collect()
+}
+
+#[test]
+fn every_view_agrees_in_raft_mode() {
+    with_cluster_in(Mode::Raft, &[], |cluster| {
+        cluster.create_topic("orders", 3, &[]);
+        let wrong = cluster.folder().join("wrong");
+        fs::write(&wrong, "a secret that belongs to some other cluster").unwrap();
+        for words in ["status", "mode status", "quorum status", "top"] {
+            let program =
+                janus(&format!("--bootstrap {} {words} --secret-file", cluster.bootstrap));
+            let error = program.argument(&wrong).run().failure(1);
+            assert!(error.contains("the controllers reject this secret"), "{words}: {error}");
+        }
+
+        let standby = standbys(cluster)[0];
+        cluster.kill(&format!("controller {standby}"));
+        agree(cluster, "degraded", &format!("controller {standby} is down"));
+
+        let directory = cluster.data().join(format!("controller-{standby}"));
+        fs::remove_dir_all(directory.join("data")).unwrap();
+        let format = janus(&format!(
+            "format --cluster-id={} --config",
+            cluster.status()["cluster_id"].as_str().unwrap()
+        ));
+        format.argument(directory.join("server.properties")).success();
+        let replace = format!("janus quorum replace {standby}");
+        let started = cluster.janus("start all").run().success();
+        assert!(started.stderr.contains(&replace), "{started}");
+        assert!(document(remote(cluster, "status"))["problems"].to_string().contains(&replace));
+        let member = &document(remote(cluster, "quorum status"))["members"][standby as usize - 101];
+        assert_eq!((&member["role"], &member["voter"]), (&json!("observer"), &json!(false)));
+        cluster.json(&format!("quorum replace {standby}"));
+
+        cluster.kill("broker 2");
+        agree(cluster, "degraded", "broker 2 is down");
+        cluster.kill("broker 3");
+        agree(cluster, "failing", "fewer in-sync replicas");
+        cluster.json("start all");
+
+        each(cluster, "pause", "controller", &standbys(cluster));
+        agree(cluster, "failing", "1 of 3 running");
+        each(cluster, "kill", "controller", &[101, 102, 103]);
+        agree(cluster, "failing", "no controller is active");
+        let without_secret =
+            janus(&format!("--bootstrap {} status", cluster.bootstrap)).run().failure(1);
+        assert!(without_secret.contains("no controller is active"), "{without_secret}");
+
+        assert_eq!(cluster.json("kill all")["servers"].as_array().unwrap().len(), 3);
+        assert_eq!(document(remote(cluster, "status"))["health"], "failing");
+        cluster.json("start all");
+        assert_eq!(cluster.status()["offline"], 0, "start returned before the brokers served");
+        agree(cluster, "healthy", "");
+    });
+}
+
+#[test]
+fn every_view_agrees_in_zookeeper_mode() {
+    with_cluster_in(Mode::ZooKeeper, &[FULL_ENSEMBLE], |cluster| {
+        cluster.create_topic("orders", 3, &[]);
+        let error = cluster.janus("mode switch --to zookeeper").run().failure(1);
+        assert!(error.contains("already in zookeeper mode"), "{error}");
+        let without_secret = document(janus(&format!("--bootstrap {} status", cluster.bootstrap)));
+        assert_eq!(without_secret["unchecked"][0]["subject"], "controllers");
+
+        let standbys = standbys(cluster);
+        each(cluster, "kill", "controller", &standbys);
+        agree(
+            cluster,
+            "degraded",
+            &format!("controllers {}, {} are down", standbys[0], standbys[1]),
+        );
+        cluster.json("start all");
+
+        let follower = cluster.status()["zookeeper"]["servers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .find(|it| it["role"] == "follower")
+            .unwrap()["id"]
+            .clone();
+        cluster.kill(&format!("zookeeper {follower}"));
+        let status = agree(cluster, "degraded", &format!("zookeeper {follower} is down"));
+        assert_eq!(status["unchecked"], json!([]));
+        cluster.kill("zookeeper leader");
+        agree(cluster, "failing", "the ZooKeeper ensemble has no majority");
+        cluster.json("start all");
+        agree(cluster, "healthy", "");
+
+        cluster.json("mode switch --to raft");
+        cluster.wait_for_status("the ensemble is unused", |status| {
+            status["health"] == "healthy"
+                && status["unused_zookeeper"].as_array().unwrap().len() == 3
+        });
+        assert_eq!(cluster.janus("status").success().matches("\tunused\t").count(), 3);
+    });
+}
+
+#[test]
+fn start_returns_only_when_the_only_broker_leads_its_partitions() {
+    with_cluster_in(Mode::Raft, &["--brokers 1", "--controllers 1"], |cluster| {
+        cluster.json("topics create orders --partitions 300");
+        for _ in 0..3 {
+            cluster.kill("broker 1");
+            cluster.json("start all");
+            let status = cluster.status();
+            assert_eq!(
+                (&status["brokers"][0]["leaders"], &status["health"]),
+                (&json!(300), &json!("healthy"))
+            );
+        }
+    });
+}
