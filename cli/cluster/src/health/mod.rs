@@ -19,6 +19,8 @@ mod probe;
 mod quorum;
 mod requests;
 mod rules;
+#[cfg(test)]
+mod tests;
 
 pub use probe::Probe;
 pub(crate) use quorum::missing_vote;
