@@ -9,6 +9,8 @@ const READ_WINDOW_MS: u64 = 10_000;
 /// Over so much time a lag must grow to be called growing.
 const TREND_WINDOW_MS: u64 = 20_000;
 const HISTORY_MS: u64 = 120_000;
+/// Records per second of a busy partition. In a slower one, the usual pause between records would count as outage.
+const BUSY_RATE: u64 = 10;
 
 /// Records that come to one topic.
 #[derive(Debug, Default)]
@@ -22,8 +24,11 @@ pub(crate) struct Flow {
 #[derive(Clone, Copy, Debug)]
 struct End {
     offset: i64,
-    /// When it was last seen to have moved. 0: never.
-    moved_ms: u64,
+    at_ms: u64,
+    /// Whether it grew at `BUSY_RATE` since the previous sample.
+    is_fast: bool,
+    /// The last time that it was fast in two consecutive samples, which a single burst is not.
+    busy_ms: Option<u64>,
 }
 
 impl Flow {
@@ -37,8 +42,11 @@ impl Flow {
             }
             let before = self.ends[index];
             let grown = before.map_or(0, |it| u64::try_from(offset - it.offset).unwrap_or(0));
-            let moved_ms = if grown > 0 { now_ms } else { before.map_or(0, |it| it.moved_ms) };
-            self.ends[index] = Some(End { offset: *offset, moved_ms });
+            let elapsed_ms = before.map_or(0, |it| now_ms.saturating_sub(it.at_ms));
+            let is_fast = grown > 0 && grown.saturating_mul(1000) >= BUSY_RATE * elapsed_ms;
+            let busy_ms =
+                before.and_then(|it| if is_fast && it.is_fast { Some(now_ms) } else { it.busy_ms });
+            self.ends[index] = Some(End { offset: *offset, at_ms: now_ms, is_fast, busy_ms });
             came += grown;
         }
         came
@@ -61,9 +69,9 @@ impl Flow {
         Some(self.at(partition)?.offset)
     }
 
-    /// Whether records came to a partition at or after this time.
-    pub(crate) fn moved_since(&self, partition: i32, since_ms: u64) -> bool {
-        self.at(partition).is_some_and(|it| it.moved_ms > 0 && it.moved_ms >= since_ms)
+    /// Whether a partition received a steady stream of records at or after this time.
+    pub(crate) fn was_busy_since(&self, partition: i32, since_ms: u64) -> bool {
+        self.at(partition).and_then(|it| it.busy_ms).is_some_and(|it| it >= since_ms)
     }
 
     fn at(&self, partition: i32) -> Option<End> {
@@ -147,8 +155,18 @@ mod tests {
         assert_eq!(flow.advance(1000, &[(0, 500), (2, 70)]), 0, "these were there before");
         assert_eq!(flow.advance(2000, &[(0, 510), (2, 70)]), 10);
         assert_eq!(flow.advance(3000, &[(0, 0), (1, 4)]), 0, "the topic was made again");
-        assert!(flow.moved_since(0, 2000) && !flow.moved_since(0, 2001));
-        assert!(!flow.moved_since(2, 0) && !flow.moved_since(9, 0));
+    }
+
+    #[test]
+    fn only_a_steady_stream_makes_a_partition_busy() {
+        let mut flow = Flow::default();
+        // A stream, a trickle, a burst, and nothing.
+        flow.advance(1000, &[(0, 0), (1, 0), (2, 0), (3, 7)]);
+        flow.advance(2000, &[(0, 50), (1, 1), (2, 0), (3, 7)]);
+        flow.advance(3000, &[(0, 100), (1, 2), (2, 500), (3, 7)]);
+        let busy = [0, 1, 2, 3, 9].map(|partition| flow.was_busy_since(partition, 0));
+        assert_eq!(busy, [true, false, false, false, false]);
+        assert!(flow.was_busy_since(0, 3000) && !flow.was_busy_since(0, 3001));
     }
 
     #[test]

@@ -12,7 +12,7 @@ use serde::Serialize;
 use crate::flow::Flow;
 use crate::layout::{Layout, Place};
 
-/// A partition is busy if records came to it so shortly before.
+/// Only partitions that were busy this recently show when writes resume.
 const BUSY_MS: u64 = 3_000;
 /// For so long it is looked at more often how a failover goes on.
 const URGENT_MS: u64 = 15_000;
@@ -52,7 +52,7 @@ impl Outage {
     ) -> Self {
         let busy = led.iter().filter(|(topic, partition)| {
             let flow = flows.get(topic);
-            flow.is_some_and(|it| it.moved_since(*partition, now_ms.saturating_sub(BUSY_MS)))
+            flow.is_some_and(|it| it.was_busy_since(*partition, now_ms.saturating_sub(BUSY_MS)))
         });
         let waiting = busy.map(|place| (place.clone(), None)).collect();
         Self {
@@ -194,9 +194,10 @@ mod tests {
     fn a_failover_is_told_in_the_order_in_which_it_was_seen() {
         let orders: Arc<str> = "orders".into();
         let mut flow = Flow::default();
-        flow.advance(0, &[(0, 5), (1, 5)]);
-        // Only partition 1 is busy.
-        flow.advance(1000, &[(0, 5), (1, 9)]);
+        // Only partition 1 is busy. Partition 0 gets a record now and then.
+        flow.advance(0, &[(0, 4), (1, 0)]);
+        flow.advance(500, &[(0, 4), (1, 5)]);
+        flow.advance(1000, &[(0, 5), (1, 10)]);
         let flows = BTreeMap::from([(orders.clone(), flow)]);
         let led = BTreeSet::from([0, 1].map(|partition| (orders.clone(), partition)));
         let mut outage = Outage::new(2, 1500, led, &flows);
