@@ -65,14 +65,17 @@ impl Console {
     }
 }
 
-/// The page of a cluster that was started by the same command.
+/// The console of `janus up --console`, which always allows changes.
 pub(crate) async fn show_beside(cluster: &LocalCluster, output: &Output) -> Result<()> {
     let address = bind_beside().await?;
     announce(&address, output)?;
+    output.note(
+        "anyone who can open this console can modify the cluster and kill servers; `janus console` \
+         is read-only",
+    );
     let observer = Observer::new(cluster.bootstrap()?, Some(cluster.clone()));
     tokio::select! {
         () = observer.run() => {}
-        // It is there to be played with.
         () = console::serve(address, observer.clone(), true) => {}
     }
     Ok(())
