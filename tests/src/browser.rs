@@ -85,17 +85,23 @@ impl Browser {
 
     /// The whole page as a PNG, as people see it on a screen of this width, with light or dark colours.
     pub fn picture(&self, width: u32, is_dark: bool) -> Vec<u8> {
-        let devtools = |command: &str, parameters: Value| {
-            let body = json!({ "cmd": command, "params": parameters });
-            self.command("POST", "/goog/cdp/execute", &body)
-        };
         let scheme = json!({ "name": "prefers-color-scheme", "value": if is_dark { "dark" } else { "light" } });
-        devtools("Emulation.setEmulatedMedia", json!({ "features": [scheme] }));
+        self.devtools("Emulation.setEmulatedMedia", json!({ "features": [scheme] }));
         let screen =
             json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false });
-        devtools("Emulation.setDeviceMetricsOverride", screen);
-        let picture = devtools("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
+        self.devtools("Emulation.setDeviceMetricsOverride", screen);
+        let picture =
+            self.devtools("Page.captureScreenshot", json!({ "captureBeyondViewport": true }));
         BASE64_STANDARD.decode(picture["data"].as_str().expect("a picture")).unwrap()
+    }
+
+    /// Makes the page use a time zone such as `Europe/Berlin`.
+    pub fn set_time_zone(&self, name: &str) {
+        self.devtools("Emulation.setTimezoneOverride", json!({ "timezoneId": name }));
+    }
+
+    fn devtools(&self, command: &str, parameters: Value) -> Value {
+        self.command("POST", "/goog/cdp/execute", &json!({ "cmd": command, "params": parameters }))
     }
 
     fn command(&self, method: &str, path: &str, body: &Value) -> Value {

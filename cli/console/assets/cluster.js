@@ -1,9 +1,10 @@
 // The first view: what is wrong, who serves what, how fast records flow, what happened.
-import { bytes, clock, duration, figure, h, number, overTime, plural, replica, s, section, sign, spark, table } from './draw.js';
-import { act, control } from './changes.js';
-import { mayBreak, mayChange, mayCut } from './talk.js';
-
-export const link = (...words) => '#' + words.map(encodeURIComponent).join('/');
+import { bytes, clock, duration, figure, h, legend, number, overTime, plural, replica, s, section, sign, spark, table } from './draw.js';
+import { allBrokers, brokerTable } from './brokers.js';
+import { control } from './changes.js';
+import { link } from './navigation.js';
+import { prose } from './parts.js';
+import { mayChange } from './talk.js';
 
 export const cluster = () => ({
   name: '',
@@ -12,15 +13,15 @@ export const cluster = () => ({
 
 function hero(view) {
   const [first, ...others] = view.headlines, { mode, generation, controller, epoch } = view.coordination;
-  const running = view.brokers.filter(it => it.state === 'running').length;
+  const all = allBrokers(view), running = all.filter(it => it.state === 'running').length;
   const fact = (...parts) => h('li', null, parts.map((it, index) => index % 2 ? h('b', null, it) : it));
   return h('div', { class: 'hero small', 'aria-live': 'polite' },
-    h('p', { class: 'verdict' }, sign(first.sign), first.verdict), h('h1', null, first.sentence),
-    others.length > 0 && h('ul', { class: 'signs' }, others.map(it => h('li', null, sign(it.sign), h('b', null, it.verdict), '. ', it.sentence))),
+    h('p', { class: 'verdict' }, sign(first.sign), first.verdict), h('h1', null, prose(first.sentence)),
+    others.length > 0 && h('ul', { class: 'signs' }, others.map(it => h('li', null, sign(it.sign), h('b', null, it.verdict), '. ', prose(it.sentence)))),
     view.brokers.length > 0 && h('ul', { class: 'facts-row' },
       mode && fact('Mode ', h('a', { href: '#mode' }, mode), generation ? `, generation ${generation}` : ''),
-      controller != null && fact('Controller ', controller, epoch != null ? `, epoch ${number(epoch)}` : ''),
-      fact('Brokers ', running === view.brokers.length ? running : `${running} of ${view.brokers.length}`),
+      controller != null && fact('Controller ', h('a', { href: '#controllers' }, controller), epoch != null ? `, epoch ${number(epoch)}` : ''),
+      fact('Brokers ', h('a', { href: '#brokers' }, running === all.length ? running : `${running} of ${all.length}`)),
       fact('Partitions ', number(view.partitions), view.offline ? ', offline ' : '', view.offline || '', view.short ? ', under-replicated ' : '', view.short ? number(view.short) : ''),
       fact('Log growth ', bytes(view.bytes_per_s), '/s')));
 }
@@ -31,53 +32,39 @@ const failover = view => section('failover', 'Failover', h('ol', { class: 'steps
 /// Faults are marked: what a failover costs is to be seen.
 export function rates(view, title = 'Records per second') {
   const { at_ms, written, read } = view.rates, now = at_ms.at(-1) ?? view.at_ms;
-  const marks = view.events.filter(it => /^Broker \d+ (lost|is back)/.test(it.text)).slice(0, 2)
+  const marks = view.events.filter(it => /^Broker \d+ (lost|is back)/.test(it.text)).slice(0, 4)
     .map(it => ({ at: it.at_ms, text: it.text.match(/^Broker \d+ (lost|is back)/)[0] }));
   const label = `${title} over two minutes: now ${number(written.at(-1) ?? 0)} written, ${number(read.at(-1) ?? 0)} read`;
   const lines = [{ name: 'written', values: written, area: true }, { name: 'read', values: read }];
   return section('rates', title, h('div', null,
-    h('p', null, h('b', null, number(written.at(-1) ?? 0)), ' written, ', h('b', null, number(read.at(-1) ?? 0)), ' read by groups'),
+    h('p', null, legend('written', h('b', null, number(written.at(-1) ?? 0)), ' written'), legend('read', h('b', null, number(read.at(-1) ?? 0)), ' read by groups')),
     overTime(at_ms, read.some(Boolean) ? lines : lines.slice(0, 1), marks, now, label)));
 }
 
 function brokers(view) {
-  const state = it => it.state === 'running' ? 'running' : it.since_ms ? `${it.state} for ${duration(Math.floor((view.at_ms - it.since_ms) / 1000) * 1000)}` : it.state;
-  const rows = view.brokers.map(it => ({
-    class: it.state === 'running' ? null : 'bad',
-    cells: [String(it.id), state(it), number(it.leads), number(it.follows), number(it.lacks), it.bytes_per_s == null ? '–' : bytes(it.bytes_per_s) + '/s', bytes(it.size_bytes), bytes(it.free_bytes), ...(mayBreak ? [faults(it)] : [])],
-  }));
-  return section('brokers', 'Brokers',
-    table(['Broker', 'State', '>Leaders', '>Followers', '>Out of sync', '~>Growth', '~>Size', '~>Free space', ...(mayBreak ? ['Actions'] : [])], rows),
+  return section('brokers', 'Brokers', brokerTable(view),
     view.map.topics.length > 0 && figure('Replicas', 'filled: leader; dot: elected in the last failover; outline: follower; dash: out of sync or offline', map(view.map)));
-}
-
-/// What can be done to a server of a local cluster.
-function faults(broker) {
-  const server = { role: 'broker', id: broker.id };
-  const button = (fault, word) => act(word, { change: 'fault', fault, server }, `${word} broker ${broker.id}`);
-  const choice = { running: [['kill', 'Kill'], ['pause', 'Pause'], ['stop', 'Stop']], fenced: [['resume', 'Resume'], ['kill', 'Kill']], down: [['start', 'Start']] };
-  const network = !mayCut || broker.state === 'down' ? [] : broker.cut_off ? [['heal', 'Reconnect']] : [['cut', 'Isolate']];
-  return h('span', { class: 'does' }, [...network, ...choice[broker.state]].map(it => button(...it)));
 }
 
 /// A column for each partition, a row for each broker.
 function map({ brokers, topics, left_out }) {
   const many = brokers.length > 8, row = many ? 16 : 30, height = many ? 10 : 20, marks = [];
   const all = topics.reduce((sum, [, partitions]) => sum + partitions.length, 0), gap = Math.min(.7, 15 / topics.length);
-  const width = (100 - gap * (topics.length - 1)) / all, fits = (name, share, room) => name.length * 6.8 < share / 100 * room;
+  const width = (100 - gap * (topics.length - 1)) / all, names = [];
   let at = 0;
-  brokers.forEach((id, index) => marks.push(s('text', { x: 0, y: 24 + height / 2 + index * row, dx: -10, class: 'ink b e' }, id)));
+  brokers.forEach((id, index) => marks.push(s('text', { x: 0, y: 4 + height / 2 + index * row, dx: -10, class: 'ink b e' }, id)));
   for (const [name, partitions] of topics) {
     const share = width * partitions.length;
-    if (fits(name, share, 860)) marks.push(s('text', { x: `${at}%`, y: 8, class: fits(name, share, 300) ? 'ink' : 'ink wide' }, name));
+    // A name is clipped to the width of its partitions.
+    if (share >= 4) names.push(h('a', { href: link('topic', name), title: name, vars: { at: `${at + width * .12}%`, share: `${share - width * .12}%` } }, name));
     partitions.forEach((letters, partition) => {
-      brokers.forEach((id, index) => marks.push(replica(letters[index], `${at + width * .12}%`, `${width * .76}%`, 20 + index * row, height, `${name} ${partition}: broker ${id} `)));
+      brokers.forEach((id, index) => marks.push(replica(letters[index], `${at + width * .12}%`, `${width * .76}%`, index * row, height, `${name} ${partition}: broker ${id} `)));
       at += width;
     });
     at += gap;
   }
   const label = `Replicas of ${plural(all, 'partition')} on ${plural(brokers.length, 'broker')}`;
-  return h('div', null, h('div', { class: 'plot map' }, s('svg', { height: 22 + brokers.length * row, role: 'img', 'aria-label': label }, marks)),
+  return h('div', null, h('div', { class: 'plot map' }, h('div', { class: 'map-names' }, names), s('svg', { height: 2 + brokers.length * row, role: 'img', 'aria-label': label }, marks)),
     left_out > 0 && h('p', { class: 'note' }, `${plural(left_out, 'more partition')} not shown.`));
 }
 
@@ -92,7 +79,7 @@ function topics(view) {
     cells: [h('a', { href: link('topic', it.name) }, it.name), number(it.partitions), number(it.rate), spark(it.rates), it.groups.length ? it.groups.map(group => h('div', null, lag(group))) : '–'],
   }));
   const more = view.topics_all - view.topics.length;
-  return section('topics', 'Topics', table(['Topic', '~>Partitions', '>Records/s', '~Last 2 minutes', 'Consumer lag'], rows),
+  return section('topics', 'Topics', rows.length ? table(['Topic', '~>Partitions', '>Records/s', '~Last 2 minutes', 'Consumer lag'], rows) : h('p', { class: 'empty' }, 'No topics are visible.'),
     more > 0 && h('p', { class: 'note' }, `Showing the ${view.topics.length} busiest of ${plural(view.topics_all, 'topic')}. `, h('a', { href: '#topics' }, 'Search topics')),
     mayChange && control('create'));
 }

@@ -1,27 +1,42 @@
-// Keeps the page like the cluster: a stream of views, and the place that the address names.
+// Draws the page that the URL names, from the stream of views and the response to the page's own request.
 import { clock, h, morph } from './draw.js';
 import { ask } from './talk.js';
+import { navigation, route } from './navigation.js';
+import { heading, notice } from './parts.js';
 import { cluster } from './cluster.js';
+import { broker, brokers } from './brokers.js';
+import { controllers } from './controllers.js';
 import { topic, topics } from './topic.js';
 import { group, groups } from './groups.js';
+import { hanging, transactions } from './transactions.js';
+import { acls, users } from './access.js';
 import { records } from './records.js';
+import { settings } from './settings.js';
 import { shop } from './shop.js';
 import { mode } from './mode.js';
 import { forms } from './changes.js';
 
-/// Where one can be: `#topic/orders`. Each draws itself from the view and the answer to its question.
-const places = { '': cluster, topic, topics, groups, group, mode, shop };
+/// The pages, by the first part of the URL fragment. See `Page` in types.d.ts.
+const places = { '': cluster, brokers, broker, controllers, topic, topics, groups, group, transactions, users, acls, mode, shop };
+const missing = () => ({ name: 'Page not found', draw: () => heading('Page not found', []) });
 /// Parts that look after themselves once they are there.
-const parts = { records, ...forms };
-const QUESTION_INTERVAL_MS = 2000, QUICK_INTERVAL_MS = 500;
+const parts = { records, settings, hanging, ...forms };
+const QUESTION_INTERVAL_MS = 2000, QUICK_INTERVAL_MS = 500, INTERVAL_MAX_MS = 15000;
+/// A slow request is repeated less often: after this many times its duration.
+const BACKOFF = 10;
+/// A filter is applied when typing pauses for this long.
+const TYPING_MS = 150;
 
-const main = document.getElementById('main'), live = document.getElementById('live'), path = document.getElementById('path');
-let stream, heard, view, place, answer, problem, asked = 0;
+const [main, live, tabs, stale] = ['main', 'live', 'tabs', 'stale'].map(id => document.getElementById(id));
+let stream, heard, view, place, answer, answered, problem, timer;
 
 function show() {
+  morph(tabs, navigation(view));
   if (!view) return;
-  const body = problem ? h('div', { class: 'hero small' }, h('p', { class: 'verdict' }, 'Request failed'), h('h1', null, problem))
-    : place.question && answer === undefined ? h('p', { class: 'hero small', 'aria-busy': 'true' }, 'Loading…') : place.draw(view, answer);
+  const isWaiting = place.question && answer === undefined;
+  const body = !isWaiting ? place.draw(view, answer) : problem ? heading(place.name, [], h('div', { class: 'notices' }, notice('warn', h('b', null, 'Request failed: '), problem)))
+    : h('p', { class: 'hero small', 'aria-busy': 'true' }, 'Loading…');
+  morph(stale, h('div', { id: 'stale', class: 'notices', role: 'status' }, problem && !isWaiting && notice('warn', h('b', null, `Not updated since ${clock(answered)}: `), problem)));
   morph(main, h('main', { id: 'main' }, body));
   for (const part of main.querySelectorAll('[data-keep]')) {
     if (part.firstChild) continue;
@@ -30,31 +45,38 @@ function show() {
   }
 }
 
+/// Sends the page's request, and schedules the next one when it has completed.
 async function find() {
-  const here = place;
-  asked = Date.now();
-  if (!here.question || document.hidden) return;
-  try {
-    const found = await ask(here.question);
-    if (here === place) [answer, problem] = [found, undefined];
-  } catch (error) {
-    if (here === place && answer === undefined) problem = error.message;
-  }
-  if (here === place) show();
+  const here = place, begun = Date.now();
+  if (!here.question || here.isAsking || document.hidden) return;
+  clearTimeout(timer);
+  here.isAsking = true;
+  const outcome = await ask(here.question).then(found => ({ found }), error => ({ error }));
+  here.isAsking = false;
+  if (here !== place) return;
+  problem = outcome.error?.message;
+  if (!outcome.error) [answer, answered] = [outcome.found, Date.now()];
+  // Every denied request adds a line to the audit log, so it is not repeated until the user returns to the page.
+  const isDenied = answer?.gaps?.some(it => it.kind === 'denied') || /AUTHORIZATION_FAILED/.test(problem);
+  const interval = here.quick ? QUICK_INTERVAL_MS : Math.max(here.intervalMs ?? QUESTION_INTERVAL_MS, Math.min(BACKOFF * (Date.now() - begun), INTERVAL_MAX_MS));
+  if (!isDenied) timer = setTimeout(find, interval);
+  show();
 }
 
 function go() {
-  const [kind, ...words] = location.hash.slice(1).split('/').map(decodeURIComponent);
-  const next = (places[kind] ?? cluster)(...words), id = JSON.stringify([next.name, next.question]);
-  if (place?.id !== id) {
-    // Another search among the same: what was found stays until there is something new.
-    const stays = next.question && next.question.ask === place?.question?.ask && next.question.find != null;
-    [place, answer, problem] = [{ ...next, id }, stays ? answer : undefined, undefined];
-    path.replaceChildren(h('a', { href: '#' }, h('b', null, 'Janus console')), next.name ? ' / ' + next.name : '');
-    document.title = next.name ? next.name + ', Janus console' : 'Janus console';
-    if (!stays) scrollTo(0, 0);
-    show(); find();
-  }
+  const [kind, ...words] = route();
+  const next = (Object.hasOwn(places, kind) ? places[kind] : missing)(...words), id = JSON.stringify([next.name, next.question]);
+  if (place?.id === id) return;
+  // While a filter changes, the previous rows stay until the new ones arrive.
+  const stays = next.question?.find != null && next.question.ask === place?.question?.ask;
+  [place, answer, problem] = [{ ...next, id }, stays ? answer : undefined, undefined];
+  document.title = next.name ? next.name + ', Janus console' : 'Janus console';
+  const filter = document.getElementById('filter');
+  if (!stays) { scrollTo(0, 0); main.replaceChildren(); }
+  else if (filter && filter.value !== next.question.find) filter.value = next.question.find;
+  clearTimeout(timer);
+  timer = setTimeout(find, stays ? TYPING_MS : 0);
+  show();
 }
 
 function listen() {
@@ -63,18 +85,20 @@ function listen() {
   stream.onmessage = message => {
     view = JSON.parse(message.data); heard = Date.now();
     live.textContent = `live, ${clock(view.at_ms)}`;
+    live.className = 'badge is-yes';
     show();
   };
   // The command was ended, or this machine slept: the page goes on when it is back.
   stream.onerror = () => {
     stream.close();
     live.textContent = heard ? `disconnected since ${clock(heard)}, reconnecting` : 'disconnected, reconnecting';
+    live.className = 'badge is-no';
     setTimeout(() => document.hidden || listen(), 1000);
   };
 }
 
 addEventListener('hashchange', go);
+addEventListener('clusterchange', find);
 // A page that nobody looks at costs nothing.
 document.addEventListener('visibilitychange', () => document.hidden ? stream?.close() : (listen(), find()));
-setInterval(() => Date.now() - asked >= (place.quick ? QUICK_INTERVAL_MS : QUESTION_INTERVAL_MS) - 50 && find(), QUICK_INTERVAL_MS);
 go(); listen();

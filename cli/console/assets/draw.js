@@ -51,7 +51,8 @@ export const clock = (ms, exact) => {
   const t = new Date(ms);
   return `${two(t.getHours())}:${two(t.getMinutes())}:${two(t.getSeconds())}` + (exact ? '.' + String(t.getMilliseconds()).padStart(3, '0') : '');
 };
-export const plural = (count, thing) => `${number(count)} ${thing}${count === 1 ? '' : 's'}`;
+export const noun = (count, thing) => Math.round(count) === 1 ? thing : thing + 's';
+export const plural = (count, thing) => `${number(count)} ${noun(count, thing)}`;
 
 // Parts of a page
 
@@ -90,27 +91,27 @@ function ceiling(values) {
   return [1, 2, 3, 4, 5, 6, 8, 10].find(it => it * power >= top) * power;
 }
 
+/// The name of a line, in the legend above its chart.
+export const legend = (line, ...words) => h('span', { class: 'key' }, s('svg', { class: 'k43', width: 20, height: 8, 'aria-hidden': 'true' }, s('path', { class: `l ${line}`, d: 'M0 4H20' })), words);
+
 /// Lines over two minutes. lines: [{ name, values, area }]; marks: [{ at, text }].
 export function overTime(at, lines, marks, now, label) {
-  const height = 110, from = now - 120e3, x = t => 100 * Math.max(0, t - from) / 120e3;
+  const height = 110, row = 16, from = now - 120e3, x = t => Math.min(100, 100 * Math.max(0, t - from) / 120e3);
   const top = ceiling(lines.flatMap(it => it.values)), y = value => height - value / top * height;
   const ticks = [0, top / 2, top].map(value => [
     s('line', { x1: 0, x2: '100%', y1: y(value), y2: y(value), class: value ? 'grid' : 'base' }),
     text('100%', y(value) + 4, number(value), null, 8)]);
-  // Names stand above the beginnings of their lines, and above each other.
-  const names = lines.filter(it => it.values.length).map(it => ({ name: it.name, y: y(Math.max(...it.values.slice(0, 15))) - 8 })).sort((a, b) => b.y - a.y);
-  names.forEach((it, index) => { if (index) it.y = Math.min(it.y, names[index - 1].y - 15); });
-  const start = at.length ? x(at[0]) : 0, late = start > 80;
-  return h('div', { class: 'plot over' }, s('svg', { height, role: 'img', 'aria-label': label, class: 'k43' }, ticks,
-    text('0', height + 17, '2 minutes ago'), text('50%', height + 17, '1 minute ago', 'm'), text('100%', height + 17, 'now', 'e'),
+  // Each label has its own row, so none overlap at any width. Labels point to the middle, with the outermost on top.
+  const events = marks.filter(it => it.at > from).map(it => ({ text: it.text, x: x(it.at) })).sort((a, b) => Math.abs(a.x - 50) - Math.abs(b.x - 50))
+    .map((it, index) => ({ ...it, y: -10 - index * row }));
+  return h('div', { class: 'plot over', vars: { labels: `${Math.max(1, events.length) * row}px` } }, s('svg', { height, role: 'img', 'aria-label': label, class: 'k43' }, ticks,
+    text('0', height + 17, '2 minutes ago'), text('50%', height + 17, '1 minute ago', 'm wide'), text('100%', height + 17, 'now', 'e'),
     s('svg', { viewBox: `0 0 1000 ${height}`, width: '100%', height, preserveAspectRatio: 'none' }, lines.filter(it => it.values.length > 1).map(it => {
       const d = path(at.map(t => 10 * x(t)), it.values.map(y));
-      return [it.area && s('path', { class: 'a', d: `${d}L${10 * x(at.at(-1))} ${height}L${10 * x(at[0])} ${height}Z` }), s('path', { class: 'l', d })];
+      return [it.area && s('path', { class: 'a', d: `${d}L${10 * x(at.at(-1))} ${height}L${10 * x(at[0])} ${height}Z` }), s('path', { class: `l ${it.name}`, d })];
     })),
-    names.map(it => text(`${start}%`, it.y, it.name, 'ink b halo' + (late ? ' e' : ''), late ? -6 : 0)),
-    marks.filter(it => it.at > from).map(it => [
-      s('line', { x1: `${x(it.at)}%`, x2: `${x(it.at)}%`, y1: -4, y2: height, class: 'fault' }),
-      text(`${x(it.at)}%`, -10, it.text, 'ink' + (x(it.at) > 50 ? ' e' : ''), x(it.at) > 50 ? 5 : -5)])));
+    events.map(it => s('line', { x1: `${it.x}%`, x2: `${it.x}%`, y1: it.y - 10, y2: height, class: 'fault' })),
+    events.map(it => text(`${it.x}%`, it.y, it.text, 'ink halo' + (it.x > 50 ? ' e' : ''), it.x > 50 ? -5 : 5))));
 }
 
 /// A small line without axes.

@@ -1,12 +1,12 @@
 // How the cluster keeps its own memory, and the switch to the other way while everything runs.
-import { clock, command, duration, h, number, plural, section, sign } from './draw.js';
+import { clock, command, duration, h, noun, number, plural, section, sign } from './draw.js';
 import { act } from './changes.js';
 import { mayBreak } from './talk.js';
 
 const NAMES = { raft: 'raft', zookeeper: 'ZooKeeper' };
 
 export const mode = () => ({
-  name: 'mode', question: { ask: 'mode' }, quick: true,
+  name: 'Mode', question: { ask: 'mode' }, quick: true,
   draw: (view, switching) => {
     const { mode: now, generation } = view.coordination, goesOn = switching && !switching.result && !switching.problem;
     if (!now) return h('div', { class: 'hero small' }, h('h1', null, 'This cluster does not report its coordination mode.'));
@@ -29,5 +29,5 @@ function steps({ to, status }) {
     step('waits', 'Commit point', `Commit the switch to ${NAMES[to]}.`), step('waits', 'Serve', `Resume metadata writes in ${NAMES[to]} mode.`));
 }
 
-const result = it => h('dl', { class: 'figures' }, [['Pause', it.freeze_ms == null ? '–' : duration(it.freeze_ms), 'in metadata writes'], ['Retried', number(it.queued), 'commands'],
-  ['Without a leader', number(it.leaderless_partitions), 'partitions'], ['Copied', number(it.records_copied), 'metadata records']].map(([name, value, words]) => h('div', null, h('dt', null, name), h('dd', { class: 'n' }, value), h('dd', null, words))));
+const result = it => h('dl', { class: 'figures' }, [['Pause', it.freeze_ms == null ? '–' : duration(it.freeze_ms), 'in metadata writes'], ['Retried', number(it.queued), noun(it.queued, 'command')],
+  ['Without a leader', number(it.leaderless_partitions), noun(it.leaderless_partitions, 'partition')], ['Copied', number(it.records_copied), noun(it.records_copied, 'metadata record')]].map(([name, value, words]) => h('div', null, h('dt', null, name), h('dd', { class: 'n' }, value), h('dd', null, words))));

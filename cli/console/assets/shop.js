@@ -1,14 +1,14 @@
 // The online shop of `janus demo`, for people who never heard of Kafka: what it saved, and what became of it.
-import { duration, figure, h, number, plural, s, section, sign, table } from './draw.js';
+import { duration, figure, h, noun, number, plural, s, section, sign, table } from './draw.js';
 import { act } from './changes.js';
 import { rates } from './cluster.js';
 import { mayBreak, mayCut } from './talk.js';
 
-const TOPICS = [['cliques_do_site', 'clicks'], ['adicoes_ao_carrinho', 'cart additions'], ['transacoes_concluidas', 'purchases']];
+const TOPICS = [['cliques_do_site', 'click'], ['adicoes_ao_carrinho', 'cart addition'], ['transacoes_concluidas', 'purchase']];
 const PROGRAMS = [['live-analytics', 'Sales', 'reads all events'], ['recommendations', 'Recommendations', 'reads purchases'], ['fraud-detection', 'Fraud detection', 'reads purchases']];
 
 export const shop = () => ({
-  name: 'shop demo',
+  name: 'Shop demo',
   draw: view => view.shop ? [hero(view.shop), mayBreak && breakIt(view), rates(view, 'Events per second'), flow(view), sales(view.shop), offers(view.shop), fraud(view.shop)]
     : h('div', { class: 'hero small' }, h('h1', null, 'The demo is not running on this cluster.'), h('p', { class: 'lead' }, h('code', null, 'janus demo --page'), ' starts it.')),
 });
@@ -50,7 +50,7 @@ function flow(view) {
   const cells = (c, title, items) => [h('h3', { vars: { c } }, title), items.map((it, index) => h('div', { vars: { c, r: index + 2 } }, it))];
   const server = it => it.state === 'running' ? [h('b', null, `Broker ${it.id}`), h('small', null, `leads ${plural(it.leads, 'partition')}`)] : [h('b', { class: 'fail' }, `Broker ${it.id} is unavailable`), h('small', null, 'waiting for recovery')];
   return section('flow', 'Data flow', h('div', { class: 'flow' },
-    cells(1, 'Producers', TOPICS.map(([name, word]) => [h('b', null, number(rate(name))), ` ${word}`, h('small', null, name)])), lines(2, TOPICS.map(([name]) => rate(name)), true), h('i'),
+    cells(1, 'Producers', TOPICS.map(([name, word]) => [h('b', null, number(rate(name))), ` ${noun(rate(name), word)}`, h('small', null, name)])), lines(2, TOPICS.map(([name]) => rate(name)), true), h('i'),
     cells(3, 'Brokers', view.brokers.slice(0, 3).map(server)), lines(4, PROGRAMS.map(([name]) => reads(name)), false),
     cells(5, 'Consumer groups', PROGRAMS.map(([name, word, what]) => [h('b', null, word), h('small', null, `${what}, lag ${number(lag(name))}`)]))),
     table(['Latest events', '', ''], view.shop.last.map(it => [it.customer, it.did, it.what]), 'now'));
@@ -76,7 +76,8 @@ function fraud({ fraud: it }) {
   const missed = it.frauds - it.right, text = (x, y, words, kind) => s('text', { x, y, class: kind }, words);
   return section('fraud', 'Fraud', h('p', { class: 'lead' }, `Precision: ${number(it.right)} of ${plural(it.flagged, 'alert')} correct${share(it.right, it.flagged)}. Recall: ${number(it.right)} of ${plural(it.frauds, 'fraudulent purchase')} detected${share(it.right, it.frauds)}.`),
     h('div', { class: 'plot' }, s('svg', { height: 86, role: 'img', 'aria-label': `${plural(it.frauds, 'fraudulent purchase')} and ${plural(it.flagged, 'alert')}, ${it.right} correct` }, text(0, 8, plural(it.frauds, 'fraudulent purchase'), 'ink b'), s('rect', { x: 0, y: 18, width: at(it.frauds), height: 22, class: 'rest' }),
-      s('rect', { x: at(missed), y: 42, width: at(it.flagged), height: 22, class: 'box' }), text('100%', 82, plural(it.flagged, 'alert'), 'ink b e'), missed > 0 && text(0, 57, `${number(missed)} missed`), it.right > 0 && text(at(missed + it.right / 2), 57, `${number(it.right)} correct`, 'on m'), it.flagged > it.right && text('100%', 33, `${number(it.flagged - it.right)} false`, 'e'))),
+      s('rect', { x: at(missed), y: 42, width: at(it.flagged), height: 22, class: 'box' }), text('100%', 82, plural(it.flagged, 'alert'), 'ink b e'))),
+    h('p', null, `${number(missed)} missed, ${number(it.right)} correct, ${plural(it.flagged - it.right, 'false alert')}.`),
     it.alerts.length > 0 && table(['Recent alerts'], it.alerts.map(one => [one])),
     h('p', { class: 'note' }, 'Customers are simulated, so fraudulent purchases are known in advance. The detector has no access to these labels.'));
 }

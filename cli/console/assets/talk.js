@@ -13,7 +13,11 @@ async function send(path, body, signal) {
   throw new Error(answer?.error ?? response.statusText);
 }
 export const ask = async question => (await send('ask', question)).json();
-export const change = async what => (await send('change', what)).json();
+export async function change(what) {
+  const result = await (await send('change', what)).json();
+  dispatchEvent(new Event('clusterchange'));
+  return result;
+}
 
 /// Records and progress, as they are found.
 export async function* read(wanted, signal) {

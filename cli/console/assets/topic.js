@@ -1,13 +1,17 @@
 // One topic: how it does, who reads it, its records, partitions and settings. And the search for one.
-import { bytes, duration, figure, h, number, overTime, plural, replica, s, section, sign, spark, table } from './draw.js';
-import { grows, link } from './cluster.js';
+import { bytes, duration, figure, h, noun, number, overTime, plural, replica, s, section, sign, spark, table } from './draw.js';
+import { grows } from './cluster.js';
+import { link } from './navigation.js';
+import { filter, heading } from './parts.js';
 import { control } from './changes.js';
 import { mayChange } from './talk.js';
 
 /// More partitions are folded, but for those that need a look.
 const UNFOLDED = 20;
+/// The server returns at most this many topics.
+const TOPICS_MAX = 30;
 
-export const topic = name => ({ name, question: { ask: 'topic', name }, draw: (_, it) => [hero(it), rates(it), groups(it), records(it), partitions(it), settings(it), changes(it)] });
+export const topic = name => ({ name: `Topic ${name}`, question: { ask: 'topic', name }, draw: (_, it) => [hero(it), rates(it), groups(it), records(it), partitions(it), settings(it), changes(it)] });
 
 function hero(it) {
   const fact = (word, value) => h('li', null, word, ' ', h('b', null, value));
@@ -49,19 +53,23 @@ function partitions(it) {
   });
   const columns = ['Partition', 'Replicas', 'Leader', '~In sync', '~Replica lag', '~>Start offset', '>End offset', '~>Size'];
   const ill = it.partitions.filter(one => one.leader == null || /[BG]/.test(one.letters)), many = it.partitions.length > UNFOLDED;
-  return section('partitions', 'Partitions', figure(`Replicas on brokers ${it.brokers.join(', ')}`, 'filled: leader; outline: follower; dash: out of sync or offline',
+  return section('partitions', 'Partitions', figure(`Replicas on ${noun(it.brokers.length, 'broker')} ${it.brokers.join(', ')}`, 'filled: leader; outline: follower; dash: out of sync or offline',
     many ? [ill.length > 0 && table(columns, ill.slice(0, UNFOLDED).map(row)), h('details', null, h('summary', null, `All ${it.partitions.length}`), table(columns, it.partitions.map(row)))]
       : table(columns, it.partitions.map(row))));
 }
 
-const settings = it => section('configuration', 'Configuration', h('div', { 'data-keep': `settings/${encodeURIComponent(it.name)}` }));
+const settings = it => section('configuration', 'Configuration', control('settings', 'topic', it.name));
 const changes = it => mayChange && !it.internal && section('changes', 'Actions', control('topic', it.name, it.partitions.length));
 
 /// All topics whose names contain what is typed.
 export const topics = (find = '') => ({
-  name: 'topics', question: { ask: 'topics', find },
-  draw: (_, rows) => [h('div', { class: 'hero small' }, h('h1', null, 'Topics')),
-    section('found', 'Find', h('div', { 'data-keep': 'find' }),
-      table(['Topic', '>Partitions', '>Records/s', '~Last 2 minutes'], rows.map(it => [h('a', { href: link('topic', it.name) }, it.name), number(it.partitions), number(it.rate), spark(it.rates)])),
-      rows.length >= 30 && h('p', { class: 'note' }, 'The list may be incomplete. Filter by name to narrow it.'))],
+  name: 'Topics', question: { ask: 'topics', find },
+  draw: (view, rows) => [heading('Topics', [['Total', number(view.topics_all)], ['Partitions', number(view.partitions)]]),
+    section('list', 'All topics', h('div', null, filter('topics', find, 'Filter by name')),
+      rows.length === 0 ? h('p', { class: 'empty' }, view.topics_all ? 'No topic matches the filter.' : 'No topics are visible.')
+        : table(['Topic', '>Partitions', '~>Under-replicated', '~>Offline', '>Records/s', '~Last 2 minutes'], rows.map(it => ({
+          class: it.offline ? 'bad' : it.short ? 'late' : null,
+          cells: [h('a', { href: link('topic', it.name) }, it.name), number(it.partitions), number(it.short), number(it.offline), number(it.rate), spark(it.rates)],
+        })), 'names'),
+      rows.length >= TOPICS_MAX && view.topics_all > rows.length && h('p', { class: 'note' }, `Showing the ${rows.length} busiest matches. Use the filter to find the others.`))],
 });

@@ -8,7 +8,6 @@ use anyhow::{Context, Result};
 use client::groups::Group;
 use client::{Client, EARLIEST, Position, Resource};
 use kafka::messages::DescribeLogDirsRequest;
-use kafka::messages::describe_configs::DescribeConfigsResourceResult;
 use kafka::messages::describe_log_dirs::DescribableLogDirTopic;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, to_value};
@@ -18,13 +17,12 @@ use crate::layout::{Layout, Place};
 use crate::links::Links;
 use crate::observe::{Observer, ends, now_ms};
 use crate::read::read_one;
+use crate::settings::ConfigRow;
 use crate::view::{GroupRow, Series};
 use crate::watch::Ends;
 
 /// For one answer of a broker.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Where a value of a configuration was set, as the protocol numbers it.
-const SOURCE_DEFAULT: i8 = 5;
 
 /// Everything that a page may ask.
 #[derive(Clone, Debug, Deserialize)]
@@ -51,7 +49,28 @@ pub(crate) enum Question {
         #[serde(default)]
         isolation: client::Isolation,
     },
+    Broker {
+        id: i32,
+    },
+    BrokerConfig {
+        id: i32,
+    },
+    /// The groups whose lag is monitored.
     Groups,
+    /// The groups that match a filter.
+    GroupList {
+        find: String,
+    },
+    Transactions {
+        find: String,
+    },
+    HangingTransactions,
+    Users {
+        find: String,
+    },
+    Acls {
+        find: String,
+    },
     Group {
         name: String,
     },
@@ -98,15 +117,6 @@ struct PartitionRow {
     size_bytes: Option<u64>,
 }
 
-#[derive(Debug, Serialize)]
-struct ConfigRow {
-    name: String,
-    value: Option<String>,
-    /// Who set it; `None`: it is the default.
-    set_by: Option<String>,
-    default: Option<String>,
-}
-
 impl Observer {
     pub(crate) async fn answer(&self, question: Question) -> Result<Value> {
         Ok(match question {
@@ -115,8 +125,18 @@ impl Observer {
             Question::Config { topic } => {
                 let configs =
                     self.client().await?.describe_configs(&Resource::topic(&topic)).await?;
-                to_value(configs.iter().map(ConfigRow::of).collect::<Vec<_>>())?
+                to_value(ConfigRow::all(&configs))?
             }
+            Question::Broker { id } => to_value(self.known().broker_details(id))?,
+            Question::BrokerConfig { id } => {
+                let configs = self.client().await?.describe_configs(&Resource::broker(id)).await?;
+                to_value(ConfigRow::all(&configs))?
+            }
+            Question::GroupList { find } => to_value(self.list_groups(&find).await)?,
+            Question::Transactions { find } => to_value(self.list_transactions(&find).await)?,
+            Question::HangingTransactions => to_value(self.list_hanging_transactions().await?)?,
+            Question::Users { find } => to_value(self.list_users(&find).await)?,
+            Question::Acls { find } => to_value(self.list_acls(&find).await)?,
             Question::Record { topic, partition, offset, isolation } => {
                 to_value(read_one(self, &topic, partition, offset, isolation).await?)?
             }
@@ -231,24 +251,4 @@ async fn behind(
         }
     }
     behind
-}
-
-impl ConfigRow {
-    fn of(config: &DescribeConfigsResourceResult) -> Self {
-        let text = |value: &Option<kafka::Str>| value.as_ref().map(ToString::to_string);
-        let default = config.synonyms.iter().find(|it| it.source == SOURCE_DEFAULT);
-        let set_by = match config.config_source {
-            1 => Some("this topic"),
-            2 => Some("one broker, at run time"),
-            3 => Some("all brokers, at run time"),
-            4 => Some("server.properties"),
-            _ => None,
-        };
-        Self {
-            name: config.name.to_string(),
-            value: if config.is_sensitive { Some("hidden".into()) } else { text(&config.value) },
-            set_by: set_by.map(str::to_owned),
-            default: default.and_then(|it| text(&it.value)),
-        }
-    }
 }

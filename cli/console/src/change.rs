@@ -154,9 +154,9 @@ async fn administer(client: &mut Client, change: Change) -> Result<String> {
             client.alter_configs(&Resource::topic(&topic), &settings).await?;
             format!("updated the configuration of topic {topic}")
         }
-        Change::AddPartitions { topic, count } => {
-            client.add_partitions(&topic, count).await?;
-            format!("topic {topic} now has {count} partitions")
+        Change::AddPartitions { topic, count: total } => {
+            client.add_partitions(&topic, total).await?;
+            format!("topic {topic} now has {}", count(total, "partition"))
         }
         Change::DeleteTopic { name } => {
             client.delete_topics(std::slice::from_ref(&name)).await?;

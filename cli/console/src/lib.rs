@@ -11,24 +11,27 @@
 //! steps of a failover, `headline` what is wrong, `view` what is shown of it all. `observe` asks, through
 //! `links`. `serve` answers browsers, and `guard` says which of them; `top` draws in a terminal.
 //!
-//! `ask` answers questions about one topic or group, `read` finds records, `change` changes what it is
-//! told to, `mode` switches the mode.
+//! `ask` handles the requests of a page, with `broker`, `settings` and `lists`. `read` finds records, `change`
+//! modifies the cluster, `mode` switches the mode.
 //!
 //! What a cluster does not tell is left out, never guessed.
 
 mod ask;
+mod broker;
 mod change;
 mod flow;
 mod guard;
 mod headline;
 mod layout;
 mod links;
+mod lists;
 mod markers;
 mod mode;
 mod observe;
 mod outage;
 mod read;
 mod serve;
+mod settings;
 mod top;
 mod view;
 mod watch;

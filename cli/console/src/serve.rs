@@ -61,7 +61,7 @@ macro_rules! assets {
     };
 }
 
-const ASSETS: [Asset; 12] = assets! {
+const ASSETS: [Asset; 21] = assets! {
     "../style/style.css" "text/css"
     "assets/console.css" "text/css"
     "assets/console.js" "text/javascript"
@@ -71,6 +71,15 @@ const ASSETS: [Asset; 12] = assets! {
     "assets/topic.js" "text/javascript"
     "assets/records.js" "text/javascript"
     "assets/groups.js" "text/javascript"
+    "assets/navigation.js" "text/javascript"
+    "assets/parts.js" "text/javascript"
+    "assets/input.js" "text/javascript"
+    "assets/download.js" "text/javascript"
+    "assets/settings.js" "text/javascript"
+    "assets/brokers.js" "text/javascript"
+    "assets/controllers.js" "text/javascript"
+    "assets/transactions.js" "text/javascript"
+    "assets/access.js" "text/javascript"
     "assets/changes.js" "text/javascript"
     "assets/mode.js" "text/javascript"
     "assets/shop.js" "text/javascript"

@@ -13,7 +13,7 @@ use tests::{
 };
 use tokio::runtime::Runtime;
 
-use crate::console::{TEXT, contains, search};
+use crate::console::{TEXT, contains, search, wait_for_row};
 use crate::console_scale::look_at;
 use crate::store_identity::assert_rejected;
 
@@ -60,7 +60,24 @@ fn the_page_shows_a_cluster_of_apache_kafka() {
     let browser = Browser::open(url);
     browser.wait_for("everything is well", &contains("All replicas are in sync"));
     let pictures = std::env::var_os("JANUS_PICTURES").map(PathBuf::from);
-    for view in ["", "topics", "groups", "group/readers", "mode", "topic/orders"] {
+    for (view, row) in [
+        ("brokers", ["2", "running"].as_slice()),
+        ("broker/2", &["node.id", "2"]),
+        ("controllers", &["active"]),
+        ("groups", &["readers", "classic"]),
+    ] {
+        look_at(&browser, url, view, pictures.as_deref());
+        wait_for_row(&browser, row);
+    }
+    for (view, text) in [
+        ("transactions", "The cluster has no transactional IDs"),
+        ("users", "The cluster has no SCRAM users"),
+        ("acls", "the cluster has no authorizer"),
+    ] {
+        look_at(&browser, url, view, pictures.as_deref());
+        browser.wait_for(text, &contains(text));
+    }
+    for view in ["", "topics", "groups", "group/readers", "controllers", "mode", "topic/orders"] {
         look_at(&browser, url, view, pictures.as_deref());
         let text = browser.evaluate(TEXT).to_string();
         let is_broken = ["undefined", "NaN", "null", "[object"].iter().any(|it| text.contains(it));

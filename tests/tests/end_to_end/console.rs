@@ -4,8 +4,12 @@ use std::time::Instant;
 
 use serde_json::Value;
 use tests::{
-    Background, Browser, Cluster, Mode, eventually, http, janus, report, with_cluster,
+    Background, Browser, Cluster, Mode, Program, eventually, http, janus, report, with_cluster,
     with_cluster_in,
+};
+
+use crate::console_fields::{
+    check_chart_labels, check_download, check_parsers, check_start_fields,
 };
 
 /// What the page says.
@@ -13,7 +17,12 @@ pub(crate) const TEXT: &str = "document.getElementById('main').textContent";
 
 /// Serves the page of a cluster; the process, and the address.
 pub(crate) fn console(cluster: &Cluster, words: &str) -> (Background, String) {
-    let mut console = cluster.janus(&format!("console -o json {words}")).start();
+    start_console(cluster.janus(&format!("console {words}")))
+}
+
+/// The same for a complete `janus console` command.
+pub(crate) fn start_console(command: Program) -> (Background, String) {
+    let mut console = command.words("-o json").start();
     let line = console.wait_for("address", |line| line.contains("url"));
     let address: Value = serde_json::from_str(&line).unwrap();
     (console, address["url"].as_str().unwrap().to_owned())
@@ -21,6 +30,30 @@ pub(crate) fn console(cluster: &Cluster, words: &str) -> (Background, String) {
 
 pub(crate) fn contains(text: &str) -> String {
     format!("{TEXT}.includes({})", Value::from(text))
+}
+
+/// Replaces the text of a field.
+pub(crate) fn fill(browser: &Browser, selector: &str, text: &str) {
+    let field = format!("document.querySelector({})", Value::from(selector));
+    browser.wait_for(selector, &format!("!!{field}"));
+    let text = Value::from(text);
+    browser
+        .evaluate(&format!("({field}.value = {text}, {field}.dispatchEvent(new Event('input')))"));
+}
+
+/// Opens a page by its tab in the navigation bar.
+pub(crate) fn open_tab(browser: &Browser, route: &str) {
+    let tab = format!("#tabs a[href='#{route}']");
+    browser.click(&tab);
+    browser.wait_for(route, &format!("!!document.querySelector(\"{tab}[aria-current]\")"));
+}
+
+/// Waits for a table row in which each of these texts is a cell.
+pub(crate) fn wait_for_row(browser: &Browser, cells: &[&str]) {
+    let has_cell = "text => [...row.cells].some(it => it.textContent === text)";
+    let rows = "[...document.querySelectorAll('main tbody tr')]";
+    let cells = Value::from(cells);
+    browser.wait_for(&cells.to_string(), &format!("{rows}.some(row => {cells}.every({has_cell}))"));
 }
 
 /// Searches the records of a topic, on its page, for the only one with this text.
@@ -58,6 +91,31 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
         assert_ne!(cluster.leader("orders", 0), leader);
         browser.click(&format!("[aria-label='Start broker {leader}']"));
         browser.wait_for("it is back", &contains("Healthy"));
+
+        open_tab(&browser, "brokers");
+        wait_for_row(&browser, &["2", "running"]);
+        browser.click("main a[href='#broker/2']");
+        wait_for_row(&browser, &["orders"]);
+        wait_for_row(&browser, &["node.id", "2", "server.properties"]);
+        open_tab(&browser, "controllers");
+        let active = cluster.active_controller();
+        wait_for_row(&browser, &[&active.to_string(), "active"]);
+        if cluster.mode == Mode::ZooKeeper {
+            wait_for_row(&browser, &["leader", "responding"]);
+        }
+        let standby = if active == 101 { "102" } else { "101" };
+        browser.click(&format!("[aria-label='Kill controller {standby}']"));
+        wait_for_row(&browser, &[standby, "down"]);
+        open_tab(&browser, "acls");
+        browser.wait_for("why there are no ACLs", &contains("the cluster has no authorizer"));
+        open_tab(&browser, "");
+        browser.wait_for("the verdict", &contains(&format!("Controller {standby} is down")));
+
+        browser.click("#topics summary");
+        fill(&browser, "[aria-label=name]", "wide");
+        fill(&browser, "[aria-label=partitions]", "1.000");
+        browser.click("#topics button[type=submit]");
+        browser.wait_for("the rejection", &contains("Partitions: \"1.000\" is ambiguous"));
         assert_eq!(browser.evaluate("window.isTheSame"), true);
     });
 }
@@ -94,6 +152,11 @@ fn a_record_is_found_and_what_it_holds_is_text() {
             "the same record",
             "document.querySelector('.record pre')?.textContent.startsWith('<script>')",
         );
+
+        check_start_fields(&browser);
+        check_download(&browser, cluster, &url);
+        check_parsers(&browser);
+        check_chart_labels(&browser);
     });
 }
 

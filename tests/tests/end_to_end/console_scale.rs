@@ -124,7 +124,9 @@ fn pictures_of_every_view() {
         let (_page, url) = console(cluster, "--port 0 --allow-changes");
         let browser = Browser::open(&url);
         browser.wait_for("the first view", &contains("All replicas are in sync"));
-        for view in ["", "topics", "topic/orders", "groups", "group/readers", "mode", "shop"] {
+        let views = "brokers broker/1 controllers topics topic/orders groups group/readers \
+                     transactions users acls mode shop";
+        for view in views.split(' ').chain([""]) {
             look_at(&browser, &url, view, Some(&folder));
         }
         assert_ne!(browser.evaluate(crate::console::TEXT), Value::Null);

@@ -11,8 +11,9 @@ use kafka::messages::{
     UpdateFeaturesRequest,
 };
 use serde_json::Value;
-use tests::{Cluster, JavaClient, eventually, with_any_cluster, with_cluster};
+use tests::{Browser, Cluster, JavaClient, eventually, with_any_cluster, with_cluster};
 
+use super::console::{console, contains, wait_for_row};
 use super::wire::ask;
 
 const SETTINGS: [&str; 4] = [
@@ -150,6 +151,19 @@ fn administrators_page_through_topics_and_control_the_protocol() {
         };
         assert_eq!(ask(broker, &join, 1).heartbeat_interval_ms, 7_000);
         assert_eq!(cluster.json("groups list")[0]["type"], "consumer");
+
+        let markup = "<img/src=x>%";
+        cluster.json(&format!("groups reset-offsets {markup} --topic a --to earliest --execute"));
+        let (_console, url) = console(cluster, "--port 0");
+        let browser = Browser::open(&format!("{url}#groups"));
+        wait_for_row(&browser, &["billing", "consumer"]);
+        wait_for_row(&browser, &[markup, "classic", "empty"]);
+        browser.click("#list tbody a");
+        browser.wait_for("the classic group", &contains(&format!("Group {markup}")));
+        wait_for_row(&browser, &["a", "2"]);
+        browser.go(&format!("{url}#group/billing"));
+        browser.wait_for("the consumer group", &contains("Target partitions"));
+        drop(browser);
 
         const SAFE_DOWNGRADE: i8 = 2;
         let disable = FeatureUpdateKey {

@@ -11,6 +11,7 @@ mod clients;
 mod command_line;
 mod configuration;
 mod console;
+mod console_fields;
 mod console_scale;
 mod consumer_groups;
 mod day;

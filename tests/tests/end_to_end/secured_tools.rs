@@ -3,7 +3,9 @@
 use std::fs;
 
 use serde_json::Value;
-use tests::{Cluster, Mode, Program, http, janus, with_cluster, with_cluster_in};
+use tests::{Browser, Cluster, Mode, Program, http, janus, with_cluster, with_cluster_in};
+
+use crate::console::{TEXT, console, contains, fill, open_tab, start_console, wait_for_row};
 
 /// A command that knows only the address of the cluster.
 fn remote(cluster: &Cluster, words: &str) -> Program {
@@ -84,6 +86,46 @@ fn remote_tools_need_credentials_and_explain_failures() {
     });
 }
 
+/// The console shows the administrator everything but secrets, and tells alice what she may not read.
+fn check_console(cluster: &Cluster, as_alice: Program) {
+    let markup = "<img/src=x>";
+    cluster.janus(&format!("acls add --user {markup} --operation read --group g")).success();
+    let (_admin, url) = console(cluster, "--port 0");
+    let browser = Browser::open(&url);
+    open_tab(&browser, "acls");
+    wait_for_row(&browser, &[&format!("User:{markup}"), "Group g"]);
+    fill(&browser, "#filter", "nobody");
+    browser.wait_for("no match", &contains("No ACL matches the filter"));
+    open_tab(&browser, "users");
+    browser.click("main a[href$='alice']");
+    wait_for_row(&browser, &["User:alice", "Allow", "Read", "Topic orders"]);
+    assert_eq!(browser.evaluate(&contains(markup)), false);
+    open_tab(&browser, "brokers");
+    browser.click("main a[href='#broker/1']");
+    wait_for_row(&browser, &["hidden"]);
+    let settings = browser.evaluate(TEXT).to_string();
+    for secret in ["security/admin.password", "secret"] {
+        assert!(!settings.contains(&read(cluster, secret)), "{secret}");
+    }
+
+    let (_alice, url) = start_console(as_alice);
+    browser.go(&url);
+    for (page, explanation) in [
+        ("users", "Cannot list users: the console's principal needs Describe"),
+        ("acls", "Cannot list ACLs: the console's principal needs Describe"),
+        ("groups", "Only groups that the console's principal may describe"),
+        ("transactions", "Only transactional IDs that the console's principal may describe"),
+        ("controllers", "controllers were not checked"),
+    ] {
+        open_tab(&browser, page);
+        browser.wait_for(explanation, &contains(explanation));
+        assert_eq!(browser.evaluate(&contains("The cluster has no")), false, "{page}");
+    }
+    open_tab(&browser, "brokers");
+    browser.click("main a[href='#broker/1']");
+    browser.wait_for("the denial", &contains("cannot read the configuration of broker 1"));
+}
+
 #[test]
 fn tools_work_with_few_permissions_and_catch_common_mistakes() {
     with_cluster_in(Mode::Raft, &["--secure --brokers 1 --controllers 1"], |cluster| {
@@ -102,6 +144,7 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
         assert!(alice("consume orders --group g").run().failure(1).contains("not authorized"));
         assert!(alice("status").run().stderr.contains("controllers were not checked"));
         assert!(!alice("top").success().contains("No controller is active"));
+        check_console(cluster, alice("console --port 0"));
 
         assert!(cluster.janus("users delete admin").run().failure(2).contains("locks you out"));
         for words in ["users create User:bob", "quotas set --user User:bob producer_byte_rate=1"] {

@@ -6,9 +6,9 @@ use std::net::TcpStream;
 use kafka::messages::FetchRequest;
 use kafka::messages::fetch::{FetchPartition, FetchTopic};
 use serde_json::{Value, json};
-use tests::{Background, Cluster, eventually, http, with_any_cluster, with_cluster};
+use tests::{Background, Browser, Cluster, eventually, http, with_any_cluster, with_cluster};
 
-use super::console::console;
+use super::console::{console, contains, wait_for_row};
 use super::wire::ask;
 
 const SETTINGS: [&str; 2] =
@@ -100,6 +100,11 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
         assert_eq!(described["partitions"], json!(["orders-0"]));
         assert_eq!(cluster.json("transactions list --state ongoing"), json!([described]));
         assert_eq!(cluster.json("transactions list --hanging"), json!([]));
+        let (_console, url) = console(cluster, "--port 0");
+        let browser = Browser::open(&format!("{url}#transactions"));
+        wait_for_row(&browser, &["stuck", "Ongoing", "orders-0"]);
+        wait_for_row(&browser, &["done", "CompleteCommit"]);
+        drop(browser);
         for (arguments, status, error) in [
             ("describe unknown", 1, "does not exist"),
             ("abort done --yes", 1, "CompleteCommit"),
@@ -125,7 +130,6 @@ fn tools_show_only_committed_records_and_end_open_transactions() {
             ));
             assert_eq!(cluster.json("groups describe billing")["lag"], lag);
         }
-        let (_console, url) = console(cluster, "--port 0");
         let mut request = json!({ "topic": "orders", "start": "oldest", "limit": 30 });
         assert_eq!(shown_by_console(&url, &request), "a b plain");
         request["isolation"] = "uncommitted".into();
@@ -160,6 +164,10 @@ fn a_transaction_that_kafka_left_open_is_found_and_aborted() {
         assert_eq!(consume(cluster, "--format %o"), served.trim());
 
         assert_eq!(cluster.json("transactions list --hanging")[0]["start_offset"], 96);
+        let (_console, url) = console(cluster, "--port 0");
+        let browser = Browser::open(&format!("{url}#transactions"));
+        browser.click("#hanging button");
+        browser.wait_for("its abort command", &contains("--partition 0 --start-offset 96"));
         cluster.json("transactions abort --topic orders --partition 0 --start-offset 96 --yes");
         assert_eq!(consume(cluster, "--format %o"), format!("{} 99", served.trim()));
         assert_eq!(cluster.json("transactions list --hanging"), json!([]));

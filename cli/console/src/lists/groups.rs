@@ -1,0 +1,79 @@
+//! Groups of every type, with the lag of those that the console monitors.
+
+use std::sync::Arc;
+
+use kafka::messages::ListGroupsRequest;
+use kafka::messages::list_groups::ListedGroup;
+use serde::Serialize;
+
+use super::{Gap, GapKind, Listing, from_all_brokers, links_to};
+use crate::flow::Progress;
+use crate::observe::Observer;
+
+/// Topics named in one row.
+const TOPICS_MAX: usize = 5;
+
+#[derive(Debug, Default, Serialize)]
+pub(crate) struct GroupRow {
+    name: String,
+    state: String,
+    /// `classic` or `consumer`; in Apache Kafka also `share` or `streams`.
+    #[serde(rename = "type")]
+    group_type: String,
+    coordinator: i32,
+    /// `None`: no committed offsets are known.
+    lag: Option<i64>,
+    /// Records per second.
+    rate: Option<u32>,
+    topics: Vec<Arc<str>>,
+    topics_all: usize,
+}
+
+impl GroupRow {
+    fn new(coordinator: i32, group: &ListedGroup) -> Self {
+        // Before version 5 of ListGroups, there was only one type.
+        let group_type = if group.group_type.is_empty() { "classic" } else { &*group.group_type };
+        Self {
+            name: group.group_id.to_string(),
+            state: group.group_state.to_string(),
+            group_type: group_type.to_lowercase(),
+            coordinator,
+            ..Default::default()
+        }
+    }
+}
+
+impl Observer {
+    pub(crate) async fn list_groups(&self, find: &str) -> Listing<GroupRow> {
+        let layout = self.known().layout.clone();
+        let (mut links, request) = (links_to(&layout), ListGroupsRequest::default());
+        let listed = from_all_brokers(&mut links, "groups", &request, |broker, response| {
+            let rows = response.groups.iter().map(|it| GroupRow::new(broker, it));
+            (response.error_code, rows.collect())
+        });
+        let ((mut all, mut gaps), may_describe) = tokio::join!(listed, self.may_describe_cluster());
+        gaps.extend(Gap::without_coordinator(&layout, "__consumer_offsets", "groups"));
+        if let Some(all) = &mut all {
+            all.sort_by(|a, b| a.name.cmp(&b.name));
+            // Two brokers may list a group while its coordinator moves.
+            all.dedup_by(|a, b| a.name == b.name);
+            if may_describe != Some(true) {
+                let message = "Only groups that the console's principal may describe are listed. \
+                               Listing all groups requires Describe on the cluster.";
+                gaps.push(Gap::new(GapKind::Filtered, message));
+            }
+        }
+        let text = |it: &GroupRow| format!("{} {} {}", it.name, it.state, it.group_type);
+        let mut listing = Listing::new(all, gaps, find, text);
+        let known = self.known();
+        for row in &mut listing.rows {
+            let group = known.groups.get(&row.name).filter(|it| !it.topics.is_empty());
+            let Some(topics) = group.map(|it| &it.topics) else { continue };
+            row.lag = Some(topics.values().map(Progress::lag).sum());
+            row.rate = Some(topics.values().map(Progress::rate).sum::<f32>().round() as u32);
+            row.topics = topics.keys().take(TOPICS_MAX).cloned().collect();
+            row.topics_all = topics.len();
+        }
+        listing
+    }
+}

@@ -1,0 +1,204 @@
+//! The lists of groups, transactions, users and ACLs: filtered, bounded, and explicit about what is missing.
+//!
+//! They are requested only while a page shows them. Brokers omit what a principal may not describe without
+//! an error, so a list also says when that may have happened.
+
+mod access;
+mod groups;
+mod transactions;
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use kafka::{ErrorCode, Request};
+use serde::Serialize;
+
+use crate::layout::Layout;
+use crate::links::{AnyLink, Links};
+use crate::observe::{Observer, now_ms};
+
+/// Rows in one response. The filter finds the others.
+const ROWS_MAX: usize = 200;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The first rows that match a filter.
+#[derive(Debug, Serialize)]
+pub(crate) struct Listing<T> {
+    at_ms: u64,
+    rows: Vec<T>,
+    /// Rows that match the filter, including those beyond the limit.
+    matched: usize,
+    /// Rows before filtering. `None`: nothing could be read.
+    total: Option<usize>,
+    gaps: Vec<Gap>,
+}
+
+/// A reason why a list is or may be incomplete.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct Gap {
+    kind: GapKind,
+    message: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum GapKind {
+    /// The console's principal lacks a permission.
+    Denied,
+    /// The cluster does not have the feature.
+    Disabled,
+    /// A request failed; a later one may succeed.
+    Failed,
+    /// ACLs may hide rows.
+    Filtered,
+}
+
+impl Gap {
+    fn new(kind: GapKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into() }
+    }
+
+    /// `Err` unless the error code of the response to `action` is zero.
+    fn check(action: &str, code: i16, message: Option<&str>) -> Result<(), Self> {
+        let error = ErrorCode::from(code);
+        let message = message.filter(|it| !it.is_empty()).unwrap_or(error.message());
+        let (kind, reason) = match error {
+            ErrorCode::None => return Ok(()),
+            ErrorCode::ClusterAuthorizationFailed => {
+                (GapKind::Denied, "the console's principal needs Describe on the cluster")
+            }
+            ErrorCode::SecurityDisabled => (
+                GapKind::Disabled,
+                "the cluster has no authorizer, so every client may do everything. To use ACLs, \
+                 set authorizer.class.name on all servers",
+            ),
+            _ => (GapKind::Failed, message.trim_end_matches('.')),
+        };
+        Err(Self::new(kind, format!("Cannot {action}: {reason} ({error}).")))
+    }
+
+    fn failed(action: &str, error: impl std::fmt::Display) -> Self {
+        Self::new(GapKind::Failed, format!("Cannot {action}: {error}."))
+    }
+
+    /// No broker lists what a partition of a coordinator's topic holds while it has no leader.
+    fn without_coordinator(layout: &Layout, topic: &str, things: &str) -> Option<Self> {
+        let partitions = &layout.topics.get(topic)?.partitions;
+        let offline = partitions.iter().filter(|it| it.leader.is_none()).count();
+        let offline = (offline > 0).then(|| client::words::count(offline, "offline partition"))?;
+        let message = format!("Some {things} may be missing: {topic} has {offline}.");
+        Some(Self::new(GapKind::Failed, message))
+    }
+}
+
+impl<T> Listing<T> {
+    /// `all` is in display order, or `None` if nothing could be read. A row matches if its `text` contains every
+    /// word of `find`, ignoring case.
+    fn new(all: Option<Vec<T>>, gaps: Vec<Gap>, find: &str, text: impl Fn(&T) -> String) -> Self {
+        let total = all.as_ref().map(Vec::len);
+        let find = find.to_lowercase();
+        let mut rows = all.unwrap_or_default();
+        if !find.is_empty() {
+            rows.retain(|row| {
+                let text = text(row).to_lowercase();
+                find.split_whitespace().all(|word| text.contains(word))
+            });
+        }
+        let matched = rows.len();
+        rows.truncate(ROWS_MAX);
+        Self { at_ms: now_ms(), rows, matched, total, gaps }
+    }
+
+    /// The result of a single request.
+    fn of(all: Result<Vec<T>, Gap>, find: &str, text: impl Fn(&T) -> String) -> Self {
+        match all {
+            Ok(all) => Self::new(Some(all), Vec::new(), find, text),
+            Err(gap) => Self::new(None, vec![gap], find, text),
+        }
+    }
+}
+
+impl Observer {
+    fn any_broker(&self) -> AnyLink {
+        let mut link = AnyLink::new(&self.bootstrap, REQUEST_TIMEOUT);
+        link.follow(&self.known().layout);
+        link
+    }
+}
+
+fn links_to(layout: &Layout) -> Links {
+    let mut links = Links::new(REQUEST_TIMEOUT);
+    links.follow(layout);
+    links
+}
+
+/// Asks all brokers at once for the `things` that they coordinate. `rows` returns the error code and the rows of
+/// a broker's response. `None`: no broker listed anything.
+async fn from_all_brokers<R: Request, T>(
+    links: &mut Links,
+    things: &str,
+    request: &R,
+    rows: impl Fn(i32, R::Response) -> (i16, Vec<T>),
+) -> (Option<Vec<T>>, Vec<Gap>) {
+    let (mut all, mut gaps) = (None::<Vec<T>>, Vec::new());
+    if links.brokers.is_empty() {
+        gaps.push(Gap::failed(&format!("list {things}"), "no broker has responded yet"));
+    }
+    let calls =
+        links.brokers.iter_mut().map(|(id, link)| async move { (*id, link.call(request).await) });
+    for (id, response) in join_all(calls).await {
+        let action = format!("list the {things} of broker {id}");
+        let listed = response.map_err(|error| Gap::failed(&action, error)).and_then(|response| {
+            let (code, rows) = rows(id, response);
+            Gap::check(&action, code, None).map(|()| rows)
+        });
+        match listed {
+            Ok(rows) => all.get_or_insert_default().extend(rows),
+            Err(gap) => gaps.push(gap),
+        }
+    }
+    (all, gaps)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::layout::{Partition, Topic};
+
+    #[test]
+    fn a_long_list_is_cut_after_filtering() {
+        let all = || Ok((0..1000).map(|it| format!("Group-{it} stable")).collect());
+        let listing = Listing::of(all(), "", String::clone);
+        assert_eq!(
+            (listing.rows.len(), listing.matched, listing.total),
+            (ROWS_MAX, 1000, Some(1000))
+        );
+        let listing = Listing::of(all(), "STABLE group-999", String::clone);
+        assert_eq!((listing.rows, listing.total), (vec!["Group-999 stable".into()], Some(1000)));
+    }
+
+    #[test]
+    fn a_list_that_was_not_read_is_not_empty() {
+        for (error, kind) in [
+            (ErrorCode::ClusterAuthorizationFailed, GapKind::Denied),
+            (ErrorCode::SecurityDisabled, GapKind::Disabled),
+            (ErrorCode::CoordinatorLoadInProgress, GapKind::Failed),
+        ] {
+            let all = Gap::check("list ACLs", error.code(), None).map(|()| Vec::new());
+            let listing = Listing::of(all, "", String::clone);
+            assert_eq!((listing.total, listing.gaps[0].kind), (None, kind));
+        }
+    }
+
+    #[test]
+    fn an_offline_coordinator_partition_is_a_gap() {
+        let gap = |leader| {
+            let partitions = vec![Partition { leader, ..Default::default() }];
+            let topics = [("offsets".into(), Topic { partitions, ..Default::default() })].into();
+            Gap::without_coordinator(&Layout { topics, ..Default::default() }, "offsets", "groups")
+        };
+        assert_eq!(gap(Some(1)), None);
+        let message = gap(None).unwrap().message;
+        assert_eq!(message, "Some groups may be missing: offsets has 1 offline partition.");
+    }
+}

@@ -1,0 +1,138 @@
+//! Transactional IDs, those with an open transaction first, and the search for hanging transactions.
+
+use anyhow::Result;
+use client::transactions::OpenTransaction;
+use futures::future::join_all;
+use kafka::ErrorCode;
+use kafka::messages::describe_transactions::TransactionState;
+use kafka::messages::{DescribeTransactionsRequest, ListTransactionsRequest};
+use serde::Serialize;
+
+use super::{Gap, GapKind, Listing, from_all_brokers, links_to};
+use crate::links::Links;
+use crate::observe::Observer;
+
+/// Partitions named in one row.
+const PARTITIONS_MAX: usize = 20;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Transactions {
+    #[serde(flatten)]
+    listing: Listing<TransactionRow>,
+    /// Open transactions, before filtering.
+    open: usize,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct TransactionRow {
+    transactional_id: String,
+    state: String,
+    coordinator: i32,
+    producer_id: i64,
+    /// This and the following fields are empty if the ID could not be described.
+    producer_epoch: Option<i16>,
+    timeout_ms: Option<i32>,
+    /// Of the open transaction.
+    start_time_ms: Option<i64>,
+    partitions: Vec<String>,
+    partitions_all: usize,
+}
+
+impl TransactionRow {
+    fn is_open(&self) -> bool {
+        self.state == "Ongoing" || self.state.starts_with("Prepare")
+    }
+
+    fn add_details(&mut self, details: &TransactionState) {
+        self.state = details.transaction_state.to_string();
+        self.producer_id = details.producer_id;
+        self.producer_epoch = Some(details.producer_epoch);
+        self.timeout_ms = Some(details.transaction_timeout_ms);
+        if self.is_open() {
+            self.start_time_ms = Some(details.transaction_start_time_ms).filter(|ms| *ms >= 0);
+            let topics = details.topics.iter();
+            let names = topics.flat_map(|it| it.partitions.iter().map(|index| (&it.topic, index)));
+            self.partitions_all = names.clone().count();
+            let names = names.take(PARTITIONS_MAX);
+            self.partitions = names.map(|(topic, index)| format!("{topic}-{index}")).collect();
+        }
+    }
+}
+
+impl Observer {
+    pub(crate) async fn list_transactions(&self, find: &str) -> Transactions {
+        let layout = self.known().layout.clone();
+        let (mut links, request) = (links_to(&layout), ListTransactionsRequest::default());
+        let listed = from_all_brokers(&mut links, "transactions", &request, |broker, response| {
+            let rows = response.transaction_states.iter().map(|it| TransactionRow {
+                transactional_id: it.transactional_id.to_string(),
+                state: it.transaction_state.to_string(),
+                coordinator: broker,
+                producer_id: it.producer_id,
+                ..Default::default()
+            });
+            (response.error_code, rows.collect())
+        });
+        let ((mut all, mut gaps), sees_all) = tokio::join!(listed, self.has_no_authorizer());
+        gaps.extend(Gap::without_coordinator(&layout, "__transaction_state", "transactions"));
+        if let Some(all) = &mut all {
+            all.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+            // Two brokers may list an ID while its coordinator moves.
+            all.dedup_by(|a, b| a.transactional_id == b.transactional_id);
+            all.sort_by_key(|it| !it.is_open());
+            if !sees_all {
+                let message =
+                    "Only transactional IDs that the console's principal may describe are listed.";
+                gaps.push(Gap::new(GapKind::Filtered, message));
+            }
+        }
+        let open = all.iter().flatten().filter(|it| it.is_open()).count();
+        let text = |it: &TransactionRow| {
+            format!("{} {} {}", it.transactional_id, it.state, it.producer_id)
+        };
+        let mut listing = Listing::new(all, gaps, find, text);
+        describe(&mut links, &mut listing).await;
+        Transactions { listing, open }
+    }
+
+    /// Asks about every partition, so it runs only when a user requests it.
+    pub(crate) async fn list_hanging_transactions(&self) -> Result<Listing<OpenTransaction>> {
+        let hanging = self.client().await?.hanging_transactions(None).await?;
+        let mut gaps = Vec::new();
+        if !self.has_no_authorizer().await {
+            let message = "Only topics that the console's principal may describe were searched. A \
+                           transaction also appears to hang if the principal may not describe its \
+                           transactional ID.";
+            gaps.push(Gap::new(GapKind::Filtered, message));
+        }
+        Ok(Listing::new(Some(Vec::from_iter(hanging)), gaps, "", |_| String::new()))
+    }
+}
+
+/// Adds details to the rows that are shown, with one request to each coordinator.
+async fn describe(links: &mut Links, listing: &mut Listing<TransactionRow>) {
+    let calls = links.brokers.iter_mut().filter_map(|(id, link)| {
+        let rows = listing.rows.iter().filter(|it| it.coordinator == *id);
+        let transactional_ids: Vec<_> =
+            rows.map(|it| it.transactional_id.as_str().into()).collect();
+        (!transactional_ids.is_empty()).then_some(async move {
+            (*id, link.call(&DescribeTransactionsRequest { transactional_ids }).await)
+        })
+    });
+    for (id, response) in join_all(calls).await {
+        let action = format!("describe the transactions of broker {id}");
+        let described =
+            response.map_err(|error| Gap::failed(&action, error)).and_then(|response| {
+                // An ID may expire between the two requests.
+                let expired = ErrorCode::TransactionalIdNotFound.code();
+                for it in response.transaction_states.iter().filter(|it| it.error_code != expired) {
+                    Gap::check(&action, it.error_code, None)?;
+                    let rows = listing.rows.iter_mut();
+                    rows.filter(|row| row.transactional_id == *it.transactional_id)
+                        .for_each(|row| row.add_details(it));
+                }
+                Ok(())
+            });
+        listing.gaps.extend(described.err());
+    }
+}
