@@ -49,7 +49,7 @@ CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-conta
 TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven openssl python3-venv zookeeper iproute2 procps systemd
 
 .PHONY: all-tests audit bench build build-test-programs campaigns check check-histories check-tests compatibility \
-    containers demo differential doc-tests e2e fix flink flink-job fuzz gaps install lint lint-clients lint-quick \
+    containers demo differential doc-tests e2e fix flink flink-job fuzz gaps install lint lint-clients lint-javascript lint-quick \
     mistakes mutants scale simulation soak soak-model soak-seeds soak-tests stream-processors switch-kills \
     switch-model switches test tools tools-check tools-compatibility tools-java tools-test
 
@@ -214,7 +214,12 @@ stream-processors: build flink-job
 	done; exit $$status
 
 # Read-only checks; `make fix` is the twin that changes files.
-lint: lint-quick lint-clients
+lint: lint-quick lint-clients lint-javascript
+
+# Other builds of Node.js include npm, and conflict with Debian's package of it.
+lint-javascript:
+	@command -v npm >/dev/null || tests/setup/packages nodejs npm
+	tests/setup/lint-sources javascript $(LINTERS_HOME)
 
 # The Go and Java programs.
 lint-clients: tools-java
