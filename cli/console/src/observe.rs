@@ -39,6 +39,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const CLOSE_LOOK: Duration = Duration::from_millis(20);
 /// A broker that is gone is knocked at so often.
 const KNOCK_INTERVAL: Duration = Duration::from_millis(200);
+const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(2);
 /// A secured listener reports a connection that is silent for `janus.handshake.timeout.ms` as a failed login.
 const SECURED_PROBE_LIFETIME: Duration = Duration::from_secs(3);
 /// More groups than this are not looked at.
@@ -298,6 +299,7 @@ fn rest(took: Duration, least: Duration) -> Duration {
 }
 
 async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
+    let mut backoff = RECONNECT_BACKOFF_MIN;
     loop {
         let opened = Instant::now();
         match tokio::time::timeout(ANSWER_TIMEOUT, TcpStream::connect(&address)).await {
@@ -308,8 +310,13 @@ async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
                     _ = stream.read_u8() => {}
                     () = tokio::time::sleep(SECURED_PROBE_LIFETIME), if Credentials::current().is_secure() => {}
                 }
+                // A dying process may accept one more connection. A long pause here would report its loss
+                // after the new leaders.
                 if opened.elapsed() < KNOCK_INTERVAL {
-                    tokio::time::sleep(KNOCK_INTERVAL).await;
+                    tokio::time::sleep(backoff).await;
+                    backoff = KNOCK_INTERVAL.min(backoff * 2);
+                } else {
+                    backoff = RECONNECT_BACKOFF_MIN;
                 }
             }
             Ok(Err(_)) => {
