@@ -34,10 +34,14 @@ pub(crate) struct Scale {
     partitions: i32,
     /// From the first request until every partition has a leader.
     created_s: f64,
-    /// Of brokers and controllers together, without work.
+    /// Of all servers, including ZooKeeper, without work.
     memory_mb: f64,
-    /// Of brokers and controllers together, in hundredths of one core, without work.
+    /// The ensemble's part of it. `None` in raft mode.
+    zookeeper_memory_mb: Option<f64>,
+    /// Of all servers, including ZooKeeper, in hundredths of one core, without work.
     idle_cpu_percent: f64,
+    /// The ensemble's part of it. `None` in raft mode.
+    zookeeper_idle_cpu_percent: Option<f64>,
     /// From the death of the active controller to the first topic that was created after it.
     controller_failover_s: f64,
     /// From the death of a broker until the others know a living leader for every partition: the median of [`KILLS`].
@@ -115,8 +119,11 @@ async fn measure(
     let meter = Meter::start(servers.clone())?;
     tokio::time::sleep(REST).await;
     let usage = meter.read()?;
-    let idle_cpu_percent = 100.0 * usage.servers_s / usage.wall_s;
-    let (memory_mb, _) = memory_mb(&servers)?;
+    let percent = |cpu_s: f64| 100.0 * cpu_s / usage.wall_s;
+    let idle_cpu_percent = percent(usage.servers_s + usage.zookeeper_s);
+    let (janus_mb, zookeeper_mb) = memory_mb(&servers)?;
+    let memory_mb = janus_mb + zookeeper_mb;
+    let has_ensemble = servers.iter().any(|server| server.role == Role::ZooKeeper);
     tell(&format!("  idle: {memory_mb:.0} MB, {idle_cpu_percent:.1} % of a core"));
 
     let active = ServerId::controller(cluster.active_controller().await?);
@@ -160,7 +167,9 @@ async fn measure(
         partitions,
         created_s,
         memory_mb,
+        zookeeper_memory_mb: has_ensemble.then_some(zookeeper_mb),
         idle_cpu_percent,
+        zookeeper_idle_cpu_percent: has_ensemble.then_some(percent(usage.zookeeper_s)),
         controller_failover_s,
         new_leaders_s: median(&new_leaders_s).unwrap_or_default(),
         full_isrs_s: median(&full_isrs_s).unwrap_or_default(),
@@ -258,24 +267,41 @@ impl fmt::Display for ScaleReport {
         )?;
         writeln!(
             f,
-            "| partitions | mode | creation, s | memory, MB | idle CPU, % of a core | controller \
-             failover, s | leader failover, s | ISR recovery, s | mode switch pause, ms | switch \
-             back pause, ms |\n|---:|---|---:|---:|---:|---:|---:|---:|---:|---:|"
+            "## Times\n\n| partitions | mode | creation, s | controller failover, s | leader failover, s | \
+             ISR recovery, s | mode switch pause, ms | switch back pause, ms |\n\
+             |---:|---|---:|---:|---:|---:|---:|---:|"
         )?;
         for row in &self.rows {
             writeln!(
                 f,
-                "| {} | {} | {:.1} | {:.0} | {:.1} | {:.2} | {:.2} | {:.1} | {} | {} |",
+                "| {} | {} | {:.1} | {:.2} | {:.2} | {:.1} | {} | {} |",
                 row.partitions,
                 row.mode,
                 row.created_s,
-                row.memory_mb,
-                row.idle_cpu_percent,
                 row.controller_failover_s,
                 row.new_leaders_s,
                 row.full_isrs_s,
                 row.freezes_ms[0],
                 row.freezes_ms[1]
+            )?;
+        }
+        writeln!(
+            f,
+            "\n## Memory and CPU\n\nOf all servers while the cluster is idle, including the three \
+             ZooKeeper servers in ZooKeeper mode. Memory is the proportional set size.\n\n\
+             | partitions | mode | memory, MB | of which ZooKeeper | CPU, % of a core | of which \
+             ZooKeeper |\n|---:|---|---:|---:|---:|---:|"
+        )?;
+        for row in &self.rows {
+            writeln!(
+                f,
+                "| {} | {} | {:.0} | {} | {:.1} | {} |",
+                row.partitions,
+                row.mode,
+                row.memory_mb,
+                row.zookeeper_memory_mb.map_or("-".into(), |it| format!("{it:.0}")),
+                row.idle_cpu_percent,
+                row.zookeeper_idle_cpu_percent.map_or("-".into(), |it| format!("{it:.1}")),
             )?;
         }
         Ok(())
