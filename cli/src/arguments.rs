@@ -278,6 +278,14 @@ impl Common {
             || (self.context.is_some() && self.saved_command_config().is_some())
     }
 
+    /// The flags that name credentials, for a command line that works in any directory.
+    pub(crate) fn credential_arguments(&self) -> Vec<String> {
+        let file = self.command_config.iter().filter_map(|it| std::path::absolute(it).ok());
+        let file = file.flat_map(|it| ["--command-config".to_owned(), it.display().to_string()]);
+        file.chain(self.context.iter().flat_map(|it| ["--context".to_owned(), it.clone()]))
+            .collect()
+    }
+
     fn saved_command_config(&self) -> Option<PathBuf> {
         match self.choose() {
             Ok(Chosen::Context(context)) => context.command_config,

@@ -58,6 +58,20 @@ pub fn config(bootstrap: &str, settings: &Settings) -> ClientConfig {
     config
 }
 
+/// Pairs of names that librdkafka has for one property.
+const ALIASES: [(&str, &str); 2] =
+    [("linger.ms", "queue.buffering.max.ms"), ("message.timeout.ms", "delivery.timeout.ms")];
+
+/// Applies settings on top of a configuration, whichever name they use for a property.
+pub(crate) fn apply(config: &mut ClientConfig, settings: &Settings) {
+    for (key, value) in settings {
+        if let Some((one, other)) = ALIASES.iter().find(|(one, other)| one == key || other == key) {
+            config.remove(one).remove(other);
+        }
+        config.set(key, value);
+    }
+}
+
 /// A topic to be there before an experiment starts.
 #[derive(Debug, Clone)]
 pub struct Topic {

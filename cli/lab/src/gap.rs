@@ -71,6 +71,10 @@ struct Partition {
     last_acknowledged_us: u64,
     /// Every phase from this one on still waits for its first acknowledgement.
     answered_phases: usize,
+    /// Silences belong to a fault until a record that was due at this time is acknowledged.
+    outage_until_us: Option<u64>,
+    /// The longest of those silences.
+    outage: Option<Silence>,
 }
 
 impl Partition {
@@ -114,6 +118,10 @@ impl Gaps {
         state.last_acknowledged_us = now_us;
         state.given_up_us = None;
         state.remove(intended_us);
+        if let Some(until_us) = state.outage_until_us {
+            lengthen(&mut state.outage, silent_since_us, now_us);
+            state.outage_until_us = Some(until_us).filter(|until_us| intended_us < *until_us);
+        }
         self.phases[current].stretch(partition, silent_since_us, now_us);
         for phase in &mut self.phases[unanswered] {
             phase.stretch(partition, oldest_us, now_us);
@@ -142,6 +150,28 @@ impl Gaps {
             silences: vec![None; self.partitions.len()],
             recovered: true,
         });
+    }
+
+    /// A fault is about to be injected: silences count as its outage from now on.
+    pub(crate) fn open_outage(&mut self) {
+        self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(u64::MAX));
+    }
+
+    /// The fault is in effect. A partition's outage ends when it acknowledges a later record.
+    pub(crate) fn close_outage(&mut self, now_us: u64) {
+        self.partitions.iter_mut().for_each(|it| it.outage_until_us = Some(now_us));
+    }
+
+    /// The outage of each partition. Unlike its longest gap, this is never an unrelated later stall.
+    pub(crate) fn outages(&self, now_us: u64) -> Vec<Option<Silence>> {
+        let outage = |state: &Partition| {
+            let mut outage = state.outage;
+            if let Some(oldest_us) = state.outage_until_us.and(state.oldest_us()) {
+                lengthen(&mut outage, oldest_us.max(state.last_acknowledged_us), now_us);
+            }
+            outage
+        };
+        self.partitions.iter().map(outage).collect()
     }
 
     /// Ends the measurement and returns all phases in order.
@@ -203,13 +233,17 @@ impl Gaps {
     }
 }
 
+/// Keeps the longer of two silences.
+fn lengthen(known: &mut Option<Silence>, from_us: u64, to_us: u64) {
+    let silence = Silence { from_us: from_us.min(to_us), to_us };
+    if known.is_none_or(|known| known.length_us() < silence.length_us()) {
+        *known = Some(silence);
+    }
+}
+
 impl Phase {
     fn stretch(&mut self, partition: usize, from_us: u64, to_us: u64) {
-        let silence = Silence { from_us: from_us.min(to_us), to_us };
-        let known = &mut self.silences[partition];
-        if known.is_none_or(|known| known.length_us() < silence.length_us()) {
-            *known = Some(silence);
-        }
+        lengthen(&mut self.silences[partition], from_us, to_us);
     }
 
     /// The longest silence, and whose it was.
@@ -285,6 +319,25 @@ mod tests {
         gaps.acknowledged(0, ms(110), ms(250));
         let found = gaps_ms(gaps, 300);
         assert_eq!(found[1..], [("first".into(), 140, true), ("second".into(), 140, true)]);
+    }
+
+    #[test]
+    fn a_longer_stall_after_the_failover_is_not_the_outage() {
+        let mut gaps = Gaps::new(1);
+        let record = |gaps: &mut Gaps, due_ms, acknowledged_ms| {
+            gaps.sent(0, ms(due_ms));
+            gaps.acknowledged(0, ms(due_ms), ms(acknowledged_ms));
+        };
+        record(&mut gaps, 0, 90);
+        gaps.mark("kill", ms(100));
+        gaps.open_outage();
+        record(&mut gaps, 100, 101);
+        gaps.close_outage(ms(105));
+        record(&mut gaps, 103, 106);
+        record(&mut gaps, 110, 160);
+        record(&mut gaps, 500, 900);
+        assert_eq!(gaps.outages(ms(1000)), [Some(Silence { from_us: ms(110), to_us: ms(160) })]);
+        assert_eq!(gaps_ms(gaps, 1000)[1].1, 400);
     }
 
     #[test]

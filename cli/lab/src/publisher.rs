@@ -170,7 +170,7 @@ fn never_left(error: &KafkaError) -> bool {
     error.rdkafka_error_code() == Some(RDKafkaErrorCode::MessageSizeTooLarge)
 }
 
-/// One idempotent producer with `acks=all`.
+/// One producer.
 pub struct Publisher {
     producer: ThreadedProducer<Deliveries>,
 }
@@ -197,6 +197,16 @@ impl Publisher {
         on_delivery: impl Fn(Ticket, Delivered) + Send + Sync + 'static,
     ) -> anyhow::Result<Publisher> {
         config.set("enable.idempotence", "true").set("acks", "all");
+        Self::as_configured(&config, clock, gaps, on_delivery)
+    }
+
+    /// Makes a producer with the guarantees of its configuration.
+    pub(crate) fn as_configured(
+        config: &ClientConfig,
+        clock: RunClock,
+        gaps: SharedGaps,
+        on_delivery: impl Fn(Ticket, Delivered) + Send + Sync + 'static,
+    ) -> anyhow::Result<Publisher> {
         let context = Deliveries {
             clock,
             gaps,

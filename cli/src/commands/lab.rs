@@ -1,28 +1,31 @@
-//! `janus lab`: break clusters on purpose, and read what happened. `sets` runs many experiments in a row.
+//! `janus lab`: break clusters on purpose, and read what happened.
+//!
+//! `sets` and `sweep` run several experiments in a row, `check` verifies histories, and `show` prints results.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use clap::{Args, Subcommand, ValueEnum};
 use client::words::plural;
-use indicatif::ProgressBar;
-use lab::experiment::{BuiltIn, Experiment, FileError, TEMPLATE, Timeouts, built_in};
-use lab::history::{Judgement, check};
+use cluster::{KafkaRelease, Mode};
+use lab::experiment::{BuiltIn, Experiment, Sweep, TEMPLATE, Timeouts, built_in, line_of};
 use lab::load::RECORDS_MAX;
-use lab::report::{Report, SystemReport, median, together, worst};
-use lab::run::{Folder, Moment, Plan, RunOptions, read_history};
-use lab::system::{ApacheKafka, Described, Janus, System};
+use lab::run::{Folder, Invocation, Plan, RunOptions};
+use lab::system::{ApacheKafka, Described, Janus, System, check_distinct};
 use serde::Serialize;
 
+use crate::Usage;
 use crate::arguments::Common;
 use crate::commands::temporary_security::TemporarySecurity;
-use crate::commands::up::{Interrupts, explain_setting};
-use crate::output::{Format, Output, Table, confirm, print};
-use crate::{Unknown, Usage};
-use cluster::{KafkaRelease, Mode};
+use crate::commands::up::explain_setting;
+use crate::output::{Output, Table, confirm};
 
+mod check;
 mod sets;
+mod show;
+mod sweep;
 
 /// Run fault injection experiments and report the results
 #[derive(Debug, Subcommand)]
@@ -56,14 +59,16 @@ pub(crate) struct New {
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus lab run leader-kill\n  \
     janus lab run leader-kill --mode both --repeats 20\n  \
-    janus lab run mine.toml --out results --resume\n  janus lab run suite\n  \
+    janus lab run mine.toml --out results --resume\n  \
+    janus lab run leader-cut --set load.acks=1\n  \
+    janus lab run leader-kill --sweep load.replication_factor=2,3\n  janus lab run suite\n  \
     janus lab run campaigns --out results/campaigns --resume")]
 pub(crate) struct Run {
     /// A name from `janus lab list`, an experiment file, `suite` for the standard set in both
     /// modes, or `campaigns` for hundreds of faults of all types
     #[arg(value_name = "NAME_OR_FILE")]
     experiment: String,
-    /// Coordination mode of the Janus cluster [default: raft, or both for the suite]
+    /// Coordination mode of the Janus cluster [default: raft, or both for a sweep or a set]
     #[arg(long, value_enum)]
     mode: Option<Modes>,
     /// Additional systems to test: kafka-4.3, kafka-3.9, or cluster description files
@@ -84,6 +89,12 @@ pub(crate) struct Run {
     /// Number of partitions in the test topic [default: from the experiment]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     partitions: Option<u32>,
+    /// Override a setting of the experiment, such as load.acks=1 or load.producer.linger.ms=20
+    #[arg(long, value_name = "KEY=VALUE", value_parser = parse_override)]
+    set: Vec<(String, String)>,
+    /// Run the experiment once for each value of a setting, and plot the results
+    #[arg(long, value_name = "KEY=VALUE,...", value_parser = Sweep::parse)]
+    sweep: Option<Sweep>,
     /// Output directory for the report, results and histories [default: NAME-SEED]
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
@@ -98,14 +109,20 @@ pub(crate) struct Run {
     yes: bool,
     #[command(flatten)]
     security: TemporarySecurity,
+    /// The global flags that name credentials.
+    #[arg(skip)]
+    credentials: Vec<String>,
+    /// The operator has agreed to faults in the existing clusters.
+    #[arg(skip)]
+    confirmed: AtomicBool,
 }
 
-/// Verify saved client histories
+/// Verify the records in saved client histories
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  janus lab check leader-kill-7/histories\n  \
+#[command(after_help = "Examples:\n  janus lab check leader-kill-7\n  \
     janus lab check leader-kill-7/histories/raft-003.jsonl.zst -o json")]
 pub(crate) struct Check {
-    /// History file, or a directory of history files
+    /// Output directory of a run, a directory of history files, or one history file
     #[arg(value_name = "HISTORY")]
     path: PathBuf,
 }
@@ -155,9 +172,9 @@ impl Lab {
             Self::List(List {}) => list(&common.output()),
             Self::New(New { file }) => new(&file, &common.output()),
             Self::Run(run) => run.run(common).await,
-            Self::Check(Check { path }) => judge_again(&path, &common.output()),
+            Self::Check(Check { path }) => check::verify(&path, &common.output()),
             Self::Compare(Compare { one, other, out }) => {
-                show(&lab::report::compare(&one, &other, &out)?, &common.output())
+                show::show(&lab::report::compare(&one, &other, &out)?, &common.output())
             }
         }
     }
@@ -198,35 +215,61 @@ fn new(file: &Path, output: &Output) -> Result<()> {
     Ok(())
 }
 
-/// Reads an experiment by its name or from its file.
-fn find(name_or_file: &str) -> Result<(Experiment, String)> {
-    if let Some(it) = BuiltIn::find(name_or_file) {
-        return Ok((it.experiment(), it.text.to_owned()));
-    }
-    let (experiment, text) = read(name_or_file)?;
-    for (key, value) in &experiment.cluster.set {
-        explain_setting(key, value).map_err(|error| {
-            let line = text.lines().position(|line| line.contains(key)).unwrap_or(0) + 1;
-            Usage::new(format!("{name_or_file}, line {line}: {error}"))
-        })?;
-    }
-    Ok((experiment, text))
+/// The text of an experiment, and where it is from.
+struct Source {
+    /// For reports and directories.
+    name: String,
+    /// `None` for a built-in experiment.
+    file: Option<String>,
+    text: String,
 }
 
-fn read(name_or_file: &str) -> Result<(Experiment, String)> {
-    Experiment::read(Path::new(name_or_file)).map_err(|error| match error {
-        FileError::Io { .. } if !name_or_file.ends_with(".toml") => {
+impl From<BuiltIn> for Source {
+    fn from(it: BuiltIn) -> Self {
+        Self { name: it.name.to_owned(), file: None, text: it.text.to_owned() }
+    }
+}
+
+impl Source {
+    fn find(name_or_file: &str) -> Result<Self, Usage> {
+        if let Some(it) = BuiltIn::find(name_or_file) {
+            return Ok(it.into());
+        }
+        let path = Path::new(name_or_file);
+        if !name_or_file.ends_with(".toml") && (path.is_dir() || !path.exists()) {
             let meant = BuiltIn::nearest(name_or_file);
-            let meant = meant.map(|name| format!("; did you mean '{name}'?"));
-            let meant = meant.unwrap_or_else(|| ";".to_owned());
-            let reason = format!(
+            let meant = meant.map_or(".".to_owned(), |name| format!("; did you mean '{name}'?"));
+            return Err(Usage::new(format!(
                 "unknown experiment '{name_or_file}'{meant} Run `janus lab list` to list \
                  experiments, or `janus lab new FILE` to create one"
-            );
-            Usage::new(reason).into()
+            )));
         }
-        error => Usage::new(error.to_string()).into(),
-    })
+        let (experiment, text) = Experiment::read(path).map_err(|it| Usage::new(it.to_string()))?;
+        Ok(Self { name: experiment.name, file: Some(name_or_file.to_owned()), text })
+    }
+
+    /// How a command names it. For a file that is the copy in `directory`, as the original may change.
+    fn argument(&self, directory: &Path) -> Result<String> {
+        match self.file {
+            Some(_) => absolute(&directory.join("experiment.toml")),
+            None => Ok(self.name.clone()),
+        }
+    }
+}
+
+fn absolute(path: &Path) -> Result<String> {
+    let path = std::path::absolute(path).context("cannot determine the current directory")?;
+    Ok(path.to_string_lossy().into_owned())
+}
+
+fn parse_override(text: &str) -> Result<(String, String), String> {
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, such as load.acks=1")?;
+    Ok((key.trim().to_owned(), value.trim().to_owned()))
+}
+
+/// How a flag names its value.
+fn word(value: impl ValueEnum) -> String {
+    value.to_possible_value().map(|it| it.get_name().to_owned()).unwrap_or_default()
 }
 
 impl Run {
@@ -234,16 +277,74 @@ impl Run {
         self.choose_credentials(common)?;
         let output = common.output();
         match self.experiment.as_str() {
+            "suite" | "campaigns" if !self.set.is_empty() || self.sweep.is_some() => {
+                return Err(Usage::new("--set and --sweep apply to a single experiment").into());
+            }
             "suite" => return self.suite(&output).await,
             "campaigns" => return self.campaigns(&output).await,
             _ => {}
         }
-        let (mut experiment, text) = find(&self.experiment)?;
-        self.adjust(&mut experiment);
+        let source = Source::find(&self.experiment)?;
+        let experiment = self.experiment(&source, &self.set)?;
+        let sweep = match (self.sweep.clone(), experiment.sweep.clone()) {
+            (Some(given), Some(own)) => Some(Sweep { plot: own.plot, ..given }),
+            (given, own) => given.or(own),
+        };
+        if let Some(sweep) = sweep {
+            return self.sweep(&source, &experiment, &sweep, &output).await;
+        }
         let folder = self.folder(&format!("{}-{}", experiment.name, experiment.seed));
-        let modes = self.mode.unwrap_or(Modes::Raft);
-        let report = run(&self.plan(experiment, &text, modes, &folder)?, &output).await?;
-        show(&report, &output)
+        let plan = self.plan(experiment, &source, self.mode.unwrap_or(Modes::Raft), &folder)?;
+        show::show(&show::run(&plan, &output).await?, &output)
+    }
+
+    /// The experiment with these overrides and the flags.
+    fn experiment(
+        &self,
+        source: &Source,
+        overrides: &[(String, String)],
+    ) -> Result<Experiment, Usage> {
+        let shown = source.file.as_ref().unwrap_or(&source.name);
+        let mut experiment = Experiment::parse_with(shown, &source.text, overrides)
+            .map_err(|error| Usage::new(error.to_string()))?;
+        experiment.name.clone_from(&source.name);
+        for (key, value) in &experiment.cluster.set.0 {
+            explain_setting(key, value).map_err(|error| {
+                let full = format!("cluster.set.{key}");
+                Usage::new(match overrides.iter().any(|(known, _)| *known == full) {
+                    true => format!("{shown} with {full}={value}: {error}"),
+                    false => format!("{shown}, line {}: {error}", line_of(&source.text, key)),
+                })
+            })?;
+        }
+        self.adjust(&mut experiment);
+        Ok(experiment)
+    }
+
+    /// This command, without the flags that only say where results go. `--yes` is left out too:
+    /// a command that is copied from a report must still ask before it breaks an existing cluster.
+    fn invocation(&self, experiment: String, modes: Modes) -> Result<Invocation> {
+        let flags = [
+            ("--repeats", self.repeats.map(|it| it.to_string())),
+            ("--seed", self.seed.map(|it| it.to_string())),
+            ("--timeouts", self.timeouts.map(word)),
+            ("--partitions", self.partitions.map(|it| it.to_string())),
+        ];
+        let set = self.set.iter().map(|(key, value)| ("--set", Some(format!("{key}={value}"))));
+        let given =
+            flags.into_iter().chain(set).filter_map(|(flag, it)| Some([flag.to_owned(), it?]));
+        let secure = self.security.secure.then(|| "--secure".to_owned());
+        let beside = self.beside.iter().map(|name| match release(name) {
+            Some(_) => Ok(name.clone()),
+            None => absolute(Path::new(name)),
+        });
+        Ok(Invocation {
+            experiment,
+            mode: word(modes),
+            beside: beside.collect::<Result<_>>()?,
+            options: given.flatten().chain(secure).chain(self.credentials.clone()).collect(),
+            only: self.only,
+        })
     }
 
     /// All clusters of a run share one identity: a generated one, or the one that the operator names.
@@ -258,6 +359,7 @@ impl Run {
         }
         if common.names_credentials() {
             common.install_workload_credentials()?;
+            self.credentials = common.credential_arguments();
         }
         self.security.create()
     }
@@ -265,7 +367,7 @@ impl Run {
     fn plan(
         &self,
         mut experiment: Experiment,
-        text: &str,
+        source: &Source,
         modes: Modes,
         folder: &Path,
     ) -> Result<Plan> {
@@ -275,14 +377,25 @@ impl Run {
             seed: experiment.seed,
             timeouts: experiment.timeouts,
             partitions: experiment.load.partitions,
+            overrides: experiment.overrides.clone(),
         };
+        let (brokers, replicas) = (experiment.cluster.brokers, experiment.load.replication_factor);
+        if let Some(replicas) = replicas.filter(|it| *it > brokers && modes != Modes::None) {
+            let reason = format!(
+                "load.replication_factor is {replicas}, but the cluster has {}; increase cluster.brokers",
+                plural(brokers, "broker")
+            );
+            return Err(Usage::new(reason).into());
+        }
         let mut systems: Vec<Arc<dyn System>> = Vec::new();
         for mode in modes.all() {
             systems.push(Arc::new(Janus::new(mode, &experiment)?));
         }
         for name in &self.beside {
-            systems.push(other(name, &experiment, self.yes)?);
+            systems.push(other(name, &experiment)?);
         }
+        let usage = |error: anyhow::Error| Usage::new(format!("{error:#}"));
+        check_distinct(&systems).map_err(usage)?;
         if systems.is_empty() {
             return Err(Usage::new("--mode none requires --beside").into());
         }
@@ -295,13 +408,27 @@ impl Run {
             );
             return Err(Usage::new(reason).into());
         }
-        let folder = Folder::open(folder, self.resume, text, &options)
-            .map_err(|error| Usage::new(format!("{error:#}")))?;
+        if !self.yes && !self.confirmed.swap(true, Ordering::Relaxed) {
+            for system in
+                systems.iter().filter(|it| it.description().is_some_and(|it| it.is_running))
+            {
+                let name = text::escape(&system.name()).into_owned();
+                confirm(&format!(
+                    "{name} is an existing cluster. Inject faults into its servers?"
+                ))?;
+            }
+        }
+        let invocation = self.invocation(source.argument(folder)?, modes)?;
+        let folder = Folder::open(folder, self.resume, &source.text, &options).map_err(usage)?;
         let repeats = self.only.map_or_else(|| (1..=experiment.repeats).collect(), |one| vec![one]);
-        Ok(Plan { experiment, systems, repeats, folder })
+        // The limits of a built-in experiment are Janus's targets, and other systems are its baseline.
+        let limits_only_janus = source.file.is_none() && modes != Modes::None;
+        let plan = Plan { experiment, systems, repeats, folder, limits_only_janus, invocation };
+        plan.register_systems().map_err(usage)?;
+        Ok(plan)
     }
 
-    /// What was asked for here is stronger than what the file says.
+    /// Flags override the file.
     fn adjust(&self, experiment: &mut Experiment) {
         let set = |place: &mut u32, given: Option<u32>| *place = given.unwrap_or(*place);
         set(&mut experiment.repeats, self.repeats);
@@ -331,155 +458,12 @@ fn release(name: &str) -> Option<KafkaRelease> {
     }
 }
 
-/// A cluster of another kind. One that runs anyway may be needed by somebody: that is asked first.
-fn other(name: &str, experiment: &Experiment, yes: bool) -> Result<Arc<dyn System>> {
+/// Apache Kafka, or a described cluster.
+fn other(name: &str, experiment: &Experiment) -> Result<Arc<dyn System>> {
     if let Some(release) = release(name) {
         return Ok(Arc::new(ApacheKafka::new(release, experiment)?));
     }
     let described =
         Described::read(Path::new(name)).map_err(|error| Usage::new(format!("{error:#}")))?;
-    if described.is_somebodys() && !yes {
-        let question =
-            format!("{} is an existing cluster. Inject faults into its servers?", described.name());
-        confirm(&question)?;
-    }
     Ok(Arc::new(described))
-}
-
-/// Runs a plan and says what happens; Ctrl-C ends it in order.
-async fn run(plan: &Plan, output: &Output) -> Result<Report> {
-    let mut interrupts = Interrupts::new()?;
-    let bar = output.progress(format!("{}: {}", plan.experiment.name, plan.experiment.about));
-    let count = plan.repeats.len();
-    let tell = |moment: Moment<'_>| say(&bar, output, count, &moment);
-    let results = lab::run::run(plan, &tell, interrupts.next()).await;
-    bar.finish_and_clear();
-    let results = results?;
-    if results.interrupted {
-        output
-            .note("interrupted; all servers were stopped, and the report contains partial results");
-    }
-    lab::report::write(plan, &results)
-}
-
-/// What is under way stands in one line, what is over stays.
-fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Moment<'_>) {
-    match moment {
-        Moment::Starts { system } => bar.set_message(format!("starting {system}")),
-        Moment::Told { system, repeat, what } => {
-            bar.set_message(format!("{system} {repeat}/{count}: {what}"));
-        }
-        Moment::Ends(cycle) => {
-            let what = match cycle.reasons.as_slice() {
-                [] => format!(
-                    "write gap {:.0} ms, {} acknowledged",
-                    cycle.gaps.write_ms,
-                    plural(cycle.acknowledged, "record")
-                ),
-                reasons => reasons.join("; "),
-            };
-            let line =
-                format!("{} {}/{count} {}: {what}", cycle.system, cycle.repeat, cycle.verdict);
-            bar.suspend(|| output.note(line));
-        }
-    }
-}
-
-/// Prints the report and turns the verdict into the exit status.
-fn show(report: &Report, output: &Output) -> Result<()> {
-    output.show(report, || table(report))?;
-    output.note(format!("report written to {}", report.report.display()));
-    let reasons: Vec<String> = report.runs.iter().flat_map(|run| run.reasons.clone()).collect();
-    conclude(report.verdict, &reasons)
-}
-
-fn conclude(verdict: Judgement, reasons: &[String]) -> Result<()> {
-    let why = match reasons {
-        [] => "no history was checked".to_owned(),
-        [first] => first.clone(),
-        [first, rest @ ..] => format!("{first}; and {} more", rest.len()),
-    };
-    match verdict {
-        Judgement::Pass => Ok(()),
-        Judgement::Fail => Err(anyhow!("verification failed: {why}")),
-        Judgement::Unknown => Err(Unknown(format!("verification was inconclusive: {why}")).into()),
-    }
-}
-
-fn table(report: &Report) -> Table {
-    let mut table = Table::new([
-        "system",
-        "repeats",
-        "acknowledged",
-        "lost",
-        "duplicated",
-        "reordered",
-        "write gap",
-        "read gap",
-        "admin gap",
-    ]);
-    table.title(format!("{}: {}", report.about, report.verdict));
-    for system in &report.systems {
-        let SystemReport { checks, .. } = system;
-        let gap = |values: &[f64]| match median(values) {
-            Some(middle) => format!("{middle:.0} ms (worst {:.0})", worst(values)),
-            None => "-".into(),
-        };
-        table.row([
-            system.name.clone(),
-            report.runs.iter().filter(|run| run.is_of(system)).count().to_string(),
-            system.acknowledged.to_string(),
-            checks.lost.to_string(),
-            checks.duplicated.to_string(),
-            checks.reordered.to_string(),
-            gap(&system.write_gap_ms),
-            gap(&system.read_gap_ms),
-            gap(&system.admin_gap_ms),
-        ]);
-    }
-    let phases = report.systems.iter().filter_map(|system| {
-        let median = system.median.as_ref()?;
-        let known = median.phases_ms.named().into_iter();
-        let known = known.filter_map(|(name, ms)| Some(format!("{name} {:.0} ms", ms?)));
-        let known = known.collect::<Vec<_>>().join(", ").to_lowercase();
-        let repeat = median.repeat;
-        (!known.is_empty()).then(|| format!("{}, repeat {repeat}: {known}", system.name))
-    });
-    let left_out = report.not_shown.iter().map(|it| format!("{}: {}", it.what, it.why));
-    table.footer(phases.chain(left_out).collect::<Vec<_>>().join("\n"));
-    table
-}
-
-#[derive(Serialize)]
-struct Judged {
-    history: PathBuf,
-    #[serde(flatten)]
-    verdict: lab::history::Verdict,
-}
-
-fn judge_again(path: &Path, output: &Output) -> Result<()> {
-    let mut paths = vec![path.to_owned()];
-    if path.is_dir() {
-        let entries =
-            std::fs::read_dir(path).with_context(|| format!("cannot read {}", path.display()))?;
-        paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<_>>()?;
-        paths.sort();
-    }
-    let mut judged = Vec::new();
-    for history in paths {
-        let (evidence, final_read) = read_history(&history)?;
-        judged.push(Judged { history, verdict: check(&evidence, final_read) });
-    }
-    match output.format {
-        Format::Json => output.show(&judged, Default::default)?,
-        _ => {
-            for Judged { history, verdict } in &judged {
-                print(&format!("{}\n{verdict}", history.display()))?;
-            }
-        }
-    }
-    let broken = judged.iter().flat_map(|it| it.verdict.violations());
-    let reasons: Vec<String> =
-        broken.map(|(name, finding)| format!("{} {name}", finding.count)).collect();
-    conclude(together(judged.iter().map(|it| it.verdict.verdict)), &reasons)
 }

@@ -27,6 +27,7 @@ mod hostile;
 mod kafka_tools;
 mod kills;
 mod lab;
+mod lab_evidence;
 mod load;
 mod local_cluster;
 mod machines;

@@ -56,6 +56,10 @@ const MORE: &[BuiltIn] = experiments![
     "bit-flip",
     "ensemble-kill",
     "session-expiry",
+    "acks-loss",
+    "unclean-election",
+    "partition-count",
+    "session-timeout",
 ];
 
 /// What has to be survived, and how often: `janus lab run campaigns`.
@@ -114,7 +118,13 @@ mod tests {
     fn every_experiment_is_understood_and_explained() {
         for experiment in all() {
             let read = Experiment::parse(experiment.name, experiment.text);
-            read.unwrap_or_else(|error| panic!("{error}"));
+            let read = read.unwrap_or_else(|error| panic!("{error}"));
+            for (sweep, value) in
+                read.sweep.iter().flat_map(|it| it.values.iter().map(move |v| (it, v)))
+            {
+                let point = [(sweep.setting.clone(), value.clone())];
+                Experiment::parse_with(experiment.name, experiment.text, &point).unwrap();
+            }
             assert!(experiment.text.starts_with("# "), "{} is not explained", experiment.name);
         }
         Experiment::parse("template", TEMPLATE).unwrap();

@@ -24,6 +24,8 @@ pub struct Fault {
     pub lasts: Lasting,
     /// It waits until the switch of the mode that goes on has reached this.
     pub during: Option<SwitchStep>,
+    /// A stall that should not cause a failover. It does not count as an outage.
+    pub transient: bool,
 }
 
 /// What a switch of the mode reaches, in order. The controllers log it in these words.
@@ -183,6 +185,8 @@ struct Form {
     replace: Option<Servers>,
     switch: Option<SwitchWhat>,
     during: Option<SwitchStep>,
+    #[serde(default)]
+    transient: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Deserialize)]
@@ -278,6 +282,10 @@ impl Form {
                 "`kb_per_s` is only valid with throttle",
             ),
             (self.is.is_some() && !matches!(act, Act::Disk(_)), "`is` is only valid with disk"),
+            (
+                self.transient && act != Act::Pause && !act.is_of_the_network() && !slow,
+                "`transient` is only valid with pause, cut, delay, throttle or a slow disk",
+            ),
         ];
         strays.into_iter().find(|(stray, _)| *stray).map(|(_, reason)| reason)
     }
@@ -326,7 +334,7 @@ impl TryFrom<Form> for Fault {
             return Err("times must be between 0 and 86400 seconds".into());
         }
         let from = form.from.take().map(|from| from.0).unwrap_or_default();
-        let Form { at_s, spread_s, during, .. } = form;
-        Ok(Self { at_s, spread_s, act, whom, from, lasts, during })
+        let Form { at_s, spread_s, during, transient, .. } = form;
+        Ok(Self { at_s, spread_s, act, whom, from, lasts, during, transient })
     }
 }

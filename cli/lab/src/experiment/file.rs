@@ -3,19 +3,25 @@
 use std::path::Path;
 
 use serde::{Deserialize, Deserializer, de};
+use toml::{Table, Value};
 
-use super::Experiment;
+use super::{Experiment, Load, Properties};
 
 /// An experiment that cannot be read, with the place and what to do.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// The file is not there, or not readable.
-    #[error("cannot read {path}: {source}; run `janus lab list` to list built-in experiments")]
-    Io {
-        /// As it was given.
-        path: String,
-        /// What the system says.
-        source: std::io::Error,
+    /// The file is missing, or is not text.
+    #[error("{0}; run `janus lab list` to list built-in experiments")]
+    Unreadable(#[from] text::FileError),
+    /// The experiment is invalid with these overrides.
+    #[error("{name} with {overrides}: {reason}")]
+    Override {
+        /// The file.
+        name: String,
+        /// `KEY=VALUE, ...`
+        overrides: String,
+        /// What is wrong, and what may have been meant.
+        reason: String,
     },
     /// The text is wrong in this line.
     #[error("{name}, line {line}: {reason}")]
@@ -32,8 +38,7 @@ pub enum FileError {
 impl Experiment {
     /// Reads a file.
     pub fn read(path: &Path) -> Result<(Self, String), FileError> {
-        let text = std::fs::read_to_string(path)
-            .map_err(|source| FileError::Io { path: path.display().to_string(), source })?;
+        let text = text::read(path)?;
         let mut experiment = Self::parse(&path.display().to_string(), &text)?;
         experiment.name =
             path.file_stem().map(|stem| stem.to_string_lossy().into_owned()).unwrap_or_default();
@@ -42,11 +47,97 @@ impl Experiment {
 
     /// Understands the text of a file of this name.
     pub fn parse(name: &str, text: &str) -> Result<Self, FileError> {
-        let mut experiment: Self =
-            toml::from_str(text).map_err(|error| toml_error(name, text, &error))?;
+        Self::parse_with(name, text, &[])
+    }
+
+    /// Like [`Self::parse`], with some settings replaced. A key is a path such as `load.acks`.
+    /// The value `none` removes a whole section, such as `limits`.
+    pub fn parse_with(
+        name: &str,
+        text: &str,
+        overrides: &[(String, String)],
+    ) -> Result<Self, FileError> {
+        let malformed = |error| toml_error(name, text, &error);
+        let mut experiment: Self = toml::from_str(text).map_err(malformed)?;
+        experiment.load.validate().map_err(|(key, reason)| FileError::Malformed {
+            name: name.to_owned(),
+            line: line_of(text, &key),
+            reason,
+        })?;
+        if !overrides.is_empty() {
+            let table = toml::from_str(text).map_err(malformed)?;
+            experiment = overridden(table, overrides).map_err(|reason| {
+                let all = overrides.iter().map(|(key, value)| format!("{key}={value}"));
+                let overrides = all.collect::<Vec<_>>().join(", ");
+                FileError::Override { name: name.to_owned(), overrides, reason }
+            })?;
+        }
         name.clone_into(&mut experiment.name);
         Ok(experiment)
     }
+
+    /// The properties that a key such as `load.client.linger.ms` belongs to, and the rest of the key.
+    fn properties_of<'a>(&mut self, key: &'a str) -> Option<(&mut Properties, &'a str)> {
+        let Load { topic, client, producer, consumer, .. } = &mut self.load;
+        let all = [&mut self.cluster.set, topic, client, producer, consumer];
+        let mut all = all.into_iter().zip(PROPERTIES);
+        all.find_map(|(properties, prefix)| Some((properties, key.strip_prefix(prefix)?)))
+    }
+}
+
+/// The sections whose keys are Kafka properties, in the order of [`Experiment::properties_of`].
+const PROPERTIES: [&str; 5] =
+    ["cluster.set.", "load.topic.", "load.client.", "load.producer.", "load.consumer."];
+
+fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experiment, String> {
+    for (key, value) in overrides {
+        if value == "none" && !key.contains('.') {
+            table.remove(key);
+        } else if !PROPERTIES.iter().any(|prefix| key.starts_with(prefix)) {
+            set(&mut table, key, &typed(value))?;
+        }
+    }
+    let mut experiment: Experiment =
+        table.try_into().map_err(|error: toml::de::Error| with_suggestion(error.message()))?;
+    for (key, value) in overrides {
+        if let Some((properties, name)) = experiment.properties_of(key) {
+            properties.0.insert(name.to_owned(), value.clone());
+        }
+        experiment.sweep.take_if(|sweep| sweep.setting == *key);
+    }
+    experiment.load.validate().map_err(|(_, reason)| reason)?;
+    experiment.overrides = overrides.to_vec();
+    Ok(experiment)
+}
+
+/// Sets a dotted key. In a list of sections such as `[[fault]]`, sets it in each of them.
+fn set(table: &mut Table, key: &str, value: &Value) -> Result<(), String> {
+    let Some((section, rest)) = key.split_once('.') else {
+        table.insert(key.to_owned(), value.clone());
+        return Ok(());
+    };
+    let sections = match table.entry(section).or_insert(Table::new().into()) {
+        Value::Array(sections) => sections.as_mut_slice(),
+        one => std::slice::from_mut(one),
+    };
+    sections.iter_mut().try_for_each(|it| {
+        set(it.as_table_mut().ok_or(format!("`{section}` is not a section"))?, rest, value)
+    })
+}
+
+/// A value from the command line, with the type that it would have in a file.
+fn typed(text: &str) -> Value {
+    let number = text.parse().map(Value::Integer).or_else(|_| text.parse().map(Value::Float));
+    number.or_else(|_| text.parse().map(Value::Boolean)).unwrap_or_else(|_| text.into())
+}
+
+/// The first line that mentions a key outside a comment, counted from 1.
+pub fn line_of(text: &str, key: &str) -> usize {
+    let mentions = |line: &str| {
+        let code = line.split('#').next().unwrap_or_default();
+        code.contains(key) && !code.trim_start().starts_with("about")
+    };
+    text.lines().position(mentions).unwrap_or(0) + 1
 }
 
 /// Says in which line of a file the mistake is, and what may have been meant.
@@ -90,6 +181,13 @@ pub(super) fn within<'de, D: Deserializer<'de>, const MIN: u32, const MAX: u32>(
     let number = i64::deserialize(deserializer)?;
     let fits = u32::try_from(number).ok().filter(|number| (MIN..=MAX).contains(number));
     fits.ok_or_else(|| de::Error::custom(format!("{number} is not between {MIN} and {MAX}")))
+}
+
+/// Like [`within`], for an optional setting.
+pub(super) fn some_within<'de, D: Deserializer<'de>, const MIN: u32, const MAX: u32>(
+    deserializer: D,
+) -> Result<Option<u32>, D::Error> {
+    within::<D, MIN, MAX>(deserializer).map(Some)
 }
 
 /// A list that holds something.

@@ -6,17 +6,25 @@
 mod builtin;
 mod fault;
 mod file;
+mod properties;
+mod sweep;
+#[cfg(test)]
+mod tests;
 mod whom;
+mod workload;
 
 pub use builtin::{BuiltIn, CAMPAIGNS, SUITE, TEMPLATE, all as built_in};
 pub use fault::{Act, Disk, Fault, Lasting, SwitchStep, Way};
-pub use file::FileError;
 pub(crate) use file::toml_error;
+pub use file::{FileError, line_of};
+pub use properties::{Acks, Properties};
+pub use sweep::{Metric, Sweep};
 pub use whom::Whom;
+pub use workload::Load;
 
 use serde::{Deserialize, Serialize};
 
-use file::{at_least_one, within};
+use file::{at_least_one, some_within, within};
 
 /// What is set up, what breaks, and what must hold.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -58,6 +66,12 @@ pub struct Experiment {
     /// Set before the run: a system that exceeds one fails.
     #[serde(default)]
     pub limits: Limits,
+    /// The setting to vary, if this is a sweep.
+    #[serde(default)]
+    pub sweep: Option<Sweep>,
+    /// The settings that were changed after the file was read, as keys and values.
+    #[serde(skip)]
+    pub overrides: Vec<(String, String)>,
 }
 
 /// What clients wait for.
@@ -97,34 +111,16 @@ pub struct Cluster {
     #[serde(deserialize_with = "within::<_, 1, 9>")]
     pub controllers: u32,
     /// Settings of Janus's servers beside those of `janus up`.
-    pub set: std::collections::BTreeMap<String, String>,
+    pub set: Properties,
+    /// Partitions without traffic, in addition to those of the test topic.
+    #[serde(deserialize_with = "within::<_, 0, 1_000_000>")]
+    pub idle_partitions: u32,
+    /// The session timeout of brokers in every mode. It overrides that of `timeouts`.
+    #[serde(deserialize_with = "some_within::<_, 100, 600_000>")]
+    pub session_timeout_ms: Option<u32>,
     /// Set by `janus lab run --secure`.
     #[serde(skip)]
     pub security: Option<cluster::secure::SecurityFiles>,
-}
-
-/// What clients do. Producers are idempotent, wait for all replicas, and keep to their schedule.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
-#[serde(deny_unknown_fields, default)]
-pub struct Load {
-    /// Of the one topic, with three replicas each.
-    #[serde(deserialize_with = "within::<_, 1, 1000>")]
-    pub partitions: u32,
-    /// Records a second to each partition.
-    #[serde(deserialize_with = "within::<_, 1, 100_000>")]
-    pub rate: u32,
-    /// Of one record.
-    #[serde(deserialize_with = "within::<_, 32, 1_000_000>")]
-    pub bytes: u32,
-    /// Consumers that read every partition.
-    #[serde(deserialize_with = "within::<_, 1, 10>")]
-    pub readers: u32,
-    /// Members of one consumer group.
-    #[serde(deserialize_with = "within::<_, 0, 10>")]
-    pub members: u32,
-    /// The interval at which each producer ends a transaction. 0: producers are not transactional.
-    #[serde(deserialize_with = "within::<_, 0, 10_000>")]
-    pub transaction_ms: u32,
 }
 
 /// What may happen at most. Lost, duplicated, reordered and invented records fail every run.
@@ -144,13 +140,14 @@ pub struct Limits {
 
 impl Default for Cluster {
     fn default() -> Self {
-        Self { brokers: 3, controllers: 3, set: Default::default(), security: None }
-    }
-}
-
-impl Default for Load {
-    fn default() -> Self {
-        Self { partitions: 12, rate: 100, bytes: 200, readers: 1, members: 2, transaction_ms: 0 }
+        Self {
+            brokers: 3,
+            controllers: 3,
+            set: Properties::default(),
+            idle_partitions: 0,
+            session_timeout_ms: None,
+            security: None,
+        }
     }
 }
 

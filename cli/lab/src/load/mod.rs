@@ -74,6 +74,10 @@ pub struct LoadOptions {
     pub group_members: usize,
     /// Settings of all clients; see [`client::prompt_settings`].
     pub client: Settings,
+    /// Overrides for producers.
+    pub producer: Settings,
+    /// Overrides for live readers and members. The final read does not use them.
+    pub consumer: Settings,
     /// The load stops sending after so many records.
     pub records_max: u64,
     /// How long a record may take to be acknowledged before its outcome counts as unknown.
@@ -98,6 +102,8 @@ impl LoadOptions {
             readers: 1,
             group_members: 2,
             client: client::prompt_settings(3000),
+            producer: Settings::new(),
+            consumer: Settings::new(),
             records_max: RECORDS_MAX,
             delivery_timeout_ms: 60_000,
             final_read_timeout_ms: 60_000,
@@ -268,6 +274,16 @@ impl Load {
         lock(&self.run.read_gaps).mark(name, now_us);
     }
 
+    /// The measurements of write gaps and read gaps.
+    pub(crate) fn gaps(&self) -> [SharedGaps; 2] {
+        [self.run.write_gaps.clone(), self.run.read_gaps.clone()]
+    }
+
+    /// The cluster no longer has the topic. Clients stop waiting for it, and the final read is empty.
+    pub(crate) fn topic_is_gone(&self) {
+        self.run.abandoned.store(true, Ordering::Relaxed);
+    }
+
     /// The write gap since the last mark so far, in milliseconds, a silence that goes on included.
     pub fn write_gap_ms(&self) -> u64 {
         lock(&self.run.write_gaps).current_ms(self.run.clock.now_us())
@@ -305,8 +321,10 @@ impl Load {
         let write_gaps = finish(&run.write_gaps);
 
         let settled = match options.transaction_interval {
-            Some(_) => transactional::settle(&options, run.partitions).await?,
-            None => Vec::new(),
+            Some(_) if !run.abandoned.load(Ordering::Relaxed) => {
+                transactional::settle(&options, run.partitions).await?
+            }
+            _ => Vec::new(),
         };
         run.stop_reading.store(true, Ordering::Relaxed);
         let mut logs = Vec::new();
@@ -381,6 +399,9 @@ async fn final_read(
     let mut log = ReadLog::new(Role::Final, run);
     // The checker takes the last reader in a history for this one, so it is named even if there is nothing to read.
     log.push(Action::Assign(first_offsets.keys().map(|partition| *partition as Key).collect()));
+    if run.abandoned.load(Ordering::Relaxed) {
+        return Ok((log, ReadEnd::Complete));
+    }
     tokio::task::spawn_blocking(move || {
         let end = crate::final_read::read_topic(config, &topic, &extents, limit, |message| {
             log.record(message);

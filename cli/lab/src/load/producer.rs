@@ -1,6 +1,7 @@
 //! One producer of the load: sends what is due, notes what became of it.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::bail;
@@ -34,10 +35,16 @@ impl ProducerTask {
             .set("allow.auto.create.topics", "false")
             .set("client.id", format!("janus-load-{index}"))
             .set("message.timeout.ms", options.delivery_timeout_ms.to_string())
-            .set("linger.ms", "1");
+            .set("linger.ms", "1")
+            .set("enable.idempotence", "true")
+            .set("acks", "all");
+        client::apply(&mut config, &options.producer);
         let (sends, clock) = (Arc::clone(&run.sends), run.clock);
-        let publisher =
-            Publisher::new(config, run.clock, Arc::clone(&run.write_gaps), move |ticket, fate| {
+        let publisher = Publisher::as_configured(
+            &config,
+            run.clock,
+            Arc::clone(&run.write_gaps),
+            move |ticket, fate| {
                 let (producer, sequence) = producer_of(ticket.tag);
                 let mut log = lock(&sends[producer]);
                 log.outcomes[sequence as usize] = match fate {
@@ -54,7 +61,8 @@ impl ProducerTask {
                     Delivered::Unknown(_) => SendOutcome::UNKNOWN,
                     Delivered::NotSent(_) => SendOutcome::NOT_SENT,
                 };
-            })?;
+            },
+        )?;
         Ok(ProducerTask {
             index,
             publisher,
@@ -71,7 +79,8 @@ impl ProducerTask {
     /// Sends on schedule until told to stop, then waits for the last deliveries.
     pub(super) async fn run(self) -> anyhow::Result<()> {
         let result = self.send_on_schedule().await;
-        self.publisher.settle(self.delivery_timeout).await;
+        let abandoned = self.run.abandoned.load(Ordering::Relaxed);
+        self.publisher.settle(if abandoned { Duration::ZERO } else { self.delivery_timeout }).await;
         result
     }
 

@@ -156,6 +156,7 @@ impl ReaderTask {
             .set("auto.offset.reset", "earliest")
             .set("enable.auto.commit", matches!(role, Role::Member { .. }).to_string())
             .set("auto.commit.interval.ms", "1000");
+        client::apply(&mut config, &options.consumer);
         let assignments = Assignments::default();
         let consumer: BaseConsumer<Assignments> = config
             .create_with_context(assignments.clone())

@@ -208,14 +208,15 @@ fn transactional_id(options: &LoadOptions, index: usize) -> String {
 }
 
 fn create(options: &LoadOptions, index: usize) -> anyhow::Result<FutureProducer> {
-    client::config(&options.bootstrap, &options.client)
+    let mut config = client::config(&options.bootstrap, &options.client);
+    config
         .set("allow.auto.create.topics", "false")
         .set("client.id", format!("janus-load-{index}"))
         .set("transactional.id", transactional_id(options, index))
         .set("transaction.timeout.ms", TRANSACTION_TIMEOUT.as_millis().to_string())
-        .set("linger.ms", "1")
-        .create()
-        .context("cannot create a Kafka producer")
+        .set("linger.ms", "1");
+    client::apply(&mut config, &options.producer);
+    config.create().context("cannot create a Kafka producer")
 }
 
 /// Waits until no transaction is open, or all have timed out. Returns an [`Action::Settled`] for each partition.

@@ -37,8 +37,9 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
         "# Campaigns\n\nA campaign runs consecutive fault injection cycles on one cluster. Each \
          cycle applies a workload, injects a fault, waits for recovery and verifies all records. \
          Continue a run with `janus lab run campaigns --resume`. See `docs/lab/experiments.md` \
-         for details.\n\n{}, {passed} passed, {acknowledged} records acknowledged. ",
-        plural(runs().count(), "cycle")
+         for details.\n\n{}, {passed} passed, {} acknowledged. ",
+        plural(runs().count(), "cycle"),
+        plural(acknowledged, "record")
     );
     if let Some(Campaign { report, .. }) = campaigns.iter().max_by_key(|it| it.report.ended_ms) {
         let ended = Timestamp::from_millisecond(report.ended_ms).unwrap_or_default();
@@ -60,16 +61,18 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
             let runs = || report.runs.iter().filter(|run| run.is_of(system));
             let passed = runs().filter(|run| run.verdict == Judgement::Pass).count();
             let (checks, count) = (&system.checks, runs().count());
+            let show =
+                |field: &str, count| system.unobserved.show(field, count, |it| it.to_string());
             let _ = writeln!(
                 text,
                 "| {} | {} | {count} of {planned} | {passed} | {} | {} | {} | {} | {} | {} | {} |",
                 report.about,
                 system.id,
-                system.acknowledged,
-                checks.lost,
-                checks.duplicated,
-                checks.reordered,
-                checks.replicas_differ,
+                show("acknowledged", system.acknowledged),
+                show("lost", checks.lost),
+                show("duplicated", checks.duplicated),
+                show("reordered", checks.reordered),
+                show("replicas_differ", checks.replicas_differ),
                 gap(&system.write_gap_ms),
                 gap(&system.admin_gap_ms),
             );
@@ -84,7 +87,7 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
     for (report, run) in open.iter().take(TOLD_MAX) {
         let system = &run.system_id;
         let (name, repeat, verdict) = (&report.experiment, run.repeat, run.verdict);
-        let reasons = run.reasons.join("; ");
+        let reasons = text::escape(&run.reasons.join("; ")).replace('<', "&lt;");
         let _ = writeln!(text, "- {name}, {system}, repeat {repeat}: {verdict}: {reasons}");
     }
     if open.len() > TOLD_MAX {

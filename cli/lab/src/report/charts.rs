@@ -6,6 +6,12 @@
 
 use std::fmt::Write;
 
+use client::words::thousands;
+use maud::{Markup, Render, html};
+
+/// The space between a number and its unit.
+pub(super) const NO_BREAK: char = '\u{a0}';
+
 /// A horizontal scale.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scale {
@@ -62,19 +68,19 @@ impl Scale {
         values.iter().enumerate().map(|(index, it)| (*it, label(*it, index == last))).collect()
     }
 
-    fn holds(&self, value: f64) -> bool {
+    pub(super) fn holds(&self, value: f64) -> bool {
         (self.from..=self.to).contains(&value)
     }
 }
 
 /// 1, 2 or 5 times a power of ten.
-fn round_step(about: f64) -> f64 {
+pub(super) fn round_step(about: f64) -> f64 {
     let power = 10f64.powf(about.max(1e-9).log10().floor());
     let factor = [1.0, 2.0, 5.0, 10.0].into_iter().find(|factor| factor * power >= about);
     factor.unwrap_or(10.0) * power
 }
 
-fn percent(part: f64) -> String {
+pub(super) fn percent(part: f64) -> String {
     format!("{}%", number(100.0 * part, 2))
 }
 
@@ -90,80 +96,85 @@ pub(super) fn number(value: f64, digits: usize) -> String {
 /// A duration as people write it: three figures at most, milliseconds below a second.
 pub(super) fn ms(value: f64) -> String {
     match value {
-        9950.0.. => format!("{} s", number(value / 1000.0, 1)),
-        1000.0.. => format!("{} s", number(value / 1000.0, 2)),
-        9.95.. => format!("{value:.0} ms"),
-        _ => format!("{} ms", number(value, 1)),
+        9950.0.. => format!("{}{NO_BREAK}s", number(value / 1000.0, 1)),
+        1000.0.. => format!("{}{NO_BREAK}s", number(value / 1000.0, 2)),
+        9.95.. => format!("{value:.0}{NO_BREAK}ms"),
+        _ => format!("{}{NO_BREAK}ms", number(value, 1)),
     }
 }
 
-pub(super) fn escape(text: &str) -> String {
-    let text = text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;");
-    text.replace('"', "&quot;")
+pub(super) fn megabytes(value: f64) -> String {
+    format!("{}{NO_BREAK}MB", thousands(value.round() as u64))
 }
 
-fn class(class: &str) -> String {
-    if class.is_empty() { String::new() } else { format!(" class=\"{class}\"") }
+/// Several pieces of markup as one.
+pub(super) fn all(parts: impl IntoIterator<Item = Markup>) -> Markup {
+    html! { @for part in parts { (part) } }
 }
 
-/// Text at a place; `dx` moves it by pixels. `content` is markup.
-pub(super) fn text(x: &str, y: f64, content: &str, classes: &str, dx: i32) -> String {
-    let dx = if dx == 0 { String::new() } else { format!(" dx=\"{dx}\"") };
-    format!("<text x=\"{x}\" y=\"{}\"{dx}{}>{content}</text>", number(y, 1), class(classes))
+/// Text at a place; `dx` moves it by pixels.
+pub(super) fn text(x: &str, y: f64, content: impl Render, classes: &str, dx: i32) -> Markup {
+    let class = Some(classes).filter(|it| !it.is_empty());
+    html! { text x=(x) y=(number(y, 1)) dx=[(dx != 0).then_some(dx)] class=[class] { (content) } }
 }
 
-pub(super) fn vertical(x: &str, from: f64, to: f64, classes: &str) -> String {
-    let (from, to) = (number(from, 1), number(to, 1));
-    format!("<line x1=\"{x}\" x2=\"{x}\" y1=\"{from}\" y2=\"{to}\" class=\"{classes}\"/>")
+pub(super) fn vertical(x: &str, from: f64, to: f64, classes: &str) -> Markup {
+    html! { line x1=(x) x2=(x) y1=(number(from, 1)) y2=(number(to, 1)) class=(classes) {} }
 }
 
-pub(super) fn horizontal(from: &str, to: &str, y: f64, classes: &str) -> String {
-    let y = number(y, 1);
-    format!("<line x1=\"{from}\" x2=\"{to}\" y1=\"{y}\" y2=\"{y}\" class=\"{classes}\"/>")
+pub(super) fn horizontal(from: &str, to: &str, y: f64, classes: &str) -> Markup {
+    html! { line x1=(from) x2=(to) y1=(number(y, 1)) y2=(number(y, 1)) class=(classes) {} }
 }
 
-fn title(tip: &str) -> String {
-    if tip.is_empty() { String::new() } else { format!("<title>{}</title>", escape(tip)) }
+fn title(tip: &str) -> Markup {
+    html! { @if !tip.is_empty() { title { (tip) } } }
 }
 
 /// A system's mark.
-pub(super) fn mark(style: &str, x: &str, y: f64, classes: &str, tip: &str) -> String {
-    let (y, tip) = (number(y, 1), title(tip));
-    format!("<use href=\"#{style}\" x=\"{x}\" y=\"{y}\" class=\"{classes}\">{tip}</use>")
+pub(super) fn mark(style: &str, x: &str, y: f64, classes: &str, tip: &str) -> Markup {
+    html! { use href={ "#" (style) } x=(x) y=(number(y, 1)) class=(classes) { (title(tip)) } }
 }
 
-pub(super) fn bar(x: &str, width: &str, y: f64, height: f64, classes: &str, tip: &str) -> String {
-    let (y, height, tip) = (number(y, 1), number(height, 1), title(tip));
-    format!(
-        "<rect x=\"{x}\" width=\"{width}\" y=\"{y}\" height=\"{height}\" class=\"{classes}\">{tip}</rect>"
-    )
+pub(super) fn bar(x: &str, width: &str, y: f64, height: f64, classes: &str, tip: &str) -> Markup {
+    let (y, height) = (number(y, 1), number(height, 1));
+    html! { rect x=(x) width=(width) y=(y) height=(height) class=(classes) { (title(tip)) } }
+}
+
+/// The attributes of a plot that shows one system.
+pub(super) struct OfSystem<'a> {
+    pub style: &'a str,
+    /// The values that the script shows under the pointer.
+    pub series: Option<String>,
 }
 
 /// A plot with its padding (`top right bottom left`) for labels.
-pub(super) fn plot(height: f64, inner: &str, label: &str, padding: &str, classes: &str) -> String {
-    plot_of(height, inner, label, padding, &class(classes))
-}
-
-/// The same with other attributes.
-pub(super) fn plot_of(height: f64, inner: &str, label: &str, padding: &str, more: &str) -> String {
-    let (height, label) = (number(height, 1), escape(label));
-    format!(
-        "<div class=\"plot\" style=\"padding:{padding}\"><svg height=\"{height}\" role=\"img\" \
-         aria-label=\"{label}\"{more}>\n{inner}\n</svg></div>"
-    )
+pub(super) fn plot(
+    height: f64,
+    inner: Markup,
+    label: &str,
+    padding: &str,
+    of: Option<OfSystem<'_>>,
+) -> Markup {
+    let (class, series) = of.map(|it| (it.style, it.series)).unzip();
+    html! {
+        div.plot style={ "padding:" (padding) } {
+            svg height=(number(height, 1)) role="img" aria-label=(label) class=[class] data-series=[series.flatten()] {
+                (inner)
+            }
+        }
+    }
 }
 
 /// Paths in a box of 1000 units that is as wide as the plot.
-pub(super) fn stretch(height: f64, paths: &str) -> String {
+pub(super) fn stretch(height: f64, paths: Markup) -> Markup {
     let height = number(height, 1);
-    format!(
-        "<svg viewBox=\"0 0 1000 {height}\" width=\"100%\" height=\"{height}\" \
-         preserveAspectRatio=\"none\">{paths}</svg>"
-    )
+    html! {
+        svg viewBox={ "0 0 1000 " (height) } width="100%" height=(height) preserveAspectRatio="none" { (paths) }
+    }
 }
 
 /// One series, broken where a value is missing; `area` fills it down to the base, for what is counted.
-pub(super) fn line(points: &[(f64, Option<f64>)], scale: Scale, height: f64, area: bool) -> String {
+pub(super) fn line(points: &[(f64, Option<f64>)], scale: Scale, height: f64, area: bool) -> Markup {
     let (mut stroke, mut fill) = (String::new(), String::new());
     for part in points.split(|(_, y)| y.is_none()).filter(|part| !part.is_empty()) {
         let place = |(x, y): &(f64, Option<f64>)| {
@@ -176,8 +187,7 @@ pub(super) fn line(points: &[(f64, Option<f64>)], scale: Scale, height: f64, are
         let _ = write!(fill, "M{path}L{last} {height}L{first} {height}Z");
         let _ = write!(stroke, "M{path}");
     }
-    let fill = if area { format!("<path class=\"a\" d=\"{fill}\"/>") } else { String::new() };
-    format!("{fill}<path class=\"l\" d=\"{stroke}\"/>")
+    html! { @if area { path.a d=(fill) {} } path.l d=(stroke) {} }
 }
 
 /// Dots that would cover each other move up and down: value and shift in pixels.
@@ -208,14 +218,14 @@ mod tests {
 
     #[test]
     fn numbers_have_three_figures_at_most() {
-        let texts = [4.26, 105.2, 1204.0, 10_216.0, 0.0].map(ms);
+        let texts = [4.26, 105.2, 1204.0, 10_216.0, 0.0].map(|it| ms(it).replace(NO_BREAK, " "));
         assert_eq!(texts, ["4.3 ms", "105 ms", "1.2 s", "10.2 s", "0 ms"]);
     }
 
     #[test]
     fn axes_have_round_steps_and_one_unit() {
         let labels = |scale: Scale| -> Vec<String> {
-            scale.ticks_ms().into_iter().map(|(_, label)| label).collect()
+            scale.ticks_ms().into_iter().map(|(_, label)| label.replace(NO_BREAK, " ")).collect()
         };
         assert_eq!(labels(Scale::linear(0.0, 180.0)), ["0", "50", "100", "150 ms"]);
         assert_eq!(labels(Scale::linear(0.0, 4000.0)), ["0", "1", "2", "3", "4 s"]);

@@ -1,14 +1,16 @@
 //! From the results of all repeats to the document that the page, the table and `-o json` show.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use client::words::plural;
 use serde::{Deserialize, Serialize};
 
-use crate::experiment::{Act, Experiment, Limits, Measure, Timeouts};
+use super::not_shown::not_shown;
+use crate::experiment::{Limits, Measure, Timeouts};
 use crate::history::Judgement;
-use crate::run::cycle::{Checks, CloseUp, Cost, Cycle, Event, Judge, Offending, Phases, Timeline};
-use crate::run::{Host, Plan, Results, cycle::Gaps};
+use crate::run::cycle::{
+    Checks, CloseUp, Cost, Cycle, Event, Judge, Offending, Phases, Share, Timeline, Unobserved,
+};
+use crate::run::{Host, Plan, Results, Setup, cycle::Gaps};
 
 /// What a run says at its end. The names are fixed: scripts read them.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -52,6 +54,19 @@ pub struct Report {
     pub host: Host,
     /// What was set beside the defaults, for each system.
     pub settings: Vec<(String, Vec<(String, String)>)>,
+    /// Whether the limits apply only to Janus, as in all runs of earlier releases.
+    #[serde(default = "always")]
+    pub limits_only_janus: bool,
+    /// The systems that could not take part, and why.
+    #[serde(default)]
+    pub left_out: Vec<NotShown>,
+    /// The command that reproduces the run; one for each run in a comparison.
+    #[serde(default)]
+    pub commands: Vec<String>,
+}
+
+fn always() -> bool {
+    true
 }
 
 /// One repeat with one system.
@@ -87,8 +102,26 @@ pub struct Run {
     pub read_gap_ms: f64,
     /// The longest time without a successful administrative request.
     pub admin_gap_ms: f64,
-    /// Where the write gap went.
+    /// How the outage is divided.
     pub phases_ms: Phases,
+    /// The fields that were not observed, or only in part.
+    #[serde(default)]
+    pub unobserved: Unobserved,
+    /// The gap that the fault caused, of the kind that the experiment measures.
+    #[serde(default)]
+    pub outage_ms: Option<f64>,
+    /// From the end of the last fault until every replica was in sync.
+    #[serde(default)]
+    pub complete_ms: Option<f64>,
+    /// How often a broker that had not failed lost its leadership.
+    #[serde(default)]
+    pub false_failovers: Option<u64>,
+    /// What the servers used.
+    #[serde(default)]
+    pub cost: Cost,
+    /// The command that runs only this repeat, if it did not pass.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub command: Option<String>,
 }
 
 /// Everything that was measured with one system. Lists have an entry for each repeat that counts.
@@ -120,6 +153,18 @@ pub struct SystemReport {
     pub noticed: (usize, usize),
     /// Of the median repeat.
     pub cost: Cost,
+    /// The gap that the fault caused in each repeat.
+    #[serde(default)]
+    pub outage_ms: Vec<f64>,
+    /// The fields that some repeat did not observe.
+    #[serde(default)]
+    pub unobserved: Unobserved,
+    /// What the cluster reported in the first repeat in which it did.
+    #[serde(default)]
+    pub setup: Setup,
+    /// The broker session timeout that the lab or the cluster description set.
+    #[serde(default)]
+    pub session_ms: Option<u32>,
 }
 
 /// A repeat that stands for all.
@@ -208,49 +253,14 @@ pub fn together(verdicts: impl Iterator<Item = Judgement>) -> Judgement {
 }
 
 impl Report {
-    /// Both reports in one. Systems that are in both are told apart by the folder of their run.
-    pub(super) fn beside(self, other: Self, folders: [&Path; 2], report: PathBuf) -> Self {
-        let [one, two] = folders.map(|folder| {
-            let name = folder.file_name().unwrap_or(folder.as_os_str());
-            name.to_string_lossy().into_owned()
-        });
-        let twice = |id: &str| {
-            let has = |report: &Self| report.systems.iter().any(|system| system.id == id);
-            has(&self) && has(&other)
-        };
-        let both: Vec<String> =
-            self.systems.iter().map(|it| it.id.clone()).filter(|id| twice(id)).collect();
-        let mut merged = Self {
-            verdict: together([self.verdict, other.verdict].into_iter()),
-            experiment: format!("{one} and {two}"),
-            about: match self.about == other.about {
-                true => self.about.clone(),
-                false => format!("{}; {}", self.about, other.about),
-            },
-            report,
-            seconds: self.seconds + other.seconds,
-            ..self
-        };
-        for system in merged.systems.iter_mut().filter(|system| both.contains(&system.id)) {
-            system.name = format!("{} ({one})", system.name);
-        }
-        for mut system in other.systems {
-            if both.contains(&system.id) {
-                system.name = format!("{} ({two})", system.name);
-                system.id = format!("{}-2", system.id);
-            }
-            merged.systems.push(system);
-        }
-        merged.runs.extend(other.runs.into_iter().map(|mut run| {
-            if both.contains(&run.system_id) {
-                run.system_id = format!("{}-2", run.system_id);
-            }
-            run
-        }));
-        merged.offending.extend(other.offending);
-        merged.not_shown.extend(other.not_shown);
-        merged.settings.extend(other.settings);
-        merged
+    /// How many repeats have this verdict.
+    pub(super) fn count(&self, verdict: Judgement) -> usize {
+        self.runs.iter().filter(|run| run.verdict == verdict).count()
+    }
+
+    /// The name of the system of a repeat.
+    pub(super) fn name_of<'a>(&'a self, run: &'a Run) -> &'a str {
+        self.systems.iter().find(|system| run.is_of(system)).map_or(&run.system, |it| &it.name)
     }
 
     /// When it was, and how long it took.
@@ -290,16 +300,13 @@ impl Report {
             experiment: experiment.name.clone(),
             about: experiment.about.clone(),
             verdict,
-            runs: cycles.iter().map(|cycle| Run::of(cycle, experiment.seed)).collect(),
+            runs: cycles.iter().map(|cycle| Run::of(cycle, plan)).collect(),
             report: plan.folder.path().join("report.html"),
             seed: experiment.seed,
             measure: experiment.measure,
             timeouts: experiment.timeouts,
             limits: experiment.limits.clone(),
-            systems: ids
-                .into_iter()
-                .map(|id| SystemReport::of(&of(id), experiment.measure))
-                .collect(),
+            systems: ids.into_iter().map(|id| SystemReport::of(&of(id), plan)).collect(),
             offending: offending.collect(),
             events: telling.map(|cycle| cycle.events.clone()).unwrap_or_default(),
             not_shown: not_shown(experiment, results),
@@ -309,61 +316,16 @@ impl Report {
             ended_ms: cycles.iter().map(|cycle| cycle.ended_ms).max().unwrap_or(0),
             host: results.host.clone(),
             settings: plan.systems.iter().map(|it| (it.name(), it.settings())).collect(),
+            limits_only_janus: plan.limits_only_janus,
+            left_out: results
+                .left_out
+                .iter()
+                .cloned()
+                .map(|(what, why)| NotShown { what, why })
+                .collect(),
+            commands: vec![plan.invocation.line()],
         }
     }
-}
-
-/// What a reader might take from the report and should not.
-fn not_shown(experiment: &Experiment, results: &Results) -> Vec<NotShown> {
-    let mut all = Vec::new();
-    let mut add = |what: &str, why: String| all.push(NotShown { what: what.into(), why });
-    for (name, why) in &results.left_out {
-        add(name, why.clone());
-    }
-    if results.interrupted {
-        add("Remaining repeats", "The run was interrupted".into());
-    }
-    let acts: Vec<Act> = experiment.faults.iter().map(|fault| fault.act).collect();
-    if acts.contains(&Act::Kill) {
-        let why = "A killed process is detected as soon as its connections close, but a failed \
-                   host is only detected by a session timeout. Run leader-pause to test this";
-        add("Host failure", why.into());
-        let why =
-            "Unflushed data in the page cache survives SIGKILL. Run power-loss to test losing it";
-        add("Power loss", why.into());
-    }
-    if acts.iter().any(|act| act.is_of_the_network()) {
-        let why = "Faults only affected traffic between servers. Clients could reach every broker";
-        add("Network partitions between clients and brokers", why.into());
-    }
-    if experiment.switches_the_mode() {
-        let why = "Each repeat starts in the mode that the previous repeat switched to. Systems \
-                   are labelled with their initial mode";
-        add("Results per mode", why.into());
-    }
-    if experiment.repeats < 10 {
-        let why = format!(
-            "Only large differences can be detected with {}. Use --repeats 20 for more precision",
-            plural(experiment.repeats, "repeat")
-        );
-        add("Small differences", why);
-    }
-    if results.cycles.iter().any(|cycle| cycle.mode.is_none()) {
-        add(
-            "Replicas of other systems",
-            "Replicas are compared byte by byte only for Janus".into(),
-        );
-    }
-    if results.host.was_busy() {
-        let why = format!(
-            "The load average was {:.1} on {} before the run. Times may be shorter on an idle \
-             machine",
-            results.host.load_before,
-            plural(results.host.cores, "core")
-        );
-        add("Performance on an idle machine", why);
-    }
-    all
 }
 
 impl Run {
@@ -376,15 +338,16 @@ impl Run {
         }
     }
 
-    fn of(cycle: &Cycle, seed: u64) -> Self {
-        let Gaps { write_ms, read_ms, admin_ms, .. } = cycle.gaps;
+    fn of(cycle: &Cycle, plan: &Plan) -> Self {
+        let Gaps { write_ms, read_ms, admin_ms, complete_ms } = cycle.gaps;
+        let command = || plan.invocation.of_repeat(cycle.repeat, cycle.mode.as_deref()).line();
         Self {
             mode: cycle.mode.clone(),
             system: if cycle.mode.is_some() { "janus".into() } else { cycle.system.clone() },
             system_id: cycle.system.clone(),
             build: cycle.build.clone(),
             repeat: cycle.repeat,
-            seed,
+            seed: plan.experiment.seed,
             verdict: cycle.verdict,
             reasons: cycle.reasons.clone(),
             acknowledged: cycle.acknowledged,
@@ -393,13 +356,29 @@ impl Run {
             read_gap_ms: read_ms,
             admin_gap_ms: admin_ms,
             phases_ms: cycle.phases_ms.clone(),
+            unobserved: cycle.unobserved.clone(),
+            outage_ms: cycle.outage_ms,
+            complete_ms,
+            false_failovers: cycle.false_failovers,
+            cost: cycle.cost,
+            command: (cycle.verdict != Judgement::Pass).then(command),
         }
     }
 }
 
 impl SystemReport {
+    /// The gaps that an experiment is about.
+    pub(super) fn gaps(&self, measure: Measure) -> &[f64] {
+        match measure {
+            Measure::Writes => &self.write_gap_ms,
+            Measure::Reads => &self.read_gap_ms,
+            Measure::Admin => &self.admin_gap_ms,
+        }
+    }
+
     /// Of repeats with one system. Those with an unknown verdict say nothing about gaps.
-    fn of(cycles: &[&Cycle], measure: Measure) -> Self {
+    fn of(cycles: &[&Cycle], plan: &Plan) -> Self {
+        let measure = plan.experiment.measure;
         let counted = cycles.iter().copied().filter(|cycle| cycle.verdict != Judgement::Unknown);
         let counted: Vec<&Cycle> = counted.collect();
         let gaps = |of: fn(&Gaps) -> f64| counted.iter().map(|cycle| of(&cycle.gaps)).collect();
@@ -407,6 +386,9 @@ impl SystemReport {
         by_gap.sort_by(|one, other| one.gaps.of(measure).total_cmp(&other.gaps.of(measure)));
         let median_repeat = by_gap.get((by_gap.len().max(1) - 1) / 2).copied();
         let first = cycles.first();
+        let system =
+            plan.systems.iter().find(|system| first.is_some_and(|it| it.system == system.id()));
+        let setup = cycles.iter().map(|cycle| &cycle.setup).find(|it| it.brokers.is_some());
         Self {
             id: first.map(|it| it.system.clone()).unwrap_or_default(),
             name: first.map(|it| it.name.clone()).unwrap_or_default(),
@@ -421,6 +403,10 @@ impl SystemReport {
             judge: first.map(|it| it.judge.clone()).unwrap_or_default(),
             noticed: (cycles.iter().filter(|it| it.judge.noticed).count(), cycles.len()),
             cost: median_repeat.map(|cycle| cycle.cost).unwrap_or_default(),
+            outage_ms: counted.iter().filter_map(|cycle| cycle.outage_ms).collect(),
+            unobserved: Unobserved::of_any(cycles.iter().map(|cycle| &cycle.unobserved)),
+            setup: setup.cloned().unwrap_or_default(),
+            session_ms: system.map(|system| system.session_ms()),
         }
     }
 }
@@ -461,6 +447,13 @@ impl Gaps {
             Measure::Reads => self.read_ms,
             Measure::Admin => self.admin_ms,
         }
+    }
+}
+
+impl Cost {
+    /// What all servers used.
+    pub(super) fn total(&self) -> Share {
+        Share { cpu_s: self.cpu_s, memory_mb: self.memory_mb, written_mb: self.written_mb }
     }
 }
 

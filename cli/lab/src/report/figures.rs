@@ -3,9 +3,10 @@
 use std::fmt::Write;
 
 use client::words::thousands;
+use maud::{Markup, html};
 
 use super::charts::{
-    Scale, bar, horizontal, line, mark, ms, plot, plot_of, stretch, swarm, text, vertical,
+    OfSystem, Scale, all, bar, horizontal, line, mark, ms, plot, stretch, swarm, text, vertical,
 };
 use super::data::{MedianRepeat, SystemReport, median, worst};
 use super::page::style_of;
@@ -14,14 +15,14 @@ use super::page::style_of;
 const STRIP: f64 = 52.0;
 
 /// An axis below a plot.
-fn axis(scale: Scale, top: f64, height: f64) -> String {
+fn axis(scale: Scale, top: f64, height: f64) -> Markup {
     let ticks = scale.ticks_ms();
     let middle = |index: usize| if ticks.len() > 4 && index % 2 == 1 { "m wide" } else { "m" };
     let tick = |(index, (value, label)): (usize, &(f64, String))| {
         let x = scale.at(*value);
-        vertical(&x, top, height, "grid") + &text(&x, height + 17.0, label, middle(index), 0)
+        all([vertical(&x, top, height, "grid"), text(&x, height + 17.0, label, middle(index), 0)])
     };
-    ticks.iter().enumerate().map(tick).collect()
+    all(ticks.iter().enumerate().map(tick))
 }
 
 /// Whether one system takes twenty times as long as another: equal steps would hide the shorter one.
@@ -31,7 +32,7 @@ pub(super) fn needs_log(systems: &[(&SystemReport, &[f64])]) -> bool {
 }
 
 /// A mark for each repeat, a bar at the median, name and figures above.
-pub(super) fn gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u32>) -> String {
+pub(super) fn gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u32>) -> Markup {
     let values = || systems.iter().flat_map(|(_, gaps)| gaps.iter().copied());
     let longest = worst(&values().collect::<Vec<_>>()).max(1.0);
     let shortest = values().fold(f64::MAX, f64::min).max(1.0);
@@ -41,7 +42,7 @@ pub(super) fn gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u32>) -
         true => Scale::log(10f64.powf(shortest.log10().floor()), longest * 1.6),
         false => Scale::linear(0.0, longest.max(with_limit.unwrap_or(0.0)) * 1.12),
     };
-    let (mut rows, mut labels, mut y) = (String::new(), Vec::new(), 0.0);
+    let (mut rows, mut labels, mut y) = (Vec::new(), Vec::new(), 0.0);
     for (system, gaps) in systems {
         let Some(middle) = median(gaps) else { continue };
         let (style, most) = (style_of(&system.id), worst(gaps));
@@ -54,35 +55,35 @@ pub(super) fn gaps(systems: &[(&SystemReport, &[f64])], limit_ms: Option<u32>) -
             true => (scale.at(most), 4, " e"),
             false => (scale.at(gaps.iter().copied().fold(f64::MAX, f64::min)), -4, ""),
         };
-        let words = format!(
-            "<tspan class=\"b\">{}</tspan><tspan class=\"peak\" dx=\"7\">median {}<tspan \
-             class=\"wide\">, worst {}</tspan></tspan>",
-            system.name,
-            ms(middle),
-            ms(most)
-        );
-        let _ = write!(
-            rows,
-            "<g class=\"{style}\">{}",
-            text(&at, y + 12.0, &words, &format!("c halo{end}"), dx)
-        );
+        let words = html! {
+            tspan.b { (system.name) }
+            tspan.peak dx="7" { "median " (ms(middle)) tspan.wide { ", worst " (ms(most)) } }
+        };
+        let name = text(&at, y + 12.0, words, &format!("c halo{end}"), dx);
         y += 18.0 + half;
-        for (gap, shift) in dots {
-            let tip = format!("{}: {}", system.name, ms(gap));
-            rows.push_str(&mark(style, &scale.at(gap), y + shift, "pt", &tip));
-        }
-        let _ = write!(rows, "{}</g>", vertical(&scale.at(middle), y - half, y + half, "median"));
+        rows.push(html! {
+            g class=(style) {
+                (name)
+                @for (gap, shift) in dots {
+                    (mark(style, &scale.at(gap), y + shift, "pt", &format!("{}: {}", system.name, ms(gap))))
+                }
+                (vertical(&scale.at(middle), y - half, y + half, "median"))
+            }
+        });
         y += half + if log { 6.0 } else { 12.0 };
         labels.push(format!("{}: median {}, worst {}", system.name, ms(middle), ms(most)));
     }
     let limit = with_limit.map(|limit| {
         let x = scale.at(limit);
-        vertical(&x, -6.0, y, "thin") + &text(&x, -12.0, &format!("limit {}", ms(limit)), "m", 0)
+        all([
+            vertical(&x, -6.0, y, "thin"),
+            text(&x, -12.0, format!("limit {}", ms(limit)), "m", 0),
+        ])
     });
     let top = if limit.is_some() { 26 } else { 4 };
-    let inner = axis(scale, 0.0, y) + &limit.unwrap_or_default() + &rows;
+    let inner = all([axis(scale, 0.0, y), limit.unwrap_or_default(), all(rows)]);
     let label = format!("Longest gap in each repeat. {}", labels.join("; "));
-    plot(y, &inner, &label, &format!("{top}px 26px 26px 14px"), "")
+    plot(y, inner, &label, &format!("{top}px 26px 26px 14px"), None)
 }
 
 /// What two strips of one system have in common.
@@ -94,29 +95,26 @@ struct Strip<'a> {
 }
 
 impl Strip<'_> {
-    fn draw(&self, inner: &str, label: &str, series: &str) -> String {
+    fn draw(&self, inner: Vec<Markup>, label: &str, series: &str) -> Markup {
         let (scale, height) = (self.scale, STRIP);
         let until = self.repeat.until_s.unwrap_or(0.0).min(scale.to);
-        let mut frame = format!(
-            "<rect x=\"{}\" width=\"{}\" y=\"0\" height=\"{height}\" class=\"window\"/>",
-            scale.at(0.0),
-            scale.width(0.0, until)
-        );
-        frame += &horizontal("0", "100%", height, "base");
-        frame += &vertical(&scale.at(0.0), -4.0, height, "fault");
-        frame += &vertical(&scale.at(until), 0.0, height, "thin");
-        frame += inner;
+        let mut frame =
+            vec![bar(&scale.at(0.0), &scale.width(0.0, until), 0.0, height, "window", "")];
+        frame.push(horizontal("0", "100%", height, "base"));
+        frame.push(vertical(&scale.at(0.0), -4.0, height, "fault"));
+        frame.push(vertical(&scale.at(until), 0.0, height, "thin"));
+        frame.extend(inner);
         if self.last {
             let ticks = seconds(scale);
             for (index, (value, label)) in ticks.iter().enumerate() {
                 let wide = if *value != 0.0 && index % 2 == 1 { "m wide" } else { "m" };
-                frame += &text(&scale.at(*value), height + 16.0, label, wide, 0);
+                frame.push(text(&scale.at(*value), height + 16.0, label, wide, 0));
             }
         }
         let (style, id) = (style_of(&self.system.id), &self.system.id);
         let padding = format!("30px 44px {}px 0", if self.last { 24 } else { 0 });
-        let more = format!(" class=\"{style}\" data-series=\"{id}.{series}\"");
-        plot_of(height, &frame, &format!("{}: {label}", self.system.name), &padding, &more)
+        let of = OfSystem { style, series: Some(format!("{id}.{series}")) };
+        plot(height, all(frame), &format!("{}: {label}", self.system.name), &padding, Some(of))
     }
 
     /// Each value stands in the middle of its step.
@@ -153,28 +151,28 @@ fn whole(systems: &[(&SystemReport, &MedianRepeat)]) -> Scale {
 }
 
 /// Acknowledgements counted when they came: a hole, then the backlog. One strip for each system.
-pub(super) fn throughput(systems: &[(&SystemReport, &MedianRepeat)], due_per_s: u32) -> String {
+pub(super) fn throughput(systems: &[(&SystemReport, &MedianRepeat)], due_per_s: u32) -> Markup {
     let scale = whole(systems);
-    let all = systems.iter().flat_map(|(_, repeat)| &repeat.timeline.acked_per_s);
+    let rates = systems.iter().flat_map(|(_, repeat)| &repeat.timeline.acked_per_s);
     // A backlog that arrives within one step would flatten everything else.
-    let top = f64::from(all.copied().max().unwrap_or(1)).min(f64::from(due_per_s) * 4.0).max(1.0);
+    let top = f64::from(rates.copied().max().unwrap_or(1)).min(f64::from(due_per_s) * 4.0).max(1.0);
     let strips = systems.iter().enumerate().map(|(index, (system, repeat))| {
         let strip = Strip { system, repeat, scale, last: index + 1 == systems.len() };
         let height = |value: f64| STRIP - value / top * STRIP;
         let due = height(f64::from(due_per_s));
         let values = repeat.timeline.acked_per_s.iter().map(|it| Some(height(f64::from(*it))));
-        let mut inner = text("0", -9.0, &system.name, "c b", 0);
-        inner += &horizontal("0", "100%", due, "grid");
-        inner += &text("100%", due + 4.0, &thousands(due_per_s), "", 7);
-        inner += &stretch(STRIP, &line(&strip.points(values), scale, STRIP, true));
+        let mut inner = vec![text("0", -9.0, &system.name, "c b", 0)];
+        inner.push(horizontal("0", "100%", due, "grid"));
+        inner.push(text("100%", due + 4.0, thousands(due_per_s), "", 7));
+        inner.push(stretch(STRIP, line(&strip.points(values), scale, STRIP, true)));
         let label = format!("acknowledged records per second; the target rate is {due_per_s}");
-        strip.draw(&inner, &label, "acked_per_s")
+        strip.draw(inner, &label, "acked_per_s")
     });
-    strips.collect()
+    all(strips)
 }
 
 /// The slowest record of each step, counted from the moment it was due: what a client felt.
-pub(super) fn waiting(systems: &[(&SystemReport, &MedianRepeat)]) -> String {
+pub(super) fn waiting(systems: &[(&SystemReport, &MedianRepeat)]) -> Markup {
     let scale = whole(systems);
     let longest = |repeat: &MedianRepeat| {
         repeat.timeline.latency_max_ms.iter().flatten().copied().fold(0.0, f64::max)
@@ -185,39 +183,39 @@ pub(super) fn waiting(systems: &[(&SystemReport, &MedianRepeat)]) -> String {
     let strips = systems.iter().enumerate().map(|(index, (system, repeat))| {
         let strip = Strip { system, repeat, scale, last: index + 1 == systems.len() };
         let most = ms(longest(repeat));
-        let words = format!("{}<tspan class=\"peak\" dx=\"7\">up to {most}</tspan>", system.name);
-        let mut inner = text("0", -9.0, &words, "c b", 0);
+        let words = html! { (system.name) tspan.peak dx="7" { "up to " (most) } };
+        let mut inner = vec![text("0", -9.0, words, "c b", 0)];
         for (value, label) in [(10.0, "10 ms"), (1000.0, "1 s")] {
             if value < top {
-                inner += &horizontal("0", "100%", height(value), "grid");
-                inner += &text("100%", height(value) + 4.0, label, "", 7);
+                inner.push(horizontal("0", "100%", height(value), "grid"));
+                inner.push(text("100%", height(value) + 4.0, label, "", 7));
             }
         }
         let values = repeat.timeline.latency_max_ms.iter().map(|it| it.map(height));
-        inner += &stretch(STRIP, &line(&strip.points(values), scale, STRIP, false));
-        strip.draw(&inner, &format!("the slowest acknowledgement took {most}"), "latency_max_ms")
+        inner.push(stretch(STRIP, line(&strip.points(values), scale, STRIP, false)));
+        strip.draw(inner, &format!("the slowest acknowledgement took {most}"), "latency_max_ms")
     });
-    strips.collect()
+    all(strips)
 }
 
 /// Every acknowledgement around the fault: a row for each partition, a stroke for each of them.
-pub(super) fn close_up(system: &SystemReport, repeat: &MedianRepeat) -> String {
+pub(super) fn close_up(system: &SystemReport, repeat: &MedianRepeat) -> Markup {
     let close_up = &repeat.close_up;
     let scale = Scale::linear(close_up.from_ms, close_up.to_ms);
-    let (mut strokes, mut over, mut y) = (String::new(), String::new(), 24.0);
+    let (mut strokes, mut over, mut y) = (String::new(), Vec::new(), 24.0);
     for (led, head) in [(true, "leader affected"), (false, "others")] {
         let rows: Vec<_> = close_up.partitions.iter().filter(|it| it.led == led).collect();
         if rows.is_empty() {
             continue;
         }
-        over += &text("100%", y + 2.0, head, "e ink halo", 0);
+        over.push(text("100%", y + 2.0, head, "e ink halo", 0));
         y += 16.0;
         for row in rows {
             for at_ms in &row.acks_ms {
                 let x = super::charts::number(1000.0 * scale.part(*at_ms), 1);
                 let _ = write!(strokes, "M{x} {}v8", y - 4.0);
             }
-            over += &text("0", y + 4.0, &row.id.to_string(), "e", -8);
+            over.push(text("0", y + 4.0, row.id, "e", -8));
             y += 12.0;
         }
         y += 12.0;
@@ -226,21 +224,21 @@ pub(super) fn close_up(system: &SystemReport, repeat: &MedianRepeat) -> String {
     let ticks = scale.ticks_ms();
     let ticks = ticks.iter().map(|(value, label)| {
         let x = scale.at(*value);
-        vertical(&x, 14.0, height, "grid") + &text(&x, height + 16.0, label, "m", 0)
+        all([vertical(&x, 14.0, height, "grid"), text(&x, height + 16.0, label, "m", 0)])
     });
-    let mut inner: String = ticks.collect();
-    inner += &vertical(&scale.at(0.0), 2.0, height, "fault");
-    inner += &text(&scale.at(0.0), 8.0, "fault", "ink", 6);
-    inner += &stretch(height, &format!("<path class=\"ticks\" d=\"{strokes}\"/>"));
+    let mut inner: Vec<Markup> = ticks.collect();
+    inner.push(vertical(&scale.at(0.0), 2.0, height, "fault"));
+    inner.push(text(&scale.at(0.0), 8.0, "fault", "ink", 6));
+    inner.push(stretch(height, html! { path.ticks d=(strokes) {} }));
     let gap = ms(repeat.gap_ms);
     let label =
         format!("{}: acknowledgements around the fault; the longest gap is {gap}", system.name);
-    let style = style_of(&system.id);
-    plot(height, &(inner + &over), &label, "0 18px 22px 20px", style)
+    let of = OfSystem { style: style_of(&system.id), series: None };
+    plot(height, all(inner.into_iter().chain(over)), &label, "0 18px 22px 20px", Some(of))
 }
 
 /// The whole gap in one bar, then the same bar taken apart: each phase starts where the one before ended.
-pub(super) fn phases(systems: &[(&SystemReport, &MedianRepeat)]) -> String {
+pub(super) fn phases(systems: &[(&SystemReport, &MedianRepeat)]) -> Markup {
     const WHY: [&str; 7] = [
         "until the failure was detected",
         "until a controller was active",
@@ -251,68 +249,68 @@ pub(super) fn phases(systems: &[(&SystemReport, &MedianRepeat)]) -> String {
         "until a record was acknowledged",
     ];
     let before = systems.iter().map(|(_, repeat)| repeat.before_ms).fold(0.0, f64::max);
-    let after = systems.iter().map(|(_, repeat)| repeat.gap_ms - repeat.before_ms);
-    let scale = Scale::linear(-before.max(1.0), after.fold(1.0, f64::max) * 1.08);
+    let after =
+        |repeat: &MedianRepeat| repeat.phases_ms.named().iter().filter_map(|it| it.1).sum::<f64>();
+    let longest = systems.iter().map(|(_, repeat)| after(repeat)).fold(1.0, f64::max);
+    let scale = Scale::linear(-before.max(1.0), longest * 1.08);
     let head = |y: f64, name: &str, why: &str| {
-        let words = format!("<tspan class=\"b ink\">{name}</tspan><tspan dx=\"8\">{why}</tspan>");
-        text(&scale.at(0.0), y + 12.0, &words, "halo", 6)
+        let words = html! { tspan.b.ink { (name) } tspan dx="8" { (why) } };
+        text(&scale.at(0.0), y + 12.0, words, "halo", 6)
+    };
+    let part = |system: &SystemReport, name: &str, from: f64, length: f64, y: f64, height: f64| {
+        let class =
+            if ["Before the fault", "First ack"].contains(&name) { "bar pale" } else { "bar" };
+        let tip = format!("{}, {}: {}", system.name, name.to_lowercase(), ms(length));
+        bar(&scale.at(from), &scale.width(from, from + length), y, height, class, &tip)
     };
     let mut y = 14.0;
-    let mut body =
-        head(y, "Gap", "<tspan class=\"wide\">between consecutive successful requests</tspan>");
+    let mut body = vec![head(y, "Total", "until requests succeeded again")];
     y += 20.0;
     for (system, repeat) in systems {
-        let style = style_of(&system.id);
-        let _ = write!(body, "<g class=\"{style}\">");
-        let mut at = -repeat.before_ms;
-        let parts = repeat.phases_ms.named();
-        let parts = parts.into_iter().map(|(name, length)| (name, length.unwrap_or(0.0)));
-        for (name, length) in [("before the fault", repeat.before_ms)].into_iter().chain(parts) {
-            let pale =
-                if ["before the fault", "First ack"].contains(&name) { "bar pale" } else { "bar" };
-            let tip = format!("{}, {}: {}", system.name, name.to_lowercase(), ms(length));
-            body += &bar(&scale.at(at), &scale.width(at, at + length), y, 14.0, pale, &tip);
-            at += length;
+        let mut bars =
+            vec![part(system, "Before the fault", -repeat.before_ms, repeat.before_ms, y, 14.0)];
+        let mut at = 0.0;
+        for (name, length) in repeat.phases_ms.named() {
+            bars.push(part(system, name, at, length.unwrap_or(0.0), y, 14.0));
+            at += length.unwrap_or(0.0);
         }
-        body += &text(&scale.at(at), y + 11.0, &ms(repeat.gap_ms), "c b halo", 7);
-        body += "</g>";
+        bars.push(text(&scale.at(at), y + 11.0, ms(repeat.before_ms + at), "c b halo", 7));
+        body.push(html! { g class=(style_of(&system.id)) { (all(bars)) } });
         y += 19.0;
     }
     y += 12.0;
     let mut begins: Vec<f64> = vec![0.0; systems.len()];
     for (index, why) in WHY.into_iter().enumerate() {
         let (name, _) = systems[0].1.phases_ms.named()[index];
-        let lengths: Vec<f64> = systems
-            .iter()
-            .map(|(_, repeat)| repeat.phases_ms.named()[index].1.unwrap_or(0.0))
-            .collect();
-        let nothing = lengths.iter().all(|length| *length == 0.0);
-        body += &head(y, &if nothing { format!("{name} 0") } else { name.to_owned() }, why);
-        y += 19.0;
-        if nothing {
-            y += 1.0;
+        let lengths = systems.iter().map(|(_, repeat)| repeat.phases_ms.named()[index].1);
+        let lengths: Vec<f64> = lengths.map(|it| it.unwrap_or(0.0)).collect();
+        if lengths.iter().all(|length| *length == 0.0) {
+            body.push(head(y, name, "not needed"));
+            y += 20.0;
             continue;
         }
-        for (row, (system, _)) in systems.iter().enumerate() {
-            let (from, length) = (begins[row], lengths[row]);
-            begins[row] += length;
-            let pale = if name == "First ack" { "bar pale" } else { "bar" };
-            let tip = format!("{}, {}: {}", system.name, name.to_lowercase(), ms(length));
-            let _ = write!(body, "<g class=\"{}\">", style_of(&system.id));
-            body += &bar(&scale.at(from), &scale.width(from, from + length), y, 8.0, pale, &tip);
-            body += &text(&scale.at(begins[row]), y + 8.0, &ms(length), "c halo", 7);
-            body += "</g>";
+        body.push(head(y, name, why));
+        y += 19.0;
+        for (((system, _), begin), length) in systems.iter().zip(&mut begins).zip(lengths) {
+            body.push(html! {
+                g class=(style_of(&system.id)) {
+                    (part(system, name, *begin, length, y, 8.0))
+                    (text(&scale.at(*begin + length), y + 8.0, ms(length), "c halo", 7))
+                }
+            });
+            *begin += length;
             y += 13.0;
         }
         y += 9.0;
     }
-    let ticks = scale.ticks_ms();
-    let ticks = ticks.iter().map(|(value, label)| {
-        let (x, is_fault) = (scale.at(*value), *value == 0.0);
-        let line = vertical(&x, 10.0, y, if is_fault { "fault" } else { "grid" });
-        line + &text(&x, y + 16.0, label, "m", 0)
-    });
-    let inner = ticks.collect::<String>() + &text(&scale.at(0.0), 4.0, "fault", "m ink", 0) + &body;
+    let inner = html! {
+        @for (value, label) in scale.ticks_ms() {
+            (vertical(&scale.at(value), 10.0, y, if value == 0.0 { "fault" } else { "grid" }))
+            (text(&scale.at(value), y + 16.0, label, "m", 0))
+        }
+        (text(&scale.at(0.0), 4.0, "fault", "m ink", 0))
+        (all(body))
+    };
     let label = systems.iter().map(|(system, repeat)| {
         let parts = repeat.phases_ms.named();
         let parts =
@@ -320,16 +318,16 @@ pub(super) fn phases(systems: &[(&SystemReport, &MedianRepeat)]) -> String {
         format!("{}: {}", system.name, parts.join(", "))
     });
     let label = format!("Phases after the fault. {}", label.collect::<Vec<_>>().join("; "));
-    plot(y, &inner, &label, "8px 52px 24px 0", "")
+    plot(y, inner, &label, "8px 52px 24px 0", None)
 }
 
 /// The longest gap of each partition: a mark at the median repeat, a line to the worst.
-pub(super) fn partitions(systems: &[&SystemReport]) -> String {
+pub(super) fn partitions(systems: &[&SystemReport]) -> Markup {
     const SHOWN: usize = 20;
-    let all = || systems.iter().flat_map(|system| &system.partitions);
-    let most = all().map(|it| it.gap_ms.worst).fold(1.0, f64::max);
+    let every = || systems.iter().flat_map(|system| &system.partitions);
+    let most = every().map(|it| it.gap_ms.worst).fold(1.0, f64::max);
     let scale = Scale::linear(0.0, most * 1.1);
-    let (mut body, mut y) = (String::new(), 8.0);
+    let (mut body, mut y) = (Vec::new(), 8.0);
     let mut ids: Vec<(bool, i32, f64)> = systems[0]
         .partitions
         .iter()
@@ -337,7 +335,7 @@ pub(super) fn partitions(systems: &[&SystemReport]) -> String {
             (
                 it.led,
                 it.id,
-                all().filter(|of| of.id == it.id).map(|of| of.gap_ms.worst).fold(0.0, f64::max),
+                every().filter(|of| of.id == it.id).map(|of| of.gap_ms.worst).fold(0.0, f64::max),
             )
         })
         .collect();
@@ -349,11 +347,11 @@ pub(super) fn partitions(systems: &[&SystemReport]) -> String {
         if rows.is_empty() {
             continue;
         }
-        body += &text("0", y + 4.0, head, "ink halo", 0);
+        body.push(text("0", y + 4.0, head, "ink halo", 0));
         y += 20.0;
         for id in rows {
-            body += &text("0", y + 8.0, &id.to_string(), "e", -10);
-            body += &horizontal("0", "100%", y + 4.0, "grid");
+            body.push(text("0", y + 8.0, id, "e", -10));
+            body.push(horizontal("0", "100%", y + 4.0, "grid"));
             for (index, system) in systems.iter().enumerate() {
                 let Some(it) = system.partitions.iter().find(|it| it.id == id) else { continue };
                 let (style, at) = (style_of(&system.id), y + 1.0 + index as f64 * 6.0);
@@ -364,12 +362,9 @@ pub(super) fn partitions(systems: &[&SystemReport]) -> String {
                     ms(it.gap_ms.median),
                     ms(it.gap_ms.worst)
                 );
-                let _ = write!(
-                    body,
-                    "<g class=\"{style}\">{}{}</g>",
-                    horizontal(&middle, &worst, at, "span"),
-                    mark(style, &middle, at, "mark", &tip)
-                );
+                body.push(html! {
+                    g class=(style) { (horizontal(&middle, &worst, at, "span")) (mark(style, &middle, at, "mark", &tip)) }
+                });
             }
             y += 7.0 + 6.0 * systems.len() as f64;
         }
@@ -377,5 +372,5 @@ pub(super) fn partitions(systems: &[&SystemReport]) -> String {
     }
     y -= 8.0;
     let label = "Longest write gap of each partition";
-    plot(y, &(axis(scale, 0.0, y) + &body), label, "4px 24px 22px 28px", "")
+    plot(y, all([axis(scale, 0.0, y), all(body)]), label, "4px 24px 22px 28px", None)
 }

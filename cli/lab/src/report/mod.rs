@@ -1,64 +1,114 @@
-//! What a run says in the end: one document (`data`), shown as JSON, as a table, and as a page.
+//! What a run says in the end: one document (`data`), shown as JSON, as a page, as CSV and as JUnit XML.
 //!
-//! `single` is the page of one experiment. `page` and `charts` are what pages are made of.
+//! `single`, `suite` and `sweep` are the pages. `page`, `charts` and `figures` are their parts.
 
 mod campaigns;
 mod charts;
 mod comparison;
 mod data;
+mod export;
 mod figures;
+mod merge;
+mod not_shown;
 mod page;
 mod single;
 mod suite;
+mod sweep;
+#[cfg(test)]
+mod tests;
 
 use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
 
-use crate::run::{Plan, Results, read_experiment, write_json};
+use crate::run::{Folder, Plan, Results, read_experiment, read_json, write_json};
+use export::Part;
 
 pub use campaigns::{Campaign, campaigns_table};
-pub use data::{NotShown, Report, SystemReport, median, together, worst};
+pub use data::{NotShown, Report, Run, SystemReport, median, together, worst};
 pub use suite::Suite;
+pub use sweep::{Point, SweepReport};
+
+fn write_text(path: &Path, text: &str) -> Result<()> {
+    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
+}
+
+/// Writes `results.csv` and `junit.xml` beside a page.
+fn export(page: &Path, parts: &[Part<'_>]) -> Result<()> {
+    write_text(&page.with_file_name("results.csv"), &export::csv(parts))?;
+    write_text(&page.with_file_name("junit.xml"), &export::junit(parts))
+}
+
+/// Exports runs that are in the subdirectories of `directory`, each under its subdirectory's name.
+pub fn export_all<'a>(directory: &Path, reports: impl Iterator<Item = &'a Report>) -> Result<()> {
+    let part = |report: &'a Report| {
+        let name = report.report.parent().and_then(|it| it.file_name()?.to_str());
+        Part { name: name.unwrap_or(&report.experiment), point: None, report }
+    };
+    export(&directory.join("report.html"), &reports.map(part).collect::<Vec<_>>())
+}
 
 /// Puts the report of a run into its folder.
 pub fn write(plan: &Plan, results: &Results) -> Result<Report> {
     let report = Report::new(plan, results);
     write_json(&plan.folder.path().join("report.json"), &report)?;
     let page = single::Single { report: &report, experiment: &plan.experiment }.page();
-    fs::write(&report.report, page)
-        .with_context(|| format!("cannot write {}", report.report.display()))?;
+    write_text(&report.report, &page)?;
+    export(&report.report, &[Part { name: &report.experiment, point: None, report: &report }])?;
     Ok(report)
 }
 
 /// Puts the report of the standard set into its folder.
 pub fn write_suite(suite: &Suite) -> Result<()> {
     write_json(&suite.report.with_extension("json"), suite)?;
-    fs::write(&suite.report, suite.page())
-        .with_context(|| format!("cannot write {}", suite.report.display()))
+    write_text(&suite.report, &suite.page())
+}
+
+/// Puts the report of a sweep and its plots into its folder.
+pub fn write_sweep(sweep: &SweepReport) -> Result<()> {
+    write_json(&sweep.report.with_extension("json"), sweep)?;
+    write_text(&sweep.report, &sweep.page())?;
+    for plot in &sweep.plots {
+        let path = sweep.report.with_file_name(format!("{}.svg", plot.metric.name()));
+        write_text(&path, &sweep.svg(plot))?;
+    }
+    let parts = sweep.points.iter().zip(&sweep.reports).map(|(point, report)| Part {
+        name: &sweep.experiment,
+        point: Some((&sweep.setting, &point.value)),
+        report,
+    });
+    export(&sweep.report, &parts.collect::<Vec<_>>())
+}
+
+/// Reads the report in the folder of a run.
+fn read(folder: &Path) -> Result<Report> {
+    let mut report: Report = read_json(&folder.join("report.json"))
+        .context("specify the output directory of one experiment, or of one value of a sweep")?;
+    // Earlier releases noted only in the result of each repeat what they had not observed.
+    for system in &mut report.systems {
+        for run in report.runs.iter_mut().filter(|run| run.is_of(system)).collect::<Vec<_>>() {
+            if let Ok(Some(cycle)) = Folder::existing(folder).done(&system.id, run.repeat) {
+                system.unobserved.0.extend(cycle.unobserved.0.iter().cloned());
+                run.unobserved = cycle.unobserved;
+            }
+        }
+    }
+    Ok(report)
 }
 
 /// Puts the reports of two runs into one page. `one` and `other` are their folders.
 pub fn compare(one: &Path, other: &Path, page: &Path) -> Result<Report> {
-    let read = |folder: &Path| -> Result<Report> {
-        let path = folder.join("report.json");
-        let text = fs::read(&path).with_context(|| {
-            format!("cannot read {}; specify the output directory of a run", path.display())
-        })?;
-        serde_json::from_slice(&text).with_context(|| format!("cannot parse {}", path.display()))
-    };
     let (first, second) = (read(one)?, read(other)?);
     let (experiment, with) = (read_experiment(one)?, read_experiment(other)?);
     let mut report = first.beside(second, [one, other], page.to_owned());
     report.not_shown.extend(experiment.differs_from(&with).map(|what| NotShown {
         what: "Identical conditions".into(),
         why: format!(
-            "The runs differ in {what}. The \"Setup\" section describes {}",
+            "The runs differ in {what}. The \"Setup\" section describes the workload of {}",
             one.display()
         ),
     }));
-    let text = single::Single { report: &report, experiment: &experiment }.page();
-    fs::write(page, text).with_context(|| format!("cannot write {}", page.display()))?;
+    write_text(page, &single::Single { report: &report, experiment: &experiment }.page())?;
     Ok(report)
 }

@@ -1,25 +1,20 @@
 //! What every page shares: the frame, the marks, tables, the small script. A page is one file and opens
 //! without a network.
+//!
+//! Templates escape all text. Only the constants and the JSON data of this file bypass that.
 
-use client::words::thousands;
+use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 
-use super::charts::{escape, ms};
+use super::data::NotShown;
 use crate::history::Judgement;
 
 // The console has the same sheet and marks.
-const STYLE: &str = include_str!("../../../style/style.css");
-const SCRIPT: &str = include_str!("page.js");
+const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/style.css"));
+const SCRIPT: PreEscaped<&str> = PreEscaped(include_str!("page.js"));
 /// Marks of systems and signs of verdicts.
-const MARKS: &str = include_str!("../../../style/marks.svg");
-
-/// The sign of a verdict: never a colour alone.
-pub(super) fn sign_of(verdict: Judgement) -> &'static str {
-    match verdict {
-        Judgement::Pass => "yes",
-        Judgement::Fail => "no",
-        Judgement::Unknown => "open",
-    }
-}
+pub(super) const MARKS: PreEscaped<&str> = PreEscaped(include_str!("../../../style/marks.svg"));
+/// The style of a plot that is a file of its own.
+pub(super) const PLOT_STYLE: PreEscaped<&str> = PreEscaped(include_str!("plot.css"));
 
 /// The class, and the name of the mark, of a system.
 pub(super) fn style_of(system: &str) -> &'static str {
@@ -31,113 +26,124 @@ pub(super) fn style_of(system: &str) -> &'static str {
     }
 }
 
-pub(super) fn sign(id: &str) -> String {
-    format!("<svg viewBox=\"-12 -12 24 24\" aria-hidden=\"true\"><use href=\"#{id}\"/></svg>")
+/// The sign of a verdict: never a colour alone.
+pub(super) fn sign(verdict: Judgement) -> Markup {
+    let id = match verdict {
+        Judgement::Pass => "#yes",
+        Judgement::Fail => "#no",
+        Judgement::Unknown => "#open",
+    };
+    html! { svg viewBox="-12 -12 24 24" aria-hidden="true" { use href=(id) {} } }
+}
+
+/// The top of a page: the verdict, what follows its word, the finding, and more.
+pub(super) fn hero(verdict: Judgement, detail: &str, finding: &str, more: Markup) -> Markup {
+    let (class, word) = match verdict {
+        Judgement::Pass => ("verdict pass", "Pass"),
+        Judgement::Fail => ("verdict fail", "Fail"),
+        Judgement::Unknown => ("verdict", "Unknown"),
+    };
+    html! { div.hero { p class=(class) { (sign(verdict)) (word) (detail) } h1 { (finding) } (more) } }
 }
 
 /// A system's mark and name.
-pub(super) fn who(style: &str, name: &str) -> String {
-    format!(
-        "<span class=\"who {style}\"><svg viewBox=\"-6 -6 12 12\" aria-hidden=\"true\"><use \
-         href=\"#{style}\" fill=\"currentColor\"/></svg>{name}</span>"
-    )
+pub(super) fn who(id: &str, name: &str) -> Markup {
+    let style = style_of(id);
+    html! {
+        span class={ "who " (style) } {
+            svg viewBox="-6 -6 12 12" aria-hidden="true" { use href={ "#" (style) } fill="currentColor" {} }
+            (name)
+        }
+    }
 }
 
 /// A heading in the margin and the matter beside it.
-pub(super) fn section(id: &str, title: &str, body: &str) -> String {
-    format!(
-        "\n<section id=\"{id}\" aria-labelledby=\"{id}-h\">\n<h2 id=\"{id}-h\">{title}</h2>\n<div \
-         class=\"body\">\n{body}\n</div>\n</section>\n"
-    )
+pub(super) fn section(id: &str, title: &str, body: Markup) -> Markup {
+    html! {
+        section id=(id) aria-labelledby={ (id) "-h" } {
+            h2 id={ (id) "-h" } { (title) }
+            div.body { (body) }
+        }
+    }
 }
 
 /// The one sentence with the finding.
-pub(super) fn lead(text: &str) -> String {
-    format!("<p class=\"lead\">{text}</p>")
+pub(super) fn lead(text: impl Render) -> Markup {
+    html! { p.lead { (text) } }
 }
 
-pub(super) fn paragraph(text: &str) -> String {
-    format!("<p>{text}</p>")
+pub(super) fn note(text: impl Render) -> Markup {
+    html! { p.note { (text) } }
 }
 
-pub(super) fn note(text: &str) -> String {
-    format!("<p class=\"note\">{text}</p>")
+pub(super) fn figure(title: impl Render, detail: &str, body: Markup) -> Markup {
+    html! { figure { figcaption { b { (title) } " " span { (detail) } } (body) } }
 }
 
-pub(super) fn figure(caption: &str, body: &str) -> String {
-    format!("<figure>\n<figcaption>{caption}</figcaption>\n{body}\n</figure>")
-}
-
-pub(super) fn facts(rows: &[(&str, String)]) -> String {
-    let rows: Vec<String> =
-        rows.iter().map(|(term, words)| format!("<dt>{term}</dt><dd>{words}</dd>")).collect();
-    format!("<dl class=\"facts\">\n{}\n</dl>", rows.join("\n"))
+pub(super) fn facts(rows: &[(&str, Markup)]) -> Markup {
+    html! { dl.facts { @for (term, words) in rows { dt { (term) } dd { (words) } } } }
 }
 
 /// A command to copy. Flags stay together with their values.
-pub(super) fn command(line: &str) -> String {
-    let mut text = String::new();
-    for (index, part) in line.split(" --").enumerate() {
-        match index {
-            0 => text.push_str(&escape(part)),
-            _ => text.push_str(&format!(" <span>--{}</span>", escape(part))),
+pub(super) fn command(line: &str) -> Markup {
+    html! {
+        pre.cmd data-copy {
+            @for (index, part) in line.split(" --").enumerate() {
+                @if index == 0 { (part) } @else { " " span { "--" (part) } }
+            }
         }
     }
-    format!("<pre class=\"cmd\" data-copy>{text}</pre>")
 }
 
-/// Large figures in a row: who, how long, what that is.
-pub(super) fn figures(rows: &[(String, f64, String)]) -> String {
-    let row = |(name, value, words): &(String, f64, String)| {
-        let duration = ms(*value);
-        let (figure, unit) = duration.split_once(' ').unwrap_or((&duration, ""));
-        format!(
-            "<div><dt>{name}</dt><dd class=\"n\">{figure}<span>{unit}</span></dd><dd>{words}</dd></div>"
-        )
-    };
-    let rows: Vec<String> = rows.iter().map(row).collect();
-    format!("<dl class=\"figures\">\n{}\n</dl>", rows.join("\n"))
+/// The section that lists what a reader should not conclude.
+pub(super) fn not_covered(items: &[NotShown]) -> Markup {
+    let list =
+        html! { ul.plain { @for it in items { li { b { (it.what) "." } " " (it.why) "." } } } };
+    html! { @if !items.is_empty() { (section("limits", "Not covered by this run", list)) } }
 }
 
-/// A cell of a table; numbers stand to the right.
+/// A cell of a table.
 #[derive(Debug, Clone)]
-pub(super) enum Cell {
-    Text(String),
-    Number(String),
+pub(super) struct Cell {
+    content: Markup,
+    class: Option<&'static str>,
 }
 
-/// A number that is usually nothing: pale then.
-pub(super) fn found(count: u64) -> Cell {
-    Cell::Number(thousands(count))
+impl Cell {
+    pub(super) fn text(content: impl Render) -> Self {
+        Self { content: content.render(), class: None }
+    }
+
+    /// Aligned to the right, and pale if it is 0.
+    pub(super) fn number(content: impl Render) -> Self {
+        let content = content.render();
+        Self { class: Some(if content.0 == "0" { "r z" } else { "r" }), content }
+    }
 }
 
 /// A row, and whether it holds what is wrong.
 pub(super) type Row = (bool, Vec<Cell>);
 
-pub(super) fn table(head: &[Cell], rows: &[Row], caption: &str, classes: &str) -> String {
-    let cell = |tag: &str, scope: &str, cell: &Cell| match cell {
-        Cell::Text(text) => format!("<{tag}{scope}>{text}</{tag}>"),
-        Cell::Number(text) => {
-            let pale = if text == "0" { " z" } else { "" };
-            format!("<{tag}{scope} class=\"r{pale}\">{text}</{tag}>")
-        }
-    };
-    let head: String = head.iter().map(|it| cell("th", " scope=\"col\"", it)).collect();
-    let rows = rows.iter().map(|(bad, cells)| {
-        let first = cells.first().map(|it| cell("th", " scope=\"row\"", it)).unwrap_or_default();
-        let rest: String = cells.iter().skip(1).map(|it| cell("td", "", it)).collect();
-        format!("<tr{}>{first}{rest}</tr>\n", if *bad { " class=\"bad\"" } else { "" })
-    });
-    let rows: String = rows.collect();
-    let caption = match caption {
-        "" => String::new(),
-        caption => format!("<caption>{caption}</caption>"),
-    };
-    let classes = if classes.is_empty() { String::new() } else { format!(" class=\"{classes}\"") };
-    format!(
-        "<div class=\"scroll\"><table{classes}>{caption}\n<thead><tr>{head}</tr></thead>\n<tbody>\n{rows}\
-         </tbody></table></div>"
-    )
+/// A row's title, followed by its other cells.
+pub(super) fn cells(title: impl Render, rest: impl IntoIterator<Item = Cell>) -> Vec<Cell> {
+    [Cell::text(title)].into_iter().chain(rest).collect()
+}
+
+pub(super) fn table(head: &[Cell], rows: &[Row], class: Option<&str>) -> Markup {
+    html! {
+        div.scroll { table class=[class] {
+            thead { tr { @for cell in head { th scope="col" class=[cell.class] { (cell.content) } } } }
+            tbody { @for (bad, cells) in rows {
+                tr class=[bad.then_some("bad")] { @for (index, cell) in cells.iter().enumerate() {
+                    @if index == 0 {
+                        th scope="row" class=[cell.class] { (cell.content) }
+                    } @else {
+                        td class=[cell.class] { (cell.content) }
+                    }
+                } }
+            } }
+        } }
+    }
 }
 
 /// What stands around the matter of a page.
@@ -152,39 +158,34 @@ pub(super) struct Frame {
 
 impl Frame {
     /// The whole page.
-    pub(super) fn around(&self, main: &str) -> String {
-        let data = self.data.as_ref().map(|data| {
-            // `</` would end the element.
-            let data = data.to_string().replace("</", "<\\/");
-            format!("<script type=\"application/json\" id=\"data\">\n{data}\n</script>\n")
-        });
-        let (title, [what, when]) = (escape(&self.title), &self.top);
-        let (version, main) = (env!("CARGO_PKG_VERSION"), tight(main));
-        format!(
-            "<!doctype html>\n<html lang=\"en\">\n<head>\n<meta charset=\"utf-8\">\n<meta \
-             name=\"viewport\" content=\"width=device-width, initial-scale=1\">\n\
-             <title>{title}</title>\n<style>\n{STYLE}</style>\n</head>\n<body>\n{MARKS}<header \
-             class=\"top\"><span><b>Janus \
-             lab</b>&ensp;{what}</span><span>{when}</span></header>\n<main>\n{main}\n</main>\n\
-             <footer class=\"foot\">Generated by <code>janus lab</code> {version}. This page is \
-             self-contained and works offline.</footer>\n{}<script>\n{SCRIPT}</script>\n</body>\n\
-             </html>\n",
-            data.unwrap_or_default()
-        )
+    pub(super) fn around(&self, main: Markup) -> String {
+        // A script element has no entities, and ends at markup even within a JSON string.
+        let data = self.data.as_ref().map(|it| PreEscaped(it.to_string().replace('<', "\\u003c")));
+        let [what, when] = &self.top;
+        let page = html! {
+            (DOCTYPE)
+            html lang="en" {
+                head {
+                    meta charset="utf-8";
+                    meta name="viewport" content="width=device-width, initial-scale=1";
+                    title { (self.title) }
+                    style { (STYLE) }
+                }
+                body {
+                    (MARKS)
+                    header.top { span { b { "Janus lab" } "\u{2002}" (what) } span { (when) } }
+                    main { (main) }
+                    footer.foot {
+                        "Generated by " code { "janus lab" } " " (env!("CARGO_PKG_VERSION"))
+                        ". This page is self-contained and works offline."
+                    }
+                    @if let Some(data) = data { script type="application/json" id="data" { (data) } }
+                    script { (SCRIPT) }
+                }
+            }
+        };
+        page.into_string()
     }
-}
-
-/// No line ends between a number and its unit.
-fn tight(html: &str) -> String {
-    const UNITS: [&str; 8] = ["ms", "s", "MB", "GB", "M", "k", "%", "cores"];
-    let mut text = String::with_capacity(html.len());
-    for (at, letter) in html.char_indices() {
-        let rest = &html[at + letter.len_utf8()..];
-        let unit = || rest.split(|it: char| !it.is_alphabetic() && it != '%').next().unwrap_or("");
-        let is_bound = letter == ' ' && text.ends_with(|it: char| it.is_ascii_digit());
-        text.push(if is_bound && UNITS.contains(&unit()) { '\u{a0}' } else { letter });
-    }
-    text
 }
 
 #[cfg(test)]
@@ -192,15 +193,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_number_keeps_its_unit() {
-        assert_eq!(tight("in 12 ms, 3 sets of 4 %"), "in 12\u{a0}ms, 3 sets of 4\u{a0}%");
-    }
-
-    #[test]
     fn a_flag_keeps_its_value() {
-        let line = command("janus lab run x --seed 7");
         assert_eq!(
-            line,
+            command("janus lab run x --seed 7").into_string(),
             "<pre class=\"cmd\" data-copy>janus lab run x <span>--seed 7</span></pre>"
         );
     }

@@ -34,8 +34,8 @@ pub(super) struct Requests {
 pub(super) struct Answers {
     /// The longest time since the mark in which none succeeded.
     pub silence: Option<Silence>,
-    /// Changes that were accepted, and that the cluster does not know.
-    pub changes_lost: u64,
+    /// Changes that were accepted, and that the cluster does not know. `None`: it could not be checked.
+    pub changes_lost: Option<u64>,
 }
 
 /// One value that was given to the key.
@@ -49,14 +49,14 @@ struct Write {
 
 /// Accepted writes that began when the write of the value which is there now was over. Each of them must have
 /// replaced it. `None`: the cluster does not tell the value, as Redpanda does, and nothing follows.
-fn lost(writes: &[Write], now: Option<u64>) -> u64 {
-    let Some(now) = now else { return 0 };
+fn lost(writes: &[Write], now: Option<u64>) -> Option<u64> {
+    let now = now?;
     let found = writes.iter().find(|write| write.value == now);
     // The value from before all writes, if it is none of them.
     let over_us = found.map_or(Some(0), |found| found.accepted_us);
-    let Some(over_us) = over_us else { return 0 };
+    let Some(over_us) = over_us else { return Some(0) };
     let later = |write: &&Write| write.accepted_us.is_some() && write.begin_us > over_us;
-    writes.iter().filter(later).count() as u64
+    Some(writes.iter().filter(later).count() as u64)
 }
 
 impl Requests {
@@ -75,6 +75,11 @@ impl Requests {
         lock(&self.gaps).mark("fault", self.clock.now_us());
     }
 
+    /// The measurement of admin gaps.
+    pub(super) fn gaps(&self) -> Arc<Mutex<Gaps>> {
+        self.gaps.clone()
+    }
+
     /// Whether one has succeeded since then.
     pub(super) fn answered(&self) -> bool {
         lock(&self.gaps).all_answered()
@@ -87,14 +92,14 @@ impl Requests {
         let phases = gaps.finish(self.clock.now_us());
         let silence = phases.last().and_then(|phase| phase.silences[0]);
         let writes = std::mem::take(&mut *lock(&self.writes));
-        let mut changes_lost = 0;
+        let mut changes_lost = None;
         // A broker may hear of the last change a moment later. Where nobody answers the cluster is not well, and
         // that is said elsewhere.
         let found = async {
             loop {
                 if let Ok(now) = value(&self.bootstrap, &self.topic).await {
                     changes_lost = lost(&writes, now);
-                    if changes_lost == 0 {
+                    if changes_lost.unwrap_or(0) == 0 {
                         return;
                     }
                 }
@@ -170,7 +175,7 @@ mod tests {
             write(4, 70, None),
         ];
         let lost = |now| lost(&writes, now);
-        assert_eq!([2, 3, 4].map(|now| lost(Some(now))), [0, 0, 0]);
-        assert_eq!((lost(Some(1)), lost(Some(60_000)), lost(None)), (2, 3, 0));
+        assert_eq!([2, 3, 4].map(|now| lost(Some(now))), [Some(0); 3]);
+        assert_eq!((lost(Some(1)), lost(Some(60_000)), lost(None)), (Some(2), Some(3), None));
     }
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use cluster::Role;
 use tokio::task::JoinSet;
 
-use super::cycle::Cost;
+use super::cycle::{Cost, Share, Unobserved};
 use crate::publisher::lock;
 use crate::system::System;
 
@@ -17,14 +18,18 @@ const INTERVAL: Duration = Duration::from_millis(200);
 struct Usage {
     cpu_ticks: u64,
     resident_bytes: u64,
-    written_bytes: u64,
+    /// `None` for a process of another user.
+    written_bytes: Option<u64>,
 }
 
-/// First and last look at every process, by its pid.
 #[derive(Debug, Default)]
 struct Seen {
-    processes: BTreeMap<i32, (Usage, Usage)>,
-    resident_bytes_max: u64,
+    /// The first and the last sample of every process, by its pid.
+    processes: BTreeMap<i32, (Role, Usage, Usage)>,
+    /// The highest resident bytes of all servers, and the ensemble's part of them.
+    peak_bytes: (u64, u64),
+    /// The process of some server is unknown, so a sum would be too low.
+    incomplete: bool,
 }
 
 /// Looks at the servers' processes until it is dropped.
@@ -50,36 +55,69 @@ impl Meter {
         Self { system: system.clone(), begin: Instant::now(), seen, _looking: looking }
     }
 
-    pub(super) fn end(self) -> Cost {
+    /// Also notes what could not be measured.
+    pub(super) fn end(self, unobserved: &mut Unobserved) -> Cost {
         look(self.system.as_ref(), &self.seen, false);
-        let seen = lock(&self.seen);
-        let sum = |of: fn(&Usage) -> u64| -> f64 {
-            seen.processes
-                .values()
-                .map(|(first, last)| of(last).saturating_sub(of(first)) as f64)
-                .sum()
-        };
-        Cost {
-            cpu_s: sum(|it| it.cpu_ticks) / procinfo::ticks_per_second() as f64,
-            memory_mb: seen.resident_bytes_max as f64 / 1e6,
-            written_mb: sum(|it| it.written_bytes) / 1e6,
-            seconds: self.begin.elapsed().as_secs_f64(),
-        }
+        lock(&self.seen).cost(self.begin.elapsed(), unobserved)
     }
 }
 
-/// A process that was not there at the first look began at nothing.
+impl Seen {
+    fn add(&mut self, samples: &[(Role, i32, Usage)], first: bool) {
+        let mut resident_bytes = (0, 0);
+        for &(role, pid, usage) in samples {
+            resident_bytes.0 += usage.resident_bytes;
+            resident_bytes.1 += if role == Role::ZooKeeper { usage.resident_bytes } else { 0 };
+            // A process that was not there at the first sample has started since.
+            let begin = if first { usage } else { Usage::default() };
+            self.processes.entry(pid).or_insert((role, begin, usage)).2 = usage;
+        }
+        self.peak_bytes = self.peak_bytes.max(resident_bytes);
+    }
+
+    fn cost(&self, elapsed: Duration, unobserved: &mut Unobserved) -> Cost {
+        let share = |only: Option<Role>, peak_bytes: u64| {
+            let sum = |of: fn(&Usage) -> u64| {
+                let those =
+                    self.processes.values().filter(|it| only.is_none_or(|role| role == it.0));
+                those.map(|(_, first, last)| of(last).saturating_sub(of(first))).sum::<u64>() as f64
+            };
+            Share {
+                cpu_s: round(sum(|it| it.cpu_ticks) / procinfo::ticks_per_second() as f64),
+                memory_mb: round(peak_bytes as f64 / 1e6),
+                written_mb: round(sum(|it| it.written_bytes.unwrap_or(0)) / 1e6),
+            }
+        };
+        let hides_writes = self
+            .processes
+            .values()
+            .any(|(_, first, last)| first.written_bytes.or(last.written_bytes).is_none());
+        unobserved.add_if(self.incomplete, "cpu_s");
+        unobserved.add_if(self.incomplete, "memory_mb");
+        unobserved.add_if(self.incomplete || hides_writes, "written_mb");
+        let (all_bytes, ensemble_bytes) = self.peak_bytes;
+        let Share { cpu_s, memory_mb, written_mb } = share(None, all_bytes);
+        let zookeeper = (ensemble_bytes > 0).then(|| share(Some(Role::ZooKeeper), ensemble_bytes));
+        Cost { cpu_s, memory_mb, written_mb, seconds: round(elapsed.as_secs_f64()), zookeeper }
+    }
+}
+
+/// To three decimals, which JSON files keep exactly.
+fn round(value: f64) -> f64 {
+    (value * 1000.0).round() / 1000.0
+}
+
 fn look(system: &dyn System, seen: &Mutex<Seen>, first: bool) {
     let Ok(servers) = system.servers() else { return };
+    let running: Vec<(Role, i32)> =
+        servers.into_iter().filter_map(|(id, pid)| Some((id.role, pid?))).collect();
+    let samples = running.iter().filter_map(|&(role, pid)| Some((role, pid, usage(pid)?)));
+    let samples: Vec<_> = samples.collect();
     let mut seen = lock(seen);
-    let mut resident_bytes = 0;
-    for pid in servers.into_iter().filter_map(|(_, pid)| pid) {
-        let Some(usage) = usage(pid) else { continue };
-        resident_bytes += usage.resident_bytes;
-        let begin = if first { usage } else { Usage::default() };
-        seen.processes.entry(pid).or_insert((begin, usage)).1 = usage;
-    }
-    seen.resident_bytes_max = seen.resident_bytes_max.max(resident_bytes);
+    // Later on, a process may exit between the listing and its sample. The pid 0 is an unknown one.
+    seen.incomplete |=
+        (first && samples.len() < running.len()) || running.iter().any(|(_, pid)| *pid == 0);
+    seen.add(&samples, first);
 }
 
 /// `None` when it has ended.
@@ -87,7 +125,7 @@ fn usage(pid: i32) -> Option<Usage> {
     Some(Usage {
         cpu_ticks: cluster::cpu_ticks(pid)?,
         resident_bytes: procinfo::resident_bytes(pid)?,
-        written_bytes: procinfo::written_bytes(pid).unwrap_or(0),
+        written_bytes: procinfo::written_bytes(pid),
     })
 }
 
@@ -99,5 +137,22 @@ mod tests {
     fn a_process_is_seen_to_use_something() {
         let usage = usage(std::process::id() as i32).unwrap();
         assert!(usage.resident_bytes > 100_000);
+    }
+
+    #[test]
+    fn the_total_includes_the_ensemble() {
+        let usage = |seconds: u64, megabytes: u64| Usage {
+            cpu_ticks: seconds * procinfo::ticks_per_second(),
+            resident_bytes: megabytes * 1_000_000,
+            written_bytes: None,
+        };
+        let (mut seen, mut unobserved) = (Seen::default(), Unobserved::default());
+        seen.add(&[(Role::Broker, 1, usage(1, 10)), (Role::ZooKeeper, 2, usage(5, 90))], true);
+        seen.add(&[(Role::Broker, 1, usage(2, 20)), (Role::ZooKeeper, 2, usage(8, 100))], false);
+        let cost = seen.cost(Duration::ZERO, &mut unobserved);
+        let ensemble = cost.zookeeper.unwrap();
+        assert_eq!([cost.cpu_s, cost.memory_mb], [4.0, 120.0]);
+        assert_eq!([ensemble.cpu_s, ensemble.memory_mb], [3.0, 100.0]);
+        assert_eq!(Vec::from_iter(unobserved.0), ["written_mb"]);
     }
 }

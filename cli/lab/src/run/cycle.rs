@@ -1,8 +1,11 @@
 //! What one repeat leaves behind: plain data, kept as JSON, from which reports are made.
 
+use std::collections::BTreeSet;
+
 use cluster::ServerId;
 use serde::{Deserialize, Serialize};
 
+use super::setup::Setup;
 use crate::history::Judgement;
 
 /// One repeat with one system. Times in `_us` or `_s` count from the first fault.
@@ -56,6 +59,70 @@ pub struct Cycle {
     pub offending: Vec<Offending>,
     /// What happened in the cluster, in order.
     pub events: Vec<Event>,
+    /// The fields that were not observed, or only in part.
+    #[serde(default)]
+    pub unobserved: Unobserved,
+    /// What the cluster reported about itself.
+    #[serde(default)]
+    pub setup: Setup,
+    /// The gap that the fault caused, of the kind that the experiment measures.
+    #[serde(default)]
+    pub outage_ms: Option<f64>,
+    /// How often a broker that had not failed lost its leadership.
+    #[serde(default)]
+    pub false_failovers: Option<u64>,
+}
+
+impl Cycle {
+    /// Adds to `unobserved` what follows from the other fields. Earlier releases stored only those.
+    pub(super) fn infer_unobserved(&mut self) {
+        let has_no_result = self.faults.is_empty();
+        let mut add = |missing: bool, names: &[&str]| {
+            names.iter().for_each(|name| self.unobserved.add_if(missing, name));
+        };
+        add(
+            !self.read_back,
+            &["lost", "duplicated", "reordered", "phantom", "inconsistent", "skipped"],
+        );
+        add(
+            has_no_result,
+            &["acknowledged", "unknown", "write_gap_ms", "read_gap_ms", "admin_gap_ms"],
+        );
+        add(has_no_result, &["committed_back", "two_leaders", "changes_lost"]);
+        add(has_no_result || self.mode.is_none(), &["replicas_differ"]);
+        add(self.cost.memory_mb == 0.0, &["cpu_s", "memory_mb", "written_mb"]);
+    }
+}
+
+/// Names of numeric fields without complete evidence. Such a field is only a lower bound, and a 0
+/// in it does not mean that nothing happened.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Unobserved(pub BTreeSet<String>);
+
+impl Unobserved {
+    pub(super) fn add_if(&mut self, missing: bool, name: &str) {
+        self.0.extend(missing.then(|| name.to_owned()));
+    }
+
+    /// The fields that any of several repeats did not observe.
+    pub fn of_any<'a>(all: impl Iterator<Item = &'a Self>) -> Self {
+        Self(all.flat_map(|it| it.0.iter().cloned()).collect())
+    }
+
+    /// The value of a field, if it was observed.
+    pub fn known<T>(&self, name: &str, value: T) -> Option<T> {
+        (!self.0.contains(name)).then_some(value)
+    }
+
+    /// A count for people: `12`, `at least 12` or `unknown`. `format` writes the number.
+    pub fn show(&self, name: &str, count: u64, format: fn(u64) -> String) -> String {
+        match (self.0.contains(name), count) {
+            (false, _) => format(count),
+            (true, 0) => "unknown".into(),
+            (true, _) => format!("at least {}", format(count)),
+        }
+    }
 }
 
 /// How often each promise was broken.
@@ -99,8 +166,8 @@ pub struct Gaps {
     pub complete_ms: Option<f64>,
 }
 
-/// The longest gap of what the experiment measures, divided; of partitions that lost their leader, if any did.
-/// Milliseconds; `null` where the system does not tell.
+/// The time from the fault to the end of the outage, divided into milliseconds. A step that was not
+/// needed is 0. All are `null` if the servers reported no failover in that time.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Phases {
     /// Until the cluster noticed.
@@ -227,6 +294,20 @@ pub struct Cost {
     pub written_mb: f64,
     /// How long it was measured.
     pub seconds: f64,
+    /// The part of the above that ZooKeeper servers used, if any ran.
+    #[serde(default)]
+    pub zookeeper: Option<Share>,
+}
+
+/// What some of the servers used.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub struct Share {
+    /// Processor time.
+    pub cpu_s: f64,
+    /// Resident memory when that of the whole cluster was at its highest.
+    pub memory_mb: f64,
+    /// Bytes that were handed to disks.
+    pub written_mb: f64,
 }
 
 /// A record that was acknowledged and is not there.

@@ -3,10 +3,12 @@
 //! ```text
 //! DIR/experiment.toml              what was run
 //!     run.json                     with which options
+//!     systems.json                 on which systems
+//!     systems/staging.toml         a copy of each cluster description
 //!     cycles/raft-001.json         a repeat's result
 //!     histories/raft-001.jsonl.zst what its clients did and were told: `janus lab check` judges it again
 //!     logs/raft-001/               what the servers printed, for repeats that did not pass
-//!     report.json, report.html
+//!     report.json, report.html, results.csv, junit.xml
 //! ```
 
 use std::collections::BTreeMap;
@@ -19,6 +21,7 @@ use client::words::plural;
 use cluster::ServerId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use super::cycle::Cycle;
 use crate::experiment::{Experiment, Timeouts};
@@ -44,6 +47,9 @@ pub struct RunOptions {
     /// How many partitions the topic has.
     #[serde(default)]
     pub partitions: u32,
+    /// Settings that replace those of the experiment file.
+    #[serde(default)]
+    pub overrides: Vec<(String, String)>,
 }
 
 /// The folder of a run.
@@ -70,18 +76,28 @@ impl Folder {
                 // An earlier version did not write it.
                 known.partitions = options.partitions;
             }
-            let same = fs::read_to_string(&experiment).is_ok_and(|it| same_settings(&it, text));
+            let same = text::read(&experiment).is_ok_and(|it| same_settings(&it, text));
             if known != *options || !same {
                 bail!(
                     "{shown} contains a run with different options or a different experiment \
-                     definition ({}, seed {}, {:?} timeouts, {}); choose a different --out",
+                     definition ({}, seed {}, {:?} timeouts, {}{}); choose a different --out",
                     known.experiment,
                     known.seed,
                     known.timeouts,
-                    plural(known.partitions, "partition")
+                    plural(known.partitions, "partition"),
+                    known
+                        .overrides
+                        .iter()
+                        .map(|(key, value)| format!(", {key}={value}"))
+                        .collect::<String>()
                 );
             }
             return Ok(folder);
+        }
+        if path.join("report.json").exists() {
+            bail!(
+                "{shown} already contains the report of a suite or sweep; choose a different --out"
+            );
         }
         for part in ["cycles", "histories"] {
             let part = path.join(part);
@@ -94,6 +110,54 @@ impl Folder {
         Ok(folder)
     }
 
+    /// The folder of an earlier run, for reading.
+    pub(crate) fn existing(path: &Path) -> Self {
+        Self { path: path.to_owned() }
+    }
+
+    /// Saves the definition of each system, after checking it against that of the saved results.
+    pub(super) fn register(&self, systems: &[(&dyn System, Value)]) -> Result<()> {
+        let path = self.path.join("systems.json");
+        let mut known: BTreeMap<String, Value> =
+            if path.exists() { read_json(&path)? } else { BTreeMap::new() };
+        for (system, definition) in systems {
+            let (id, name, shown) = (system.id(), system.name(), self.path.display());
+            let has_results = self.has_results(&id)?;
+            match known.insert(id, definition.clone()) {
+                Some(saved) if has_results && saved != *definition => bail!(
+                    "{shown} contains results of '{name}' with a different cluster description, \
+                     --secure flag or limits (see {}); choose a different --out",
+                    path.display()
+                ),
+                None if has_results && system.description().is_some() => bail!(
+                    "{shown} contains results of '{name}' from a release that did not save the \
+                     cluster description, so they may be from another cluster; choose a different \
+                     --out, and combine the runs with `janus lab compare`"
+                ),
+                _ => {}
+            }
+        }
+        for (system, _) in systems {
+            let Some(description) = system.description() else { continue };
+            let folder = self.path.join("systems");
+            let copy = folder.join(format!("{}.toml", system.id()));
+            let saved =
+                fs::create_dir_all(folder).and_then(|()| fs::write(&copy, &description.text));
+            saved.with_context(|| format!("cannot write {}", copy.display()))?;
+        }
+        write_json(&path, &known)
+    }
+
+    fn has_results(&self, system: &str) -> Result<bool> {
+        let cycles = self.path.join("cycles");
+        let files =
+            fs::read_dir(&cycles).with_context(|| format!("cannot read {}", cycles.display()))?;
+        let mut names = files.flatten().filter_map(|file| file.file_name().into_string().ok());
+        Ok(names.any(|name| {
+            name.ends_with(".json") && name.rsplit_once('-').is_some_and(|(id, _)| id == system)
+        }))
+    }
+
     /// Where it is.
     pub fn path(&self) -> &Path {
         &self.path
@@ -104,9 +168,11 @@ impl Folder {
     }
 
     /// The result of a repeat that was done before.
-    pub(super) fn done(&self, system: &str, repeat: u32) -> Result<Option<Cycle>> {
+    pub(crate) fn done(&self, system: &str, repeat: u32) -> Result<Option<Cycle>> {
         let path = self.cycle(system, repeat);
-        path.exists().then(|| read_json(&path)).transpose()
+        let mut cycle: Option<Cycle> = path.exists().then(|| read_json(&path)).transpose()?;
+        cycle.iter_mut().for_each(Cycle::infer_unobserved);
+        Ok(cycle)
     }
 
     /// Keeps what a repeat left behind. The result comes last: it says that the rest is there.
@@ -168,8 +234,10 @@ impl Marks {
 
 /// The experiment of a run, as it was run.
 pub(crate) fn read_experiment(folder: &Path) -> Result<Experiment> {
-    let (mut experiment, _) = Experiment::read(&folder.join("experiment.toml"))?;
+    let path = folder.join("experiment.toml");
     let options: RunOptions = read_json(&folder.join("run.json"))?;
+    let name = path.display().to_string();
+    let mut experiment = Experiment::parse_with(&name, &text::read(&path)?, &options.overrides)?;
     experiment.timeouts = options.timeouts;
     if options.partitions > 0 {
         experiment.load.partitions = options.partitions;
@@ -192,7 +260,7 @@ pub fn read_history(path: &Path) -> Result<(History, FinalRead)> {
     Ok((history, if partial { FinalRead::Partial } else { FinalRead::Complete }))
 }
 
-fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
+pub(crate) fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T> {
     let text = fs::read(path).with_context(|| format!("cannot read {}", path.display()))?;
     serde_json::from_slice(&text).with_context(|| format!("cannot parse {}", path.display()))
 }
@@ -224,7 +292,13 @@ mod tests {
     fn a_run_resumes_after_rewording_but_not_after_a_change_of_settings() {
         let directory = tempfile::tempdir().unwrap();
         let timeouts = Timeouts::Responsive;
-        let options = RunOptions { experiment: "kill".into(), seed: 7, timeouts, partitions: 3 };
+        let options = RunOptions {
+            experiment: "kill".into(),
+            seed: 7,
+            timeouts,
+            partitions: 3,
+            overrides: Vec::new(),
+        };
         let open = |words: &str, seconds: u32| {
             let fault = format!("[[fault]]\nat_s = 1\nkill = 'all'\nfor_s = {seconds}");
             let text = format!("# {words}\nabout = '{words}'\n{fault}");
@@ -234,5 +308,27 @@ mod tests {
         open("new", 2).unwrap();
         let error = open("old", 3).unwrap_err().to_string();
         assert!(error.contains("a different experiment definition"), "{error}");
+    }
+
+    #[test]
+    fn saved_results_belong_to_one_definition_of_a_system() {
+        let directory = tempfile::tempdir().unwrap();
+        let (folder, file) = (Folder::existing(directory.path()), directory.path().join("a.toml"));
+        let register = |kill: &str| {
+            let text =
+                "name = 'A'\nbootstrap = ''\nsession_ms = 1\nbrokers = [1]\nstart = ''\nkill = ";
+            fs::write(&file, format!("{text}{kill}")).unwrap();
+            let system = crate::system::Described::read(&file).unwrap();
+            let identity = system.description().unwrap().identity.clone();
+            folder.register(&[(&system, identity)]).map_err(|error| error.to_string())
+        };
+        fs::create_dir(directory.path().join("cycles")).unwrap();
+        register("'a typo'").unwrap();
+        register("'kill'").unwrap();
+        fs::write(folder.cycle("a", 1), "").unwrap();
+        register("'kill' # with a comment").unwrap();
+        assert!(register("'true'").unwrap_err().contains("a different cluster description"));
+        fs::remove_file(directory.path().join("systems.json")).unwrap();
+        assert!(register("'kill'").unwrap_err().contains("did not save the cluster description"));
     }
 }

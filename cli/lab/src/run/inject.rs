@@ -1,9 +1,9 @@
-//! Breaks things on a timeline, and mends them.
+//! Injects faults on a timeline, and restores the servers.
 //!
-//! Most faults begin, last, and are mended. What ends by itself (a rolling restart, a new broker, a switch of the
-//! mode) goes on beside the timeline, so that other faults can meet it.
+//! Most faults have a duration. Those that run to completion (a rolling restart, a broker replacement,
+//! a mode switch) run beside the timeline, so that other faults can overlap with them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -17,6 +17,8 @@ use rand::seq::index;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
+use super::confirm::{Endpoints, Watch};
+use super::describe::{describe, names};
 use super::switch::Switch;
 use super::targets::Targets;
 use crate::disk;
@@ -29,6 +31,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a switch of the mode may take, also when servers die meanwhile.
 const SWITCH_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_millis(500);
 
 /// A fault that was done.
 #[derive(Debug, Clone)]
@@ -40,6 +43,11 @@ pub(super) struct Injected {
     /// Partitions that the servers led at that moment.
     pub led: BTreeSet<i32>,
     pub without_effect: Option<String>,
+    /// A broker that no fault has targeted, and that stopped responding during this one.
+    pub bystander: Option<ServerId>,
+    pub transient: bool,
+    /// It ran to completion, and had no single moment at which it struck.
+    pub gradual: bool,
     /// Why it did not come to its end, although it should whatever else breaks.
     pub failed: Option<String>,
     /// What was done to the network.
@@ -55,10 +63,20 @@ pub(super) struct Disturbance {
     weather: Weather,
 }
 
+/// What the injector is doing.
+pub(super) enum Notice<'a> {
+    /// A fault is about to be injected.
+    Begins { what: &'a str, transient: bool },
+    /// A fault that is not transient has done all that it does. Follows once for each.
+    Applied,
+    /// Servers are restored.
+    Ended(&'a str),
+}
+
 /// Whose turn it is on the timeline.
 enum Step {
     Break(usize),
-    Mend { fault: usize, injected: usize },
+    Restore { fault: usize, injected: usize },
 }
 
 pub(super) struct Injector<'a> {
@@ -71,13 +89,14 @@ pub(super) struct Injector<'a> {
     pub number: u32,
     /// The switch of the mode that goes on.
     pub switch: Option<Switch>,
-    /// What was done to the network and is not mended yet.
+    /// What was done to the network and is not restored yet.
     pub disturbances: Vec<Disturbance>,
+    pub endpoints: Endpoints,
 }
 
 impl Injector<'_> {
-    /// Goes through all faults; `moment` is told of each as it happens, just before the first signal.
-    pub(super) async fn run(mut self, mut moment: impl FnMut(&str)) -> Result<Vec<Injected>> {
+    /// Goes through all faults. `notify` hears of each just before its first signal.
+    pub(super) async fn run(mut self, mut notify: impl FnMut(Notice<'_>)) -> Result<Vec<Injected>> {
         let begin_us = self.clock.now_us();
         let after = |seconds: f64| (seconds * 1e6) as u64;
         let faults = &self.experiment.faults;
@@ -99,45 +118,58 @@ impl Injector<'_> {
         }
         let mut done: Vec<Injected> = Vec::new();
         // They end when this does.
-        let mut beside: JoinSet<(usize, u64, Result<String>)> = JoinSet::new();
+        let mut beside: JoinSet<(usize, u64, Result<Completed>)> = JoinSet::new();
+        let mut watches = BTreeMap::new();
         while let Some(next) = (0..steps.len()).min_by_key(|index| steps[*index].0) {
             let (due_us, step) = steps.remove(next);
             self.clock.sleep_until(due_us).await;
             match step {
                 Step::Break(index) => {
                     let fault = &self.experiment.faults[index];
-                    let injected = self.inject(fault, &mut moment).await?;
+                    let injected = self.inject(fault, &mut notify).await?;
+                    if first_signal(fault.act).is_some() {
+                        watches.insert(done.len(), self.endpoints.watch(&injected.servers));
+                        if !fault.transient {
+                            notify(Notice::Applied);
+                        }
+                    }
                     match fault.lasts {
                         Lasting::Once => {
                             let (system, clock) = (self.system.clone(), self.clock);
                             let (servers, number) = (injected.servers.clone(), done.len());
-                            let act = fault.act;
+                            let (act, endpoints) = (fault.act, self.endpoints.clone());
                             let (kill, killed) = oneshot::channel();
                             if let (Act::Switch, Some(switch)) = (act, &mut self.switch) {
                                 switch.kill_command = Some(kill);
                             }
                             beside.spawn(async move {
                                 let what = tokio::select! {
-                                    what = go_through(system.as_ref(), act, &servers) => what,
-                                    Ok(()) = killed => Ok("the switch command was killed".into()),
+                                    what = go_through(system.as_ref(), act, &servers, &endpoints) => what,
+                                    Ok(()) = killed => Ok(("the switch command was killed".into(), None)),
                                 };
                                 (number, clock.now_us(), what)
                             });
                         }
                         lasts => {
                             let lasts = after(lasts.seconds(self.system.session_ms()));
-                            let mend = Step::Mend { fault: index, injected: done.len() };
-                            steps.push((injected.at_us + lasts, mend));
+                            let restore = Step::Restore { fault: index, injected: done.len() };
+                            steps.push((injected.at_us + lasts, restore));
                         }
                     }
                     done.push(injected);
                 }
-                Step::Mend { fault, injected } => {
+                Step::Restore { fault, injected } => {
+                    let fault = &self.experiment.faults[fault];
+                    if let Some(watch) = watches.remove(&injected) {
+                        self.confirm(watch, &mut done, injected).await;
+                    } else if !fault.transient {
+                        notify(Notice::Applied);
+                    }
                     let injected = &mut done[injected];
-                    self.mend(&self.experiment.faults[fault], injected).await?;
+                    self.restore(fault, injected).await?;
                     injected.until_us = Some(self.clock.now_us());
                     if !injected.servers.is_empty() {
-                        moment(&format!("{} restored", names(&injected.servers)));
+                        notify(Notice::Ended(&format!("{} restored", names(&injected.servers))));
                     }
                 }
             }
@@ -146,19 +178,29 @@ impl Injector<'_> {
             let (injected, until_us, what) = ended.context("a fault injection task panicked")?;
             done[injected].until_us = Some(until_us);
             match what {
-                Ok(what) => moment(&what),
+                Ok((what, unconfirmed)) => {
+                    notify(Notice::Ended(&what));
+                    let known = &mut done[injected].without_effect;
+                    *known = known.take().or(unconfirmed);
+                }
                 Err(error) => done[injected].failed = Some(format!("{error:#}")),
             }
+            notify(Notice::Applied);
         }
         Ok(done)
     }
 
-    async fn inject(&mut self, fault: &Fault, moment: &mut impl FnMut(&str)) -> Result<Injected> {
+    async fn inject(
+        &mut self,
+        fault: &Fault,
+        notify: &mut impl FnMut(Notice<'_>),
+    ) -> Result<Injected> {
         let targets = Targets { system: self.system, topic: self.topic };
         let meant = targets.all(&fault.whom, &mut self.random).await?;
         let running = targets.running()?;
         let servers: Vec<ServerId> = meant.intersection(&running).copied().collect();
         let from = targets.all(&fault.from, &mut self.random).await?;
+        self.endpoints.add(self.system.as_ref(), &servers);
         let mut disturbance = Disturbance::default();
         if fault.act.is_of_the_network() {
             let ways = self.ways(fault.act, &servers, Some(&from).filter(|from| !from.is_empty()));
@@ -166,6 +208,9 @@ impl Injector<'_> {
         }
         let mut idle = (servers.is_empty() && !meant.is_empty())
             .then(|| format!("the target was not running ({})", names(&Vec::from_iter(meant))));
+        if servers.is_empty() && fault.whom.iter().any(|whom| !whom.is_of_a_switch()) {
+            idle.get_or_insert_with(|| "the cluster has no such servers".into());
+        }
         if fault.act.is_of_the_network() && disturbance.ways.is_empty() {
             idle.get_or_insert_with(|| "the fault matched no link between servers".into());
         }
@@ -187,12 +232,15 @@ impl Injector<'_> {
             at_us: 0,
             until_us: None,
             without_effect: idle,
+            bystander: None,
+            transient: fault.transient,
+            gradual: fault.lasts == Lasting::Once,
             failed: None,
             felt_before: self.felt(&disturbance),
             disturbance,
             servers,
         };
-        moment(&injected.what);
+        notify(Notice::Begins { what: &injected.what, transient: fault.transient });
         injected.at_us = self.clock.now_us();
         if let Some(signal) = first_signal(fault.act) {
             self.send(&injected.servers, signal).await?;
@@ -214,7 +262,17 @@ impl Injector<'_> {
         Ok(injected)
     }
 
-    async fn mend(&mut self, fault: &Fault, injected: &mut Injected) -> Result<()> {
+    /// Checks that a fault has stopped its targets and no other broker.
+    async fn confirm(&self, watch: Watch, done: &mut [Injected], index: usize) {
+        let targeted: Vec<ServerId> = done.iter().flat_map(|it| it.servers.clone()).collect();
+        let (unconfirmed, bystander) =
+            tokio::join!(watch.end(), self.endpoints.unresponsive_except(&targeted));
+        let injected = &mut done[index];
+        injected.without_effect = injected.without_effect.take().or(unconfirmed);
+        injected.bystander = bystander;
+    }
+
+    async fn restore(&mut self, fault: &Fault, injected: &mut Injected) -> Result<()> {
         match fault.act {
             Act::Kill | Act::Stop | Act::Unplug | Act::Flip => {
                 self.start(&injected.servers).await?
@@ -322,7 +380,7 @@ impl Injector<'_> {
         ways
     }
 
-    /// Sets the weather of some ways to what all disturbances together make of it that are not mended yet.
+    /// Sets the weather of some ways to what all disturbances together make of it that are not restored yet.
     fn change_weather(&self, ways: &[(ServerId, ServerId)]) {
         let Some(network) = self.system.network() else { return };
         for way in ways {
@@ -360,18 +418,28 @@ async fn send(system: &dyn System, server: ServerId, signal: Signal) -> Result<(
     if runs { sent } else { Ok(()) }
 }
 
-/// Does what ends by itself, and says what has happened.
-async fn go_through(system: &dyn System, act: Act, servers: &[ServerId]) -> Result<String> {
+/// What a fault has done, and why its effect was not confirmed.
+type Completed = (String, Option<String>);
+
+/// Injects a fault that runs to completion.
+async fn go_through(
+    system: &dyn System,
+    act: Act,
+    servers: &[ServerId],
+    endpoints: &Endpoints,
+) -> Result<Completed> {
+    let mut unconfirmed = None;
     match act {
         Act::Switch => {
             let mode = system.switch_mode(SWITCH_TIMEOUT).await?;
-            return Ok(format!("the cluster is in {mode} mode"));
+            return Ok((format!("the cluster is in {mode} mode"), None));
         }
         Act::Replace => {
             for server in servers {
                 system.replace(*server).await?;
+                unconfirmed = unconfirmed.or(endpoints.exit_of(*server).await);
             }
-            return Ok(format!("{} replaced", names(servers)));
+            return Ok((format!("{} replaced", names(servers)), unconfirmed));
         }
         _ => {}
     }
@@ -379,10 +447,11 @@ async fn go_through(system: &dyn System, act: Act, servers: &[ServerId]) -> Resu
     // is known to be there.
     for server in servers.iter().rev() {
         send(system, *server, Signal::Stop).await?;
+        unconfirmed = unconfirmed.or(endpoints.exit_of(*server).await);
         system.start(*server).await?;
         wait_until_healthy(system, RESTART_TIMEOUT).await?;
     }
-    Ok(format!("{} restored", names(servers)))
+    Ok((format!("{} restored", names(servers)), unconfirmed))
 }
 
 fn weather(act: Act) -> Weather {
@@ -401,60 +470,18 @@ fn weather(act: Act) -> Weather {
     }
 }
 
-/// `killed broker 2 (the leader of partition 0)`
-fn describe(fault: &Fault, servers: &[ServerId]) -> String {
-    let verb = match fault.act {
-        Act::Kill => "killed",
-        Act::Stop => "shut down",
-        Act::Pause => "paused",
-        Act::Restart => "restarted",
-        Act::Cut(Way::Both) => "isolated",
-        Act::Cut(Way::In) => "blocked the inbound traffic of",
-        Act::Cut(Way::Out) => "blocked the outbound traffic of",
-        Act::Delay { .. } => "delayed",
-        Act::Throttle { .. } => "throttled",
-        Act::Disk(Disk::Full) => "filled the disk of",
-        Act::Disk(Disk::ReadOnly) => "write-protected the disk of",
-        Act::Disk(Disk::Failing) => "injected I/O errors on the disk of",
-        Act::Disk(Disk::Slow { .. }) => "slowed down the disk of",
-        Act::Unplug => "simulated a power loss on",
-        Act::Flip => "flipped a bit on the disk of",
-        Act::Replace => "replaced",
-        Act::Switch => return "started a mode switch".into(),
-    };
-    let roles =
-        |whom: &[Whom]| whom.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
-    let from = match fault.from.as_slice() {
-        [] => String::new(),
-        from => format!(" from {}", roles(from)),
-    };
-    let what = match fault.whom.as_slice() {
-        [all @ (Whom::All | Whom::Brokers | Whom::Controllers | Whom::ZooKeepers)] => {
-            format!("{verb} {all}{from}")
-        }
-        [Whom::Command] => format!("{verb} {}", Whom::Command),
-        whom => format!("{verb} {} ({}){from}", names(servers), roles(whom)),
-    };
-    match fault.during {
-        Some(step) => format!("{what} at switch step '{step}'"),
-        None => what,
-    }
-}
-
-fn names(servers: &[ServerId]) -> String {
-    servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
-}
-
 /// Returns when everything runs and every replica is in sync, or says what is missing.
 pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> Result<()> {
     let deadline = Instant::now() + limit;
     loop {
+        let asked = Instant::now();
         match system.health().await {
             Ok(()) => return Ok(()),
             Err(missing) if Instant::now() >= deadline => {
                 bail!("timed out after {} s: {missing}", limit.as_secs())
             }
-            Err(_) => tokio::time::sleep(PAUSE).await,
+            // Checking a large cluster is expensive, and must not slow its recovery down.
+            Err(_) => tokio::time::sleep(asked.elapsed().clamp(PAUSE, PAUSE_MAX)).await,
         }
     }
 }
@@ -464,7 +491,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn faults_that_meet_do_not_mend_each_other() {
+    fn faults_that_meet_do_not_undo_each_other() {
         let cut = weather(Act::Cut(Way::Both));
         let slow = weather(Act::Delay { delay_ms: 100, jitter_ms: 0 });
         let both = worse(cut, slow);

@@ -51,13 +51,14 @@ pub(super) fn longest(gaps: &[PhaseGap]) -> Option<Silence> {
     silences.copied().max_by_key(Silence::length_us)
 }
 
-/// The same among the partitions that lost their leader, if any did. On a busy machine another one may have waited
-/// longer, which says nothing of the fault.
-pub(super) fn longest_led(gaps: &[PhaseGap], led: &BTreeSet<i32>) -> Option<Silence> {
-    let silences = gaps.last()?.silences.iter().enumerate();
-    let silences = silences.filter(|(partition, _)| led.contains(&(*partition as i32)));
-    let hit = silences.filter_map(|(_, silence)| *silence).max_by_key(Silence::length_us);
-    hit.or_else(|| longest(gaps))
+/// The longest outage among the partitions that lost their leader, or among all if none did. On a
+/// busy machine another partition may have waited longer, which says nothing of the fault.
+pub(super) fn longest_led(outages: &[Option<Silence>], led: &BTreeSet<i32>) -> Option<Silence> {
+    let longest = |all: bool| {
+        let those = (0..).zip(outages).filter(|(partition, _)| all || led.contains(partition));
+        those.filter_map(|(_, silence)| *silence).max_by_key(Silence::length_us)
+    };
+    longest(false).or_else(|| longest(true))
 }
 
 /// Every partition's longest silence since the last mark.
@@ -71,11 +72,13 @@ pub(super) fn partitions(gaps: &[PhaseGap], led: &BTreeSet<i32>) -> Vec<Partitio
     silences.map(partition).collect()
 }
 
-/// Divides a gap: what lay before the fault, then the phases. All parts together are as
-/// long as the gap. Without `progress` the phases are not known.
+/// Divides the time from the fault to the end of its outage. Also returns how long before the fault
+/// the outage began. The phases are unknown unless the servers reported a failover in that time.
 pub(super) fn phases(gap: Silence, fault_us: u64, progress: Option<Progress>) -> (f64, Phases) {
-    let begin_us = gap.from_us.max(fault_us).min(gap.to_us);
-    let before = ms(begin_us - gap.from_us.min(begin_us));
+    // Not from the start of the gap: at a low rate, the failover may be over before a record is due.
+    let begin_us = fault_us.min(gap.to_us);
+    let before = ms(begin_us.saturating_sub(gap.from_us));
+    let progress = progress.filter(|it| it.committed_us.or(it.elected_us).is_some());
     let Some(progress) = progress else { return (before, Phases::default()) };
     let mut at_us = begin_us;
     let mut until = |moment_us: Option<u64>| {
@@ -198,17 +201,19 @@ mod tests {
     #[test]
     fn the_gap_of_a_bystander_does_not_hide_that_of_the_fault() {
         let silence = |to_us| Some(Silence { from_us: 0, to_us });
-        let gap = PhaseGap {
-            name: "fault".into(),
-            at_ms: 0,
-            gap_ms: 9,
-            partition: Some(1),
-            recovered: true,
-            silences: vec![silence(7000), silence(9000), None],
-        };
-        let longest_of =
-            |led: &[i32]| longest_led(std::slice::from_ref(&gap), &led.iter().copied().collect());
+        let outages = [silence(7000), silence(9000), None];
+        let longest_of = |led: &[i32]| longest_led(&outages, &led.iter().copied().collect());
         assert_eq!((longest_of(&[0, 2]), longest_of(&[])), (silence(7000), silence(9000)));
+    }
+
+    #[test]
+    fn phases_are_measured_or_unknown_but_never_made_up() {
+        let late_record = Silence { from_us: 40_000, to_us: 90_000 };
+        let progress =
+            Progress { suspected_us: Some(3000), committed_us: Some(8000), ..Progress::default() };
+        let (_, found) = phases(late_record, 0, Some(progress));
+        assert_eq!((found.detect, found.commit), (Some(3.0), Some(5.0)));
+        assert_eq!(phases(late_record, 0, Some(Progress::default())).1, Phases::default());
     }
 
     #[test]

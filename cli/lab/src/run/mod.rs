@@ -11,17 +11,23 @@
 //! system share a cluster's life. A repeat that fails to be one gets a new cluster after it.
 
 mod admin;
+mod confirm;
 mod cost;
 pub mod cycle;
+mod describe;
 mod folder;
 mod host;
 mod inject;
+mod invocation;
 mod measures;
 mod proof;
 mod repeat;
 mod replicas;
+mod setup;
 mod switch;
 mod targets;
+mod topics;
+mod verdict;
 mod witness;
 
 use std::collections::BTreeSet;
@@ -30,17 +36,20 @@ use std::time::{Duration, Instant};
 
 use anyhow::Result;
 
-use crate::experiment::Experiment;
+use crate::experiment::{Experiment, Limits};
 use crate::history::Judgement;
 use crate::system::{System, cannot};
 
 use cycle::Cycle;
 use folder::Marks;
 use repeat::Repeat;
+use topics::Topics;
 
 pub use folder::{Folder, RunOptions, read_history};
-pub(crate) use folder::{read_experiment, write_json};
+pub(crate) use folder::{read_experiment, read_json, write_json};
 pub use host::Host;
+pub use invocation::Invocation;
+pub use setup::{DURABILITY_KEYS, Setup};
 
 /// What is to be run.
 pub struct Plan {
@@ -52,6 +61,34 @@ pub struct Plan {
     pub repeats: Vec<u32>,
     /// Where results are kept.
     pub folder: Folder,
+    /// Whether other systems are only measured, for comparison with Janus.
+    pub limits_only_janus: bool,
+    /// The command that reproduces it.
+    pub invocation: Invocation,
+}
+
+impl Plan {
+    fn limits_of(&self, system: &dyn System) -> Limits {
+        match self.limits_only_janus && system.mode().is_none() {
+            true => Limits::default(),
+            false => self.experiment.limits.clone(),
+        }
+    }
+
+    /// Records in the folder what each system is. Fails if saved results of the same name are from
+    /// something else.
+    pub fn register_systems(&self) -> Result<()> {
+        let secure = self.experiment.cluster.security.is_some();
+        let definitions = self.systems.iter().map(|system| {
+            let definition = serde_json::json!({
+                "description": system.description().map(|it| &it.identity),
+                "secure": secure,
+                "limits": self.limits_of(system.as_ref()),
+            });
+            (system.as_ref(), definition)
+        });
+        self.folder.register(&definitions.collect::<Vec<_>>())
+    }
 }
 
 /// What happens during a run.
@@ -101,9 +138,7 @@ pub async fn run(
     stopped: impl Future<Output = ()>,
 ) -> Result<Results> {
     let begin = Instant::now();
-    // Somebody else may run the same experiment on the same cluster.
-    let run: u32 = rand::random();
-    let topic = |repeat: u32| format!("lab-{}-{repeat}-{run:08x}", plan.experiment.name);
+    let topics = Topics::new(&plan.experiment);
     let mut results = Results {
         began: jiff::Zoned::now(),
         took: Duration::ZERO,
@@ -113,7 +148,7 @@ pub async fn run(
         interrupted: false,
     };
     let mut ended = tokio::select! {
-        ended = all(plan, told, &topic, &mut results) => ended,
+        ended = all(plan, told, &topics, &mut results) => ended,
         () = stopped => {
             results.interrupted = true;
             Ok(())
@@ -122,28 +157,21 @@ pub async fn run(
     for system in &plan.systems {
         // Every cluster is stopped, whatever went wrong with another one.
         ended = ended.and(system.down().await);
-        if results.interrupted {
-            // Somebody else's cluster goes on, and keeps nothing of ours.
-            let topics = plan.repeats.iter().map(|repeat| topic(*repeat)).collect();
-            repeat::delete_topics(system.as_ref(), topics).await;
-        }
+        // An existing cluster goes on, and keeps no topic of this run.
+        let unfinished = plan.repeats.iter().filter(|_| results.interrupted);
+        let names = unfinished.map(|repeat| topics.of_repeat(*repeat)).chain(topics.idle());
+        topics::delete(system.as_ref(), names.collect()).await;
     }
     results.took = begin.elapsed();
     ended.map(|()| results)
 }
 
-/// `topic` names that of a repeat.
-async fn all(
-    plan: &Plan,
-    told: Told<'_>,
-    topic: &(dyn Fn(u32) -> String + Sync),
-    results: &mut Results,
-) -> Result<()> {
+async fn all(plan: &Plan, told: Told<'_>, topics: &Topics, results: &mut Results) -> Result<()> {
     let (modes, others): (Vec<_>, Vec<_>) =
         plan.systems.iter().cloned().partition(|system| system.mode().is_some());
     let groups = [modes].into_iter().chain(others.into_iter().map(|system| vec![system]));
     for mut systems in groups {
-        let mut running = BTreeSet::new();
+        let (mut running, mut failed_to_start) = (BTreeSet::new(), BTreeSet::new());
         for (turn, repeat) in plan.repeats.iter().enumerate() {
             if turn > 0 {
                 // A B B A: whatever gets slower with time does so for all.
@@ -154,9 +182,25 @@ async fn all(
                     results.cycles.push(done);
                     continue;
                 }
+                if failed_to_start.contains(&system.id()) {
+                    continue;
+                }
                 if running.insert(system.id()) {
                     told(Moment::Starts { system: system.name() });
-                    system.up().await?;
+                    match system.up().await {
+                        Ok(()) => {}
+                        Err(error) if results.cycles.is_empty() => return Err(error),
+                        // The results so far still get their report. `--resume` tries this repeat again.
+                        Err(error) => {
+                            let repeat = repeat_of(plan, system, *repeat, topics);
+                            let mut cycle = repeat::without_result(&repeat, &error);
+                            cycle.infer_unobserved();
+                            told(Moment::Ends(&cycle));
+                            results.cycles.push(cycle);
+                            failed_to_start.insert(system.id());
+                            continue;
+                        }
+                    }
                 }
                 if let Some(reason) = cannot(system.as_ref(), &plan.experiment) {
                     if !results.left_out.iter().any(|(name, _)| *name == system.name()) {
@@ -164,7 +208,7 @@ async fn all(
                     }
                     continue;
                 }
-                let cycle = one(plan, system, *repeat, topic(*repeat), told).await?;
+                let cycle = one(plan, system, *repeat, topics, told).await?;
                 if cycle.verdict != Judgement::Pass {
                     // Whatever is wrong with it shall not disturb the next repeat.
                     system.down().await?;
@@ -180,17 +224,27 @@ async fn all(
     Ok(())
 }
 
+fn repeat_of<'a>(
+    plan: &'a Plan,
+    system: &'a Arc<dyn System>,
+    number: u32,
+    topics: &'a Topics,
+) -> Repeat<'a> {
+    let seed = plan.experiment.seed.wrapping_mul(1_000_003).wrapping_add(number.into());
+    let limits = plan.limits_of(system.as_ref());
+    Repeat { system, experiment: &plan.experiment, number, seed, topics, limits }
+}
+
 async fn one(
     plan: &Plan,
     system: &Arc<dyn System>,
     number: u32,
-    topic: String,
+    topics: &Topics,
     told: Told<'_>,
 ) -> Result<Cycle> {
     let marks = Marks::of(system.as_ref());
     let build = system.mode().map(|_| host::build_of_servers()).transpose()?.unwrap_or_default();
-    let seed = plan.experiment.seed.wrapping_mul(1_000_003).wrapping_add(number.into());
-    let repeat = Repeat { system, experiment: &plan.experiment, number, seed, topic };
+    let repeat = repeat_of(plan, system, number, topics);
     let id = system.id();
     let say = |what: &str| told(Moment::Told { system: &id, repeat: number, what });
     let (mut cycle, history) = match repeat.run(&say).await {
@@ -199,6 +253,7 @@ async fn one(
     };
     cycle.ended_ms = jiff::Timestamp::now().as_millisecond();
     cycle.build = build;
+    cycle.infer_unobserved();
     plan.folder.keep(&cycle, history.as_ref(), cycle.read_back)?;
     if cycle.verdict != Judgement::Pass {
         plan.folder.keep_logs(&cycle, system.as_ref(), &marks)?;

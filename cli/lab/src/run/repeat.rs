@@ -5,39 +5,43 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result};
 use client::Client;
-use client::words::plural;
 use cluster::{Mode, Role, ServerId};
-use kafka::messages::DeleteTopicsRequest;
-use kafka::messages::delete_topics::DeleteTopicState;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::admin::{Answers, Requests};
+use super::confirm::Endpoints;
 use super::cost::Meter;
-use super::cycle::{Broken, Checks, Cost, Cycle, Event, Gaps, Judge, Offending};
-use super::inject::{Injected, Injector, wait_until_healthy};
+use super::cycle::{Broken, Checks, Cost, Cycle, Event, Gaps, Judge, Offending, Unobserved};
+use super::inject::{Injected, Injector, Notice, wait_until_healthy};
 use super::measures::Progress;
-use super::witness::{Said, Witness};
+use super::setup::Setup;
+use super::topics::{self, Topics};
+use super::verdict::Weighing;
+use super::witness::{Hit, Said, Witness};
 use super::{measures, proof, replicas};
 use crate::client::prompt_settings;
 use crate::experiment::{Experiment, Limits, Measure};
 use crate::gap::Silence;
-use crate::history::{FinalRead, History, Judgement, Verdict};
+use crate::history::{FinalRead, History, Judgement};
 use crate::load::{Load, LoadOptions, LoadReport};
+use crate::publisher::lock;
 use crate::system::{Milestone, System};
 
-/// How long a cluster may take to be well before anything is broken, and after it was mended.
+/// How long a cluster may take to be healthy before the first fault and after the last one.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);
+/// Added to that for each idle partition.
+const HEALTH_TIMEOUT_PER_PARTITION: Duration = Duration::from_millis(2);
+/// The same after a fault hit the wrong broker, which nothing restarts.
+const BYSTANDER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long clients may take to get rid of what has piled up.
 const FLOW_TIMEOUT: Duration = Duration::from_secs(30);
 /// A load with less waiting than this flows.
 const FLOWING_MS: u64 = 100;
 /// The time after a fault that reports show, too.
 const AFTERWARDS: Duration = Duration::from_millis(500);
-/// How long the end of a repeat waits for its topic to be deleted.
-const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(10);
 
 /// Which repeat of what.
@@ -46,8 +50,9 @@ pub(super) struct Repeat<'a> {
     pub experiment: &'a Experiment,
     pub number: u32,
     pub seed: u64,
-    /// Where its records go. No other repeat uses this topic.
-    pub topic: String,
+    pub topics: &'a Topics,
+    /// The limits that apply to this system.
+    pub limits: Limits,
 }
 
 /// What clients and judges saw, before it is weighed.
@@ -65,6 +70,10 @@ struct Evidence {
     cost: Cost,
     /// Where, in words.
     replicas_differ: Vec<String>,
+    setup: Setup,
+    /// The outage of each partition, in the gap that the experiment measures.
+    outages: Vec<Option<Silence>>,
+    unobserved: Unobserved,
 }
 
 impl Repeat<'_> {
@@ -72,10 +81,15 @@ impl Repeat<'_> {
     /// fault could not be done. `told` hears what happens.
     pub(super) async fn run(&self, told: &(dyn Fn(&str) + Sync)) -> Result<(Cycle, History)> {
         let system = self.system.as_ref();
-        wait_until_healthy(system, HEALTH_TIMEOUT)
-            .await
-            .context("the cluster was not healthy before the first fault")?;
-        let evidence = self.gather(&self.topic, told).await;
+        let unhealthy = "the cluster was not healthy before the first fault";
+        wait_until_healthy(system, self.health_timeout()).await.context(unhealthy)?;
+        if self.experiment.cluster.idle_partitions > 0 {
+            told("preparing the idle partitions");
+            self.topics.prepare_idle(system).await?;
+            wait_until_healthy(system, self.health_timeout()).await.context(unhealthy)?;
+        }
+        let topic = self.topics.of_repeat(self.number);
+        let evidence = self.gather(&topic, told).await;
         let judged = evidence.and_then(|evidence| {
             told("checking the history");
             let system = self.system.name();
@@ -84,8 +98,12 @@ impl Repeat<'_> {
                 .with_context(|| format!("cannot verify the results of {system}"))?;
             Ok((cycle, evidence.load.history))
         });
-        delete_topics(system, vec![self.topic.clone()]).await;
+        topics::delete(system, vec![topic]).await;
         judged
+    }
+
+    fn health_timeout(&self) -> Duration {
+        HEALTH_TIMEOUT + HEALTH_TIMEOUT_PER_PARTITION * self.experiment.cluster.idle_partitions
     }
 
     /// In which mode the cluster is now: an earlier repeat may have switched it.
@@ -99,6 +117,9 @@ impl Repeat<'_> {
         let mode = self.mode();
         let load = Load::start(self.load(topic)?).await?;
         let clock = load.clock();
+        let keys: Vec<&str> = self.experiment.load.topic.0.keys().map(String::as_str).collect();
+        let setup = Setup::read(system, topic, &keys).await;
+        let endpoints = Endpoints::find(system).await?;
         let bootstrap = system.bootstrap()?;
         let group = format!("{topic}-load");
         let admin = Requests::begin(bootstrap.clone(), topic.to_owned(), clock);
@@ -113,33 +134,72 @@ impl Repeat<'_> {
             number: self.number,
             switch: None,
             disturbances: Vec::new(),
+            endpoints,
         };
-        let mut marked = false;
-        let faults = injector.run(|what| {
-            if !std::mem::replace(&mut marked, true) {
-                load.mark_fault("fault");
-                admin.mark();
+        let [writes, reads] = load.gaps();
+        let measured = match self.experiment.measure {
+            Measure::Writes => writes,
+            Measure::Reads => reads,
+            Measure::Admin => admin.gaps(),
+        };
+        let (mut marked, mut pending) = (false, 0);
+        let faults = injector.run(|notice| match notice {
+            Notice::Begins { what, transient } => {
+                if !std::mem::replace(&mut marked, true) {
+                    load.mark_fault("fault");
+                    admin.mark();
+                }
+                if !transient {
+                    pending += 1;
+                    lock(&measured).open_outage();
+                }
+                told(what);
             }
-            told(what);
+            Notice::Applied => {
+                pending -= 1;
+                if pending == 0 {
+                    lock(&measured).close_outage(clock.now_us());
+                }
+            }
+            Notice::Ended(what) => told(what),
         });
         let faults = faults.await?;
-        let mended = Instant::now();
-        let health = wait_until_healthy(system, HEALTH_TIMEOUT).await;
-        let complete = health.map(|()| mended.elapsed());
+        let restored = Instant::now();
+        let misdirected = faults.iter().any(|fault| fault.bystander.is_some());
+        let limit = if misdirected { BYSTANDER_TIMEOUT } else { self.health_timeout() };
+        let complete = wait_until_healthy(system, limit).await.map(|()| restored.elapsed());
+        // An unhealthy cluster may still find the topic.
+        let is_gone = complete.is_ok() && topics::is_gone(system, topic).await;
         let deadline = Instant::now() + FLOW_TIMEOUT;
         let flows = || load.all_answered() && load.backlog_ms() < FLOWING_MS && admin.answered();
-        while !flows() && Instant::now() < deadline {
+        while !is_gone && !flows() && Instant::now() < deadline {
             tokio::time::sleep(PAUSE).await;
         }
         tokio::time::sleep(AFTERWARDS).await;
-        let (admin, said, cost) = (admin.end().await, witness.end(), meter.end());
+        if is_gone {
+            load.topic_is_gone();
+        }
+        let outages = lock(&measured).outages(clock.now_us());
+        let mut unobserved = Unobserved::default();
+        let (admin, said, cost) = (admin.end().await, witness.end(), meter.end(&mut unobserved));
+        unobserved.add_if(admin.changes_lost.is_none(), "changes_lost");
+        unobserved.add_if(!said.saw_offsets(), "committed_back");
+        unobserved.add_if(said.leaders.is_empty(), "two_leaders");
         let milestones = system.milestones().await.map(|all| {
             let moment = |it: &Milestone| Some((it.event.clone(), clock.at_unix_us(it.unix_us)?));
             all.iter().filter_map(moment).collect()
         });
         told("reading back all records");
-        let load = load.stop_and_check().await?;
-        let replicas_differ = self.compare_replicas(topic).await?;
+        let mut load = load.stop_and_check().await?;
+        if is_gone {
+            load.stopped.push(format!("the topic {topic} no longer exists"));
+        }
+        let replicas_differ = if is_gone { None } else { self.compare_replicas(topic).await };
+        if replicas_differ.is_none() && mode.is_some() {
+            load.remarks.push("the replicas could not be compared".into());
+        }
+        unobserved.add_if(replicas_differ.is_none(), "replicas_differ");
+        let replicas_differ = replicas_differ.unwrap_or_default();
         Ok(Evidence {
             mode,
             load,
@@ -150,6 +210,9 @@ impl Repeat<'_> {
             milestones,
             cost,
             replicas_differ,
+            setup,
+            outages,
+            unobserved,
         })
     }
 
@@ -163,36 +226,42 @@ impl Repeat<'_> {
             group_members: load.members as usize,
             transaction_interval: (load.transaction_ms > 0)
                 .then(|| Duration::from_millis(load.transaction_ms.into())),
+            replication_factor: load.replication_factor.map(|it| it as i32),
+            topic_config: load.topic.pairs(),
+            producer: load.producer_properties(),
+            consumer: load.consumer_properties(),
             client: prompt_settings(self.system.session_ms()),
             ..LoadOptions::new(&self.system.bootstrap()?, topic)
         })
     }
 
-    async fn compare_replicas(&self, topic: &str) -> Result<Vec<String>> {
-        let mut client = Client::connect(&self.system.bootstrap()?).await?;
-        let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
+    /// The partitions whose replicas differ. `None` if they could not be compared.
+    async fn compare_replicas(&self, topic: &str) -> Option<Vec<String>> {
+        let mut client = Client::connect(&self.system.bootstrap().ok()?).await.ok()?;
+        let metadata = client.metadata(Some(&[topic.to_owned()])).await.ok()?;
         let partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
         let holders: BTreeMap<i32, Vec<i32>> =
             partitions.map(|it| (it.partition_index, it.replica_nodes.clone())).collect();
-        let brokers = self.system.servers()?.into_iter().filter(|(id, _)| id.role == Role::Broker);
+        let brokers =
+            self.system.servers().ok()?.into_iter().filter(|(id, _)| id.role == Role::Broker);
         let directories: BTreeMap<i32, PathBuf> = brokers
             .filter_map(|(id, _)| Some((id.id, self.system.log_directory(id.id)?)))
             .collect();
-        if directories.is_empty() {
-            // The report says that replicas were not compared.
-            return Ok(Vec::new());
+        if directories.is_empty() || holders.is_empty() {
+            return None;
         }
         let topic = topic.to_owned();
         tokio::task::spawn_blocking(move || replicas::different(&directories, &topic, &holders))
             .await
-            .context("the replica comparison panicked")
+            .ok()
     }
 
     fn weigh(&self, evidence: &Evidence) -> Result<Cycle> {
         let Evidence { load, faults, complete, admin, said, cost, replicas_differ, .. } = evidence;
         let first = faults.first().context("no fault was injected")?;
         let fault_us = first.at_us;
-        let led: BTreeSet<i32> = faults.iter().flat_map(|fault| fault.led.clone()).collect();
+        let lasting = faults.iter().filter(|fault| !fault.transient);
+        let led: BTreeSet<i32> = lasting.flat_map(|fault| fault.led.clone()).collect();
         let write = measures::longest(&load.write_gaps);
         let read = measures::longest(&load.read_gaps);
         let length = |gap: Option<Silence>| gap.map_or(0.0, |gap| measures::ms(gap.length_us()));
@@ -214,24 +283,19 @@ impl Repeat<'_> {
             committed_back: said.committed_back,
             two_leaders: said.two_leaders.len() as u64,
             replicas_differ: replicas_differ.len() as u64,
-            changes_lost: admin.changes_lost,
+            changes_lost: admin.changes_lost.unwrap_or(0),
         };
         let final_read = match load.final_read_complete {
             true => FinalRead::Complete,
             false => FinalRead::Partial,
         };
         let judge = proof::prove(&load.history, verdict, final_read, self.seed);
-        let limits = match self.system.mode() {
-            Some(_) => self.experiment.limits.clone(),
-            // Others are only measured.
-            None => Limits::default(),
-        };
         let (judgement, reasons) = Weighing {
             verdict,
             checks: &checks,
             replicas_differ,
             gaps: &gaps,
-            limits: &limits,
+            limits: &self.limits,
             faults,
             judge: &judge,
             unhealthy: complete.as_ref().err(),
@@ -241,16 +305,16 @@ impl Repeat<'_> {
         }
         .judge();
         let partitions = measures::partitions(&load.write_gaps, &led);
-        let write = write.unwrap_or(Silence { from_us: fault_us, to_us: fault_us });
-        let measured = match self.experiment.measure {
-            Measure::Writes => measures::longest_led(&load.write_gaps, &led),
-            Measure::Reads => measures::longest_led(&load.read_gaps, &led),
-            Measure::Admin => admin.silence,
-        };
-        let measured = measured.unwrap_or(write);
-        let progress = evidence.milestones.as_ref();
-        let progress = progress.map(|it| Progress::towards(measured.to_us, fault_us, it));
-        let (before_ms, phases_ms) = measures::phases(measured, fault_us, progress);
+        let outage = measures::longest_led(&evidence.outages, &led);
+        let (before_ms, phases_ms) = outage.map_or_else(Default::default, |outage| {
+            let origin_us = origin_us(faults, outage);
+            let milestones = evidence.milestones.as_ref();
+            let progress = milestones.map(|it| Progress::towards(outage.to_us, origin_us, it));
+            measures::phases(outage, origin_us, progress)
+        });
+        // The close-up is of the fault, even if a later stall was longer.
+        let writes_resumed = outage.filter(|_| self.experiment.measure == Measure::Writes);
+        let writes_resumed_us = writes_resumed.or(write).map_or(fault_us, |it| it.to_us);
         let acks = &load.acknowledgements;
         let seconds = |at_us: u64| (at_us as f64 - fault_us as f64) / 1e6;
         Ok(Cycle {
@@ -269,7 +333,7 @@ impl Repeat<'_> {
             checks,
             before_ms,
             phases_ms,
-            close_up: measures::close_up(acks, fault_us, &partitions, write.to_us),
+            close_up: measures::close_up(acks, fault_us, &partitions, writes_resumed_us),
             partitions,
             timeline: measures::timeline(acks, fault_us),
             gaps,
@@ -277,24 +341,32 @@ impl Repeat<'_> {
             judge,
             cost: *cost,
             events: events(faults, said, &seconds),
+            unobserved: evidence.unobserved.clone(),
+            setup: evidence.setup.clone(),
+            outage_ms: outage.map(|it| measures::ms(it.length_us())),
+            false_failovers: said.false_failovers(&hits(faults)),
         })
     }
 }
 
-/// Removes topics that may be there. If one stays, it is only in the way.
-pub(super) async fn delete_topics(system: &dyn System, names: Vec<String>) {
-    let state =
-        |it: &String| DeleteTopicState { name: Some(it.as_str().into()), ..Default::default() };
-    let request = DeleteTopicsRequest {
-        topics: names.iter().map(state).collect(),
-        topic_names: names.iter().map(|name| name.as_str().into()).collect(),
-        timeout_ms: 5000,
+/// The moment from which the phases of an outage count: that of the fault nearest to its start.
+fn origin_us(faults: &[Injected], outage: Silence) -> u64 {
+    let before = faults.iter().filter(|it| !it.transient && it.at_us <= outage.to_us);
+    match before.min_by_key(|it| it.at_us.abs_diff(outage.from_us)) {
+        Some(fault) if !fault.gradual => fault.at_us,
+        _ => outage.from_us,
+    }
+}
+
+/// The brokers that the faults targeted.
+fn hits(faults: &[Injected]) -> Vec<Hit> {
+    let of = |fault: &Injected| -> Vec<Hit> {
+        let brokers = fault.servers.iter().filter(|it| it.role == Role::Broker);
+        let (at_us, transient) = (fault.at_us, fault.transient);
+        let until_us = fault.until_us.unwrap_or(u64::MAX);
+        brokers.map(|it| Hit { broker: it.id, at_us, until_us, transient }).collect()
     };
-    let delete = async {
-        let mut client = Client::connect(&system.bootstrap()?).await?;
-        client.call_controller(&request).await
-    };
-    let _ = tokio::time::timeout(DELETE_TIMEOUT, delete).await;
+    faults.iter().flat_map(of).collect()
 }
 
 fn broken(fault: &Injected, seconds: &impl Fn(u64) -> f64) -> Broken {
@@ -304,90 +376,6 @@ fn broken(fault: &Injected, seconds: &impl Fn(u64) -> f64) -> Broken {
         at_s: seconds(fault.at_us),
         until_s: fault.until_us.map(seconds),
         without_effect: fault.without_effect.clone(),
-    }
-}
-
-/// Everything from which the verdict follows.
-struct Weighing<'a> {
-    verdict: &'a Verdict,
-    checks: &'a Checks,
-    replicas_differ: &'a [String],
-    gaps: &'a Gaps,
-    limits: &'a Limits,
-    faults: &'a [Injected],
-    judge: &'a Judge,
-    unhealthy: Option<&'a anyhow::Error>,
-    stopped: &'a [String],
-    remarks: &'a [String],
-    cut_off: bool,
-}
-
-impl Weighing<'_> {
-    /// A broken promise fails. What could not be found out is unknown, and never a pass.
-    fn judge(&self) -> (Judgement, Vec<String>) {
-        let mut broken: Vec<String> = self
-            .verdict
-            .violations()
-            .map(|(name, finding)| {
-                let first = finding.examples.first().map(|it| format!(" ({it})"));
-                let (count, name) = (finding.count, name.replace('_', " "));
-                format!("{count} {name}{}", first.unwrap_or_default())
-            })
-            .collect();
-        if let [first, ..] = self.replicas_differ {
-            let count = self.replicas_differ.len();
-            broken.push(format!("replicas diverged in {} ({first})", plural(count, "partition")));
-        }
-        let Checks { committed_back, two_leaders, changes_lost, .. } = self.checks;
-        for (count, what) in [
-            (committed_back, "committed offset regressions"),
-            (two_leaders, "epochs with two leaders"),
-            (changes_lost, "acknowledged metadata changes lost"),
-        ] {
-            if *count > 0 {
-                broken.push(format!("{what}: {count}"));
-            }
-        }
-        for (what, gap_ms, limit_ms) in [
-            ("writes", self.gaps.write_ms, self.limits.write_gap_ms),
-            ("reads", self.gaps.read_ms, self.limits.read_gap_ms),
-            ("admin requests", self.gaps.admin_ms, self.limits.admin_gap_ms),
-        ] {
-            if let Some(limit_ms) = limit_ms.filter(|limit_ms| gap_ms > f64::from(*limit_ms)) {
-                broken.push(format!(
-                    "{what} stalled for {gap_ms:.0} ms, exceeding the limit of {limit_ms} ms"
-                ));
-            }
-        }
-        broken.extend(self.stopped.iter().cloned());
-        broken.extend(self.faults.iter().filter_map(|fault| fault.failed.clone()));
-        broken
-            .extend(self.unhealthy.map(|error| format!("the cluster did not recover: {error:#}")));
-        if !broken.is_empty() {
-            return (Judgement::Fail, broken);
-        }
-        let faults = self.faults.iter();
-        let mut open: Vec<String> = faults
-            .filter_map(|fault| {
-                let why = fault.without_effect.as_ref()?;
-                Some(format!("a fault had no effect: {why}"))
-            })
-            .collect();
-        if !self.judge.noticed {
-            open.push("the checker self-test failed to detect a removed record".into());
-        }
-        if self.verdict.verdict == Judgement::Unknown {
-            open.push("some records could not be read back".into());
-        }
-        if self.cut_off {
-            open.push("the workload reached its record limit before the repeat ended".into());
-        }
-        // A reader that got stuck, for example, although a new one gets everything.
-        open.extend(self.remarks.iter().cloned());
-        match open.is_empty() {
-            true => (Judgement::Pass, open),
-            false => (Judgement::Unknown, open),
-        }
     }
 }
 
@@ -456,7 +444,6 @@ fn events(faults: &[Injected], said: &Said, seconds: &impl Fn(u64) -> f64) -> Ve
 
 /// A repeat of which nothing can be said, and why.
 pub(super) fn without_result(repeat: &Repeat<'_>, error: &anyhow::Error) -> Cycle {
-    let error = anyhow!("{error:#}");
     Cycle {
         system: repeat.system.id(),
         name: repeat.system.name(),
@@ -466,7 +453,7 @@ pub(super) fn without_result(repeat: &Repeat<'_>, error: &anyhow::Error) -> Cycl
         ended_ms: 0,
         build: String::new(),
         verdict: Judgement::Unknown,
-        reasons: vec![error.to_string()],
+        reasons: vec![format!("{error:#}")],
         acknowledged: 0,
         read_back: false,
         checks: Checks::default(),
@@ -481,36 +468,9 @@ pub(super) fn without_result(repeat: &Repeat<'_>, error: &anyhow::Error) -> Cycl
         cost: Cost::default(),
         offending: Vec::new(),
         events: Vec::new(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_was_not_seen_to_its_end_is_no_pass() {
-        let verdict = crate::history::check(&History::new(), FinalRead::Complete);
-        let verdict = Verdict { verdict: Judgement::Pass, ..verdict };
-        let weigh = |remarks: &[String], cut_off| {
-            let judge = Judge { noticed: true, ..Judge::default() };
-            let weighing = Weighing {
-                verdict: &verdict,
-                checks: &Checks::default(),
-                replicas_differ: &[],
-                gaps: &Gaps::default(),
-                limits: &Limits::default(),
-                faults: &[],
-                judge: &judge,
-                unhealthy: None,
-                stopped: &[],
-                remarks,
-                cut_off,
-            };
-            weighing.judge().0
-        };
-        assert_eq!(weigh(&[], false), Judgement::Pass);
-        assert_eq!(weigh(&["reader 1000 did not reach the end".into()], false), Judgement::Unknown);
-        assert_eq!(weigh(&[], true), Judgement::Unknown);
+        unobserved: Unobserved::default(),
+        setup: Setup::default(),
+        outage_ms: None,
+        false_failovers: None,
     }
 }

@@ -20,6 +20,19 @@ const OFFSETS_INTERVAL: Duration = Duration::from_millis(250);
 /// For one answer. A broker that is paused does not answer.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A change of leaders is seen within this time.
+const NOTICE_US: u64 = 2_000_000;
+
+/// A fault on one broker.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Hit {
+    pub broker: i32,
+    pub at_us: u64,
+    pub until_us: u64,
+    /// The broker only stalled.
+    pub transient: bool,
+}
+
 /// What was said so far.
 #[derive(Debug, Default)]
 pub(super) struct Said {
@@ -27,6 +40,8 @@ pub(super) struct Said {
     pub leaders: BTreeMap<(i32, i32), (i32, u64)>,
     /// Partitions and epochs of which two brokers were named as leaders.
     pub two_leaders: BTreeSet<(i32, i32)>,
+    /// The preferred leader of each partition.
+    preferred: BTreeMap<i32, i32>,
     /// The highest committed offset of each partition.
     committed: BTreeMap<i32, i64>,
     /// How often one of them went back.
@@ -49,6 +64,33 @@ impl Said {
         *highest = (*highest).max(offset);
     }
 
+    /// Whether the coordinator reported any committed offset.
+    pub(super) fn saw_offsets(&self) -> bool {
+        !self.committed.is_empty()
+    }
+
+    /// How often a broker that had not failed lost leadership; `None` if no broker reports epochs.
+    /// The partitions that a broker loses together count once.
+    pub(super) fn false_failovers(&self, hits: &[Hit]) -> Option<u64> {
+        let mut failovers = BTreeSet::new();
+        for (((partition, _), (old, _)), ((next_partition, _), (new, at_us))) in
+            self.leaders.iter().zip(self.leaders.iter().skip(1))
+        {
+            let earlier = || hits.iter().filter(|hit| hit.broker == *old && hit.at_us <= *at_us);
+            if partition != next_partition || old == new || earlier().any(|hit| !hit.transient) {
+                continue;
+            }
+            let stall = earlier().rfind(|hit| *at_us <= hit.until_us.saturating_add(NOTICE_US));
+            match stall {
+                Some(stall) => failovers.insert((*old, stall.at_us)),
+                // The cluster rebalances its leaders.
+                None if self.preferred.get(partition) == Some(new) => continue,
+                None => failovers.insert((*old, at_us / NOTICE_US)),
+            };
+        }
+        (!self.leaders.is_empty()).then_some(failovers.len() as u64)
+    }
+
     /// Who led a partition at a moment, and in which epoch.
     pub(super) fn leader_at(&self, partition: i32, at_us: u64) -> Option<(i32, i32)> {
         let epochs = self.leaders.range((partition, i32::MIN)..=(partition, i32::MAX));
@@ -69,7 +111,7 @@ impl Witness {
         let said = Arc::<Mutex<Said>>::default();
         let mut asking = JoinSet::new();
         for broker in bootstrap.split(',') {
-            let (broker, topic) = (broker.to_owned(), topic.to_owned());
+            let (broker, topic) = (broker.trim().to_owned(), topic.to_owned());
             let said = said.clone();
             asking.spawn(async move {
                 loop {
@@ -110,7 +152,9 @@ async fn ask_for_leaders(
             // Old brokers tell no epoch.
             if partition.leader_id >= 0 && partition.leader_epoch >= 0 {
                 let (number, epoch) = (partition.partition_index, partition.leader_epoch);
-                lock(said).leads(number, epoch, partition.leader_id, now_us);
+                let mut said = lock(said);
+                said.leads(number, epoch, partition.leader_id, now_us);
+                said.preferred.extend(partition.replica_nodes.first().map(|id| (number, *id)));
             }
         }
         tokio::time::sleep(LEADERS_INTERVAL).await;
@@ -140,6 +184,28 @@ async fn ask_for_offsets(bootstrap: &str, group: &str, said: &Mutex<Said>) -> an
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failover_is_false_if_the_broker_had_not_failed() {
+        let mut said = Said::default();
+        assert_eq!(said.false_failovers(&[]), None);
+        let second = 1_000_000;
+        let hit = |broker, at: u64, transient| Hit {
+            broker,
+            at_us: at * second,
+            until_us: (at + 2) * second,
+            transient,
+        };
+        for partition in [0, 1] {
+            said.preferred.insert(partition, 1);
+            for (epoch, leader, at) in [(0, 1, 0), (1, 2, 11), (2, 3, 21), (3, 1, 300)] {
+                said.leads(partition, epoch, leader, at * second);
+            }
+        }
+        assert_eq!(said.false_failovers(&[hit(1, 10, false), hit(2, 20, false)]), Some(0));
+        assert_eq!(said.false_failovers(&[hit(1, 10, true), hit(2, 20, false)]), Some(1));
+        assert_eq!(said.false_failovers(&[]), Some(2));
+    }
 
     #[test]
     fn contradictions_are_noticed() {

@@ -19,14 +19,17 @@
 //! and delete them.
 
 use std::collections::BTreeMap;
+use std::io::Read;
 use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use cluster::{Mode, Network, ServerId, Status};
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use tempfile::NamedTempFile;
 use tokio::process::Command;
 
 use super::{Signal, System};
@@ -38,8 +41,14 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a cluster may take to serve once its command is done.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(100);
+/// How much of a command's output is read.
+const OUTPUT_BYTES_MAX: u64 = 16 << 10;
+/// Characters of an id, which is part of file names.
+const ID_LENGTH_MAX: usize = 50;
+/// Ids that reports use for Janus.
+const RESERVED_IDS: [&str; 5] = ["janus", "raft", "raft-2", "zookeeper", "zookeeper-2"];
 
-#[derive(Debug, Clone, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct File {
     name: String,
@@ -56,10 +65,24 @@ struct File {
     pid: Option<String>,
 }
 
+/// The file that describes a cluster.
+#[derive(Debug, Clone)]
+pub struct Description {
+    /// Absolute.
+    pub path: PathBuf,
+    /// Its content.
+    pub text: String,
+    /// Its settings and the directory in which its commands run. Equal for the same cluster.
+    pub identity: serde_json::Value,
+    /// The cluster runs without the lab, so somebody may depend on it.
+    pub is_running: bool,
+}
+
 /// A cluster that is described by a file.
 #[derive(Debug)]
 pub struct Described {
     file: File,
+    description: Description,
     folder: PathBuf,
     /// Of brokers that run, 0 where nobody says. `None` while the cluster is not ours to break.
     pids: Mutex<Option<BTreeMap<i32, i32>>>,
@@ -69,20 +92,25 @@ impl Described {
     /// Reads the description.
     pub fn read(path: &Path) -> Result<Self> {
         let shown = path.display();
-        let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {shown}"))?;
+        let text = text::read(path)?;
         let file: File =
             toml::from_str(&text).map_err(|error| toml_error(&shown.to_string(), &text, &error))?;
         if file.pause.is_some() != file.resume.is_some() {
             bail!("{shown}: pause and resume must be specified together");
         }
+        if file.name.trim().is_empty() || file.brokers.is_empty() {
+            bail!("{shown}: name and brokers must not be empty");
+        }
         let folder = path.parent().filter(|it| !it.as_os_str().is_empty());
-        let folder = folder.unwrap_or(Path::new(".")).to_owned();
-        Ok(Self { file, folder, pids: Mutex::default() })
-    }
-
-    /// Whether it runs without us: then it belongs to somebody, who is asked before anything breaks.
-    pub fn is_somebodys(&self) -> bool {
-        self.file.up.is_none()
+        let folder = folder.unwrap_or(Path::new(".")).canonicalize();
+        let folder = folder.with_context(|| format!("cannot find the directory of {shown}"))?;
+        let description = Description {
+            path: folder.join(path.file_name().unwrap_or_default()),
+            text,
+            is_running: file.up.is_none(),
+            identity: serde_json::json!({ "file": file, "directory": folder.to_string_lossy() }),
+        };
+        Ok(Self { file, description, folder, pids: Mutex::default() })
     }
 
     async fn run(&self, command: &str, id: Option<i32>) -> Result<String> {
@@ -92,16 +120,18 @@ impl Described {
         };
         let mut shell = Command::new("sh");
         shell.args(["-c", &command]).current_dir(&self.folder).kill_on_drop(true);
-        let output = tokio::time::timeout(COMMAND_TIMEOUT, shell.output()).await;
-        let output = output.with_context(|| {
+        // Files, not pipes: a server that is started in the background keeps its output open.
+        let (stdout, stderr) = (NamedTempFile::new()?, NamedTempFile::new()?);
+        shell.stdin(Stdio::null()).stdout(stdout.reopen()?).stderr(stderr.reopen()?);
+        let status = tokio::time::timeout(COMMAND_TIMEOUT, shell.status()).await;
+        let status = status.with_context(|| {
             format!("`{command}` timed out after {} s", COMMAND_TIMEOUT.as_secs())
         })?;
-        let output = output.with_context(|| format!("cannot run `{command}`"))?;
-        if !output.status.success() {
-            let said = String::from_utf8_lossy(&output.stderr);
-            bail!("`{command}` failed ({}): {}", output.status, said.trim());
+        let status = status.with_context(|| format!("cannot run `{command}`"))?;
+        if !status.success() {
+            bail!("`{command}` failed ({status}): {}", printed(&stderr)?);
         }
-        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+        printed(&stdout)
     }
 
     async fn find_pid(&self, id: i32) {
@@ -117,7 +147,13 @@ impl Described {
 impl System for Described {
     fn id(&self) -> String {
         let letters = self.file.name.to_lowercase();
-        letters.split(|it: char| !it.is_alphanumeric()).collect::<Vec<_>>().join("-")
+        let letters = letters.chars().map(|it| if it.is_alphanumeric() { it } else { '-' });
+        let id: String = letters.take(ID_LENGTH_MAX).collect();
+        if RESERVED_IDS.contains(&id.as_str()) { format!("{id}.described") } else { id }
+    }
+
+    fn description(&self) -> Option<&Description> {
+        Some(&self.description)
     }
 
     fn name(&self) -> String {
@@ -241,9 +277,53 @@ impl System for Described {
     }
 }
 
+/// The start of what a command has printed.
+fn printed(file: &NamedTempFile) -> Result<String> {
+    let mut bytes = Vec::new();
+    file.reopen()?.take(OUTPUT_BYTES_MAX).read_to_end(&mut bytes)?;
+    Ok(String::from_utf8_lossy(&bytes).trim().to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::system::check_distinct;
+
+    fn described(directory: &Path, name: &str, start: &str) -> Described {
+        let path = directory.join("system.toml");
+        let text = format!(
+            "\u{feff}name = '{name}'\r\nbootstrap = '127.0.0.1:1'\r\nsession_ms = 1000\r\n\
+             brokers = [1]\r\nkill = 'true'\r\nstart = '{start}'\r\n"
+        );
+        std::fs::write(&path, text).unwrap();
+        Described::read(&path).unwrap()
+    }
+
+    #[tokio::test]
+    async fn a_command_ends_with_its_shell() {
+        let directory = tempfile::tempdir().unwrap();
+        // The background process holds the shell's output open until the directory is removed.
+        let start = "while [ -e system.toml ]; do sleep 0.1; done &";
+        let system = described(directory.path(), "Staging", start);
+        let started = system.start(ServerId::broker(1));
+        tokio::time::timeout(Duration::from_secs(30), started).await.unwrap().unwrap();
+        let error = system.run("echo no such container >&2; false", None).await.unwrap_err();
+        assert!(error.to_string().ends_with(": no such container"), "{error}");
+    }
+
+    #[test]
+    fn two_systems_never_share_an_id() {
+        let directory = tempfile::tempdir().unwrap();
+        let system = |name: &str| -> std::sync::Arc<dyn System> {
+            std::sync::Arc::new(described(directory.path(), name, "true"))
+        };
+        check_distinct(&[system("Staging"), system("Production")]).unwrap();
+        for (one, other) in [("Staging", "Staging"), ("My cluster", "my/cluster")] {
+            let error = check_distinct(&[system(one), system(other)]).unwrap_err();
+            assert!(error.to_string().contains("the same name"), "{error}");
+        }
+        assert_ne!(system("Raft").id(), Mode::Raft.to_string());
+    }
 
     #[tokio::test]
     async fn what_was_begun_is_ended_although_nobody_waited_for_it() {

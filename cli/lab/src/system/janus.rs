@@ -7,15 +7,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
 use cluster::{
-    BadDisk, BrokerState, ControllerRole, LocalCluster, Mode, Network, Role, Server, ServerId,
-    Target, UpOptions, Which, find_binaries,
+    BadDisk, LocalCluster, Mode, Network, Role, Server, ServerId, Status, Target, UpOptions, Which,
+    find_binaries,
 };
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-use super::{Milestone, SESSION, Signal, System, all_replicas, timeouts_of_janus};
+use super::{Milestone, SESSION, Signal, System, healthy, session_settings, timeouts_of_janus};
 use crate::disk;
 use crate::experiment::Experiment;
 
@@ -44,8 +44,12 @@ impl Janus {
         let folder = tempfile::Builder::new().prefix("janus-lab-").tempdir();
         let folder = folder.context("cannot create a temporary directory")?;
         let (session_ms, timeouts) = timeouts_of_janus(mode, experiment.timeouts);
-        let timeouts = timeouts.into_iter().map(|(key, value)| (key.to_owned(), value.to_string()));
-        let set = experiment.cluster.set.clone().into_iter();
+        let session = experiment.cluster.session_timeout_ms.into_iter().flat_map(session_settings);
+        let timeouts = timeouts.into_iter().chain(session);
+        let timeouts = timeouts.map(|(key, value)| (key.to_owned(), value.to_string()));
+        // Of two entries for a key, the later one counts.
+        let set: BTreeMap<String, String> =
+            timeouts.chain(experiment.cluster.set.pairs()).collect();
         let controllers = experiment.cluster.controllers as i32;
         let options = UpOptions {
             mode: Some(mode),
@@ -56,8 +60,7 @@ impl Janus {
             features: Default::default(),
             security: experiment.cluster.security.clone(),
             port: Some(0),
-            // What the experiment says comes last and counts.
-            set: timeouts.chain(set).collect(),
+            set: set.into_iter().collect(),
         };
         let mut cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
         if experiment.needs_bad_disks() {
@@ -178,28 +181,18 @@ impl System for Janus {
         self.cluster.start(server).await.map(drop)
     }
 
+    fn endpoint(&self, server: ServerId) -> Option<String> {
+        Some(self.cluster.state().ok()?.server(server).ok()?.endpoint())
+    }
+
+    async fn status(&self) -> Result<Status> {
+        self.cluster.status().await
+    }
+
     async fn health(&self) -> Result<(), String> {
         let status = self.cluster.status().await.map_err(|error| format!("{error:#}"))?;
-        let broker = status.brokers.iter().find(|it| it.state != BrokerState::Running);
-        if let Some(broker) = broker {
-            return Err(format!("broker {} is {:?}", broker.id, broker.state).to_lowercase());
-        }
-        let roles: BTreeMap<i32, ControllerRole> =
-            status.controllers.iter().map(|it| (it.id, it.role)).collect();
-        if let Some((id, _)) = roles.iter().find(|(_, role)| **role == ControllerRole::Down) {
-            return Err(format!("controller {id} is down"));
-        }
-        if status.controller.is_none() {
-            return Err("no controller is active".into());
-        }
-        let mut ensemble = status.zookeeper.iter().flat_map(|it| &it.servers);
-        if let Some(server) = ensemble.find(|it| it.role == "down") {
-            return Err(format!("zookeeper {} is not part of the ensemble", server.id));
-        }
-        if let Some(reason) = self.cluster.unsettled().map_err(|error| format!("{error:#}"))? {
-            return Err(reason);
-        }
-        all_replicas(&status)
+        healthy(&status)?;
+        self.cluster.unsettled().map_err(|error| format!("{error:#}"))?.map_or(Ok(()), Err)
     }
 
     fn log_directory(&self, broker: i32) -> Option<PathBuf> {

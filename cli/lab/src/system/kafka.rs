@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-use super::{Signal, System};
+use super::{Signal, System, session_settings};
 use crate::experiment::{Experiment, Timeouts};
 use crate::publisher::lock;
 
@@ -68,6 +68,19 @@ impl ApacheKafka {
         options.coordinators = experiment.cluster.controllers as i32;
         options.settings =
             settings.map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
+        let mut session_ms = session_ms;
+        if let Some(wanted_ms) = experiment.cluster.session_timeout_ms {
+            let [session, heartbeat, ensemble] = session_settings(wanted_ms);
+            let (granted_ms, settings) = match release {
+                KafkaRelease::Kafka43 => (wanted_ms, vec![session, heartbeat]),
+                KafkaRelease::Kafka39 => (wanted_ms.clamp(4000, 40_000), vec![ensemble]),
+            };
+            session_ms = granted_ms;
+            for (key, value) in settings {
+                options.settings.retain(|(known, _)| known != key);
+                options.settings.push((key.to_owned(), value.to_string()));
+            }
+        }
         Ok(Self { options, session_ms, cluster: Mutex::default(), folder })
     }
 
@@ -188,6 +201,12 @@ impl System for ApacheKafka {
 
     async fn start(&self, server: ServerId) -> Result<()> {
         self.with(|cluster| cluster.start(server))
+    }
+
+    fn endpoint(&self, server: ServerId) -> Option<String> {
+        let found =
+            self.with(|cluster| Ok(cluster.servers().iter().find(|it| it.id == server).cloned()));
+        Some(found.ok()??.endpoint())
     }
 
     async fn health(&self) -> Result<(), String> {

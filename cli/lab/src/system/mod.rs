@@ -8,17 +8,17 @@ mod janus;
 mod kafka;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
 use async_trait::async_trait;
-use client::words::plural;
-use cluster::{BadDisk, BrokerState, Mode, Network, Role, ServerId, Status};
+use cluster::{BadDisk, BrokerState, Health, Mode, Network, Role, ServerId, Status};
 use serde::Deserialize;
 
 use crate::experiment::{Act, Experiment, Timeouts, Whom};
 
-pub use described::Described;
+pub use described::{Described, Description};
 pub use janus::Janus;
 pub use kafka::ApacheKafka;
 
@@ -85,6 +85,21 @@ pub trait System: Send + Sync {
     /// Starts a server that has ended. It need not serve yet.
     async fn start(&self, server: ServerId) -> Result<()>;
 
+    /// `HOST:PORT` of a server whose process the lab controls itself.
+    fn endpoint(&self, _server: ServerId) -> Option<String> {
+        None
+    }
+
+    /// The description, if the lab controls the cluster through somebody else's commands.
+    fn description(&self) -> Option<&Description> {
+        None
+    }
+
+    /// What the cluster reports about itself.
+    async fn status(&self) -> Result<Status> {
+        Status::fetch(&self.bootstrap()?, None).await
+    }
+
     /// Whether everything runs and every replica is in sync, or what is missing.
     async fn health(&self) -> Result<(), String>;
 
@@ -125,6 +140,22 @@ pub trait System: Send + Sync {
 
     /// What is worth knowing about how it was set up.
     fn settings(&self) -> Vec<(String, String)>;
+}
+
+/// Rejects systems whose results could not be told apart.
+pub fn check_distinct(systems: &[Arc<dyn System>]) -> Result<()> {
+    for (index, system) in systems.iter().enumerate() {
+        let same = |it: &&Arc<dyn System>| it.id() == system.id() || it.name() == system.name();
+        if let Some(other) = systems[..index].iter().find(same) {
+            bail!(
+                "the systems '{}' and '{}' have the same name, apart from case and punctuation; \
+                 list each system once, and give each description its own `name`",
+                other.name(),
+                system.name()
+            );
+        }
+    }
+    Ok(())
 }
 
 /// Why a system cannot be hit by an experiment; `None` if it can.
@@ -187,20 +218,18 @@ async fn health_by_protocol(bootstrap: &str, brokers: &[i32]) -> Result<(), Stri
     if let Some(id) = brokers.iter().find(|id| !runs(id)) {
         return Err(format!("broker {id} is not running"));
     }
-    all_replicas(&status)
+    healthy(&status)
 }
 
-/// Whether every partition has its leader and all its replicas.
-fn all_replicas(status: &Status) -> Result<(), String> {
-    match (status.offline, status.under_replicated) {
-        (Some(0), Some(0)) => Ok(()),
-        (Some(0), Some(behind)) => {
-            Err(format!("the cluster has {}", plural(behind, "under-replicated partition")))
-        }
-        (Some(offline), _) => {
-            Err(format!("the cluster has {}", plural(offline, "offline partition")))
-        }
-        _ => Err("the state of the partitions is unknown".into()),
+/// The verdict of `janus status`, or its worst problem. The partitions must have been observed.
+fn healthy(status: &Status) -> Result<(), String> {
+    match (status.health, status.offline, status.under_replicated) {
+        (Health::Healthy, Some(0), Some(0)) => Ok(()),
+        _ => Err(status
+            .problems
+            .first()
+            .map_or("the state of the partitions is unknown", String::as_str)
+            .into()),
     }
 }
 
@@ -216,12 +245,17 @@ pub(crate) fn first_signal(act: Act) -> Option<Signal> {
 
 /// The silence after which a broker counts as dead.
 const SESSION: &str = "broker.session.timeout.ms";
+const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
+const ENSEMBLE: &str = "zookeeper.session.timeout.ms";
+
+/// The settings for `cluster.session_timeout_ms`, with six heartbeats per session as in `janus up`.
+fn session_settings(session_ms: u32) -> [(&'static str, u32); 3] {
+    [(SESSION, session_ms), (HEARTBEAT, session_ms / 6), (ENSEMBLE, session_ms)]
+}
 
 /// Settings of Janus's servers for each choice of timeouts, and the silence after which a broker counts as dead.
 fn timeouts_of_janus(mode: Mode, timeouts: Timeouts) -> (u32, Vec<(&'static str, u32)>) {
-    const HEARTBEAT: &str = "broker.heartbeat.interval.ms";
     const ELECTION: &str = "controller.quorum.election.timeout.ms";
-    const ENSEMBLE: &str = "zookeeper.session.timeout.ms";
     match timeouts {
         Timeouts::Responsive => (3000, Vec::new()),
         Timeouts::Equal => (3000, [ELECTION, SESSION, ENSEMBLE].map(|key| (key, 3000)).to_vec()),

@@ -2,9 +2,11 @@
 
 use anyhow::{Context, Result};
 use lab::experiment::{BuiltIn, CAMPAIGNS, Experiment, Limits, SUITE, Timeouts};
-use lab::report::{Campaign, Suite, campaigns_table, together};
+use lab::report::{Campaign, Suite, campaigns_table, export_all, together};
+use lab::run::Plan;
 
-use super::{Modes, Run, conclude, run};
+use super::show::{conclude, run};
+use super::{Modes, Run, word};
 use crate::output::{Output, Table};
 
 /// The experiment of the suite that is also run with the timeouts that each system is delivered with.
@@ -38,7 +40,8 @@ impl Run {
             let last = part == SUITE.len();
             let name = if last { format!("{HANGS}-as-delivered") } else { built_in.name.into() };
             output.note(format!("{name}: {}", experiment.about));
-            let plan = self.plan(experiment, built_in.text, modes, &folder.join(name))?;
+            let mut plan = self.plan(experiment, &built_in.into(), modes, &folder.join(name))?;
+            self.pin(&mut plan)?;
             let report = run(&plan, output).await?;
             let interrupted = report.interrupted;
             if last {
@@ -50,12 +53,36 @@ impl Run {
                 break;
             }
         }
-        let suite = Suite::new(reports, &others, folder.join("report.html"));
+        export_all(&folder, reports.iter().chain(&others))?;
+        let command = self.invocation("suite".into(), modes)?.line();
+        let suite = Suite::new(reports, &others, folder.join("report.html"), command);
         lab::report::write_suite(&suite)?;
         output.show(&suite, || suite_table(&suite))?;
         output.note(format!("report written to {}", suite.report.display()));
-        let reasons: Vec<String> = suite.runs.iter().flat_map(|run| run.reasons.clone()).collect();
-        conclude(suite.verdict, &reasons)
+        conclude(suite.verdict, &suite.runs)
+    }
+
+    /// Makes the command of one experiment of a set name what the set has changed in it.
+    fn pin(&self, plan: &mut Plan) -> Result<()> {
+        let Plan { experiment, invocation, .. } = plan;
+        let options = &mut invocation.options;
+        for (flag, value) in [
+            ("--timeouts", word(experiment.timeouts)),
+            ("--repeats", experiment.repeats.to_string()),
+        ] {
+            match options.iter().position(|it| it == flag) {
+                Some(at) => options[at + 1] = value,
+                None => options.extend([flag.to_owned(), value]),
+            }
+        }
+        let own = BuiltIn::find(&experiment.name)
+            .context("not a built-in experiment")?
+            .experiment()
+            .limits;
+        if own != experiment.limits {
+            options.extend(["--set".to_owned(), "limits=none".to_owned()]);
+        }
+        Ok(())
     }
 
     /// Faults of every kind, many of each. Results are kept one by one, so that `--resume` goes on.
@@ -81,8 +108,9 @@ impl Run {
                 }
                 output.note(format!("{}: {}", built_in.name, experiment.about));
                 let experiment = Experiment { repeats, ..experiment.clone() };
-                let plan =
-                    self.plan(experiment, built_in.text, modes, &folder.join(built_in.name))?;
+                let mut plan =
+                    self.plan(experiment, &(*built_in).into(), modes, &folder.join(built_in.name))?;
+                self.pin(&mut plan)?;
                 let report = run(&plan, output).await?;
                 let interrupted = report.interrupted;
                 let campaign = Campaign { report, planned };
@@ -92,6 +120,7 @@ impl Run {
                 }
                 std::fs::write(&table, campaigns_table(&done))
                     .with_context(|| format!("cannot write {}", table.display()))?;
+                export_all(&folder, done.iter().map(|campaign| &campaign.report))?;
                 if interrupted {
                     break 'rounds;
                 }
@@ -109,8 +138,7 @@ impl Run {
             }
             shown
         })?;
-        let reasons: Vec<String> = runs().flat_map(|run| run.reasons.clone()).collect();
-        conclude(together(runs().map(|run| run.verdict)), &reasons)
+        conclude(together(done.iter().map(|campaign| campaign.report.verdict)), runs())
     }
 }
 

@@ -1,0 +1,74 @@
+//! A sweep runs an experiment once for each value of one setting.
+
+use serde::{Deserialize, Deserializer, Serialize, de};
+
+use super::properties::scalar;
+
+/// A plot cannot show more.
+const VALUES_MAX: usize = 20;
+
+/// The `[sweep]` section.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Sweep {
+    /// The key of the setting, such as `load.acks`.
+    pub setting: String,
+    /// Its values, in the order in which they are run.
+    #[serde(deserialize_with = "values")]
+    pub values: Vec<String>,
+    /// What to plot. Empty: the gap that the experiment measures.
+    #[serde(default)]
+    pub plot: Vec<Metric>,
+}
+
+/// A result of a repeat that a sweep can plot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Metric {
+    /// The gap that the fault caused.
+    Outage,
+    /// The longest write gap.
+    WriteGap,
+    /// The longest read gap.
+    ReadGap,
+    /// The longest admin gap.
+    AdminGap,
+    /// From the end of the last fault until the cluster was healthy.
+    Recovery,
+    /// Acknowledged records that are missing.
+    Lost,
+    /// Records that are stored twice.
+    Duplicated,
+    /// Failovers away from a broker that had not failed.
+    FalseFailovers,
+    /// Peak memory of all servers.
+    Memory,
+    /// CPU time of all servers.
+    Cpu,
+}
+
+impl Sweep {
+    /// Parses `KEY=VALUE,VALUE,...`.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let (setting, values) = text.split_once('=').ok_or("expected KEY=VALUE,VALUE,...")?;
+        let values = checked(values.split(',').map(|it| it.trim().to_owned()).collect())?;
+        Ok(Self { setting: setting.trim().to_owned(), values, plot: Vec::new() })
+    }
+}
+
+fn values<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
+    let values: Option<Vec<String>> =
+        Vec::<toml::Value>::deserialize(deserializer)?.iter().map(scalar).collect();
+    let values = values.ok_or_else(|| "values must be strings, numbers or booleans".to_owned());
+    values.and_then(checked).map_err(de::Error::custom)
+}
+
+fn checked(values: Vec<String>) -> Result<Vec<String>, String> {
+    if !(1..=VALUES_MAX).contains(&values.len()) {
+        return Err(format!("a sweep requires between 1 and {VALUES_MAX} values"));
+    }
+    match values.iter().enumerate().find(|(index, it)| values[..*index].contains(it)) {
+        Some((_, value)) => Err(format!("the value '{value}' is listed twice")),
+        None => Ok(values),
+    }
+}

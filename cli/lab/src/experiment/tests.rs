@@ -1,0 +1,93 @@
+//! Files as people write them, overrides and sweeps.
+
+use super::*;
+
+const FAULT: &str = "[[fault]]\nat_s = 1\nkill = 'leader 0'\nfor_s = 1\n";
+
+fn parse(settings: &str, overrides: &[(&str, &str)]) -> Result<Experiment, String> {
+    let overrides: Vec<_> = overrides.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
+    let text = format!("about = 'x'\n{settings}\n{FAULT}");
+    Experiment::parse_with("x.toml", &text, &overrides).map_err(|error| error.to_string())
+}
+
+#[test]
+fn properties_need_no_quotes() {
+    let expected = [("min.insync.replicas".to_owned(), "1".to_owned())];
+    for set in [
+        "[cluster]\nset = { 'min.insync.replicas' = '1' }",
+        "[cluster]\nset = { 'min.insync.replicas' = 1 }",
+        "[cluster]\nset = { min.insync.replicas = 1 }",
+        "[cluster.set]\nmin.insync.replicas = 1",
+    ] {
+        assert_eq!(parse(set, &[]).unwrap().cluster.set.pairs(), expected, "{set}");
+    }
+    let twice = parse("[cluster]\nset = { 'a.b' = 1, a.b = 2 }", &[]).unwrap_err();
+    assert_eq!(twice, "x.toml, line 3: a.b is set twice");
+}
+
+#[test]
+fn acks_and_idempotence_are_fields_or_properties() {
+    let guarantees = |load: &str| {
+        let load = parse(&format!("[load]\n{load}"), &[])?.load;
+        Ok::<_, String>((load.acks(), load.is_idempotent()))
+    };
+    assert_eq!(guarantees(""), Ok((Acks::All, true)));
+    assert_eq!(guarantees("acks = 1"), Ok((Acks::Leader, false)));
+    assert_eq!(guarantees("acks = -1\nidempotence = false"), Ok((Acks::All, false)));
+    assert_eq!(guarantees("producer = { acks = '0' }"), Ok((Acks::None, false)));
+    assert_eq!(guarantees("client = { enable.idempotence = false }"), Ok((Acks::All, false)));
+    for (load, error) in [
+        ("acks = 2", "line 3: acks must be 0, 1 or"),
+        ("acks = 1\nidempotence = true", "line 4: idempotence requires acks"),
+        ("acks = 1\ntransaction_ms = 100", "line 4: transactions require"),
+        ("acks = 1\nproducer = { acks = 'all' }", "acks is set twice"),
+        ("client = { lingr.ms = 5 }", "line 3: No such configuration property: \"lingr.ms\""),
+        ("consumer = { group.id = 'mine' }", "the lab sets group.id itself"),
+    ] {
+        let found = guarantees(load).unwrap_err();
+        assert!(found.contains(error), "{found}");
+    }
+}
+
+#[test]
+fn an_override_replaces_any_setting() {
+    let overrides = [
+        ("load.acks", "1"),
+        ("load.producer.linger.ms", "50"),
+        ("cluster.set.log.segment.bytes", "4096"),
+        ("cluster.brokers", "5"),
+        ("timeouts", "equal"),
+        ("fault.for_s", "2.5"),
+    ];
+    let it = parse("[load]\nproducer = { linger.ms = 5 }", &overrides).unwrap();
+    assert_eq!((it.load.acks(), it.cluster.brokers), (Acks::Leader, 5));
+    assert_eq!(it.load.producer.0["linger.ms"], "50");
+    assert_eq!(it.cluster.set.0["log.segment.bytes"], "4096");
+    assert_eq!((it.timeouts, it.faults[0].lasts), (Timeouts::Equal, Lasting::Seconds(2.5)));
+    let error = parse("", &[("load.ack", "1")]).unwrap_err();
+    assert!(error.contains("load.ack=1") && error.contains("did you mean `acks`?"), "{error}");
+    let unlimited = parse("[limits]\nwrite_gap_ms = 1", &[("limits", "none")]).unwrap();
+    assert_eq!(unlimited.limits, Limits::default());
+    assert!(parse("", &[("about.more", "1")]).is_err());
+}
+
+#[test]
+fn a_sweep_ends_where_its_setting_is_fixed() {
+    let sweep = "[sweep]\nsetting = 'load.acks'\nvalues = [1, 'all']";
+    assert_eq!(parse(sweep, &[]).unwrap().sweep.unwrap().values, ["1", "all"]);
+    assert_eq!(parse(sweep, &[("load.acks", "1")]).unwrap().sweep, None);
+    assert!(Sweep::parse("load.rate=1,1").unwrap_err().contains("listed twice"));
+}
+
+#[test]
+fn a_file_from_a_windows_editor_is_read() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("my test.toml");
+    let text = format!("\u{feff}about = 'caf\u{e9}'\n{FAULT}").replace('\n', "\r\n");
+    let utf16: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+    for bytes in [text.into_bytes(), utf16] {
+        std::fs::write(&path, bytes).unwrap();
+        let (experiment, _) = Experiment::read(&path).unwrap();
+        assert_eq!((experiment.name.as_str(), experiment.about.as_str()), ("my test", "caf\u{e9}"));
+    }
+}

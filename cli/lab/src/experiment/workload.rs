@@ -1,0 +1,144 @@
+//! The `[load]` section: the test topic and its clients.
+
+use rdkafka::ClientConfig;
+use serde::Deserialize;
+
+use super::file::{some_within, within};
+use super::properties::{Acks, Properties};
+
+/// Client properties that the lab sets itself, and what to use instead.
+const RESERVED: [(&str, &str); 4] = [
+    ("bootstrap.servers", "use --beside to test another cluster"),
+    ("metadata.broker.list", "use --beside to test another cluster"),
+    ("group.id", "each repeat has its own group"),
+    ("transactional.id", "set load.transaction_ms instead"),
+];
+
+/// What clients do. Producers send on a fixed schedule.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Load {
+    /// Of the test topic.
+    #[serde(deserialize_with = "within::<_, 1, 1000>")]
+    pub partitions: u32,
+    /// `None` for 3, or for the number of brokers if that is lower.
+    #[serde(deserialize_with = "some_within::<_, 1, 100>")]
+    pub replication_factor: Option<u32>,
+    /// Records per second per partition.
+    #[serde(deserialize_with = "within::<_, 1, 100_000>")]
+    pub rate: u32,
+    /// Of one record.
+    #[serde(deserialize_with = "within::<_, 32, 1_000_000>")]
+    pub bytes: u32,
+    /// Consumers that read every partition.
+    #[serde(deserialize_with = "within::<_, 1, 10>")]
+    pub readers: u32,
+    /// Members of one consumer group.
+    #[serde(deserialize_with = "within::<_, 0, 10>")]
+    pub members: u32,
+    /// The interval at which each producer ends a transaction. 0: producers are not transactional.
+    #[serde(deserialize_with = "within::<_, 0, 10_000>")]
+    pub transaction_ms: u32,
+    /// `None` for all.
+    pub acks: Option<Acks>,
+    /// `None`: enabled if `acks` allows it.
+    pub idempotence: Option<bool>,
+    /// The configuration of the test topic.
+    pub topic: Properties,
+    /// Properties of producers and consumers.
+    pub client: Properties,
+    /// Properties of producers. They override `client`.
+    pub producer: Properties,
+    /// Properties of consumers. They override `client`.
+    pub consumer: Properties,
+}
+
+impl Default for Load {
+    fn default() -> Self {
+        Self {
+            partitions: 12,
+            replication_factor: None,
+            rate: 100,
+            bytes: 200,
+            readers: 1,
+            members: 2,
+            transaction_ms: 0,
+            acks: None,
+            idempotence: None,
+            topic: Properties::default(),
+            client: Properties::default(),
+            producer: Properties::default(),
+            consumer: Properties::default(),
+        }
+    }
+}
+
+impl Load {
+    /// The acknowledgement that producers wait for.
+    pub fn acks(&self) -> Acks {
+        self.acks.unwrap_or(Acks::All)
+    }
+
+    /// Whether producers are idempotent.
+    pub fn is_idempotent(&self) -> bool {
+        self.idempotence.unwrap_or(self.acks() == Acks::All)
+    }
+
+    /// Everything that the experiment sets for producers. A later entry overrides an earlier one.
+    pub fn producer_properties(&self) -> Vec<(String, String)> {
+        let guarantees = vec![
+            ("acks".to_owned(), self.acks().to_string()),
+            ("enable.idempotence".to_owned(), self.is_idempotent().to_string()),
+        ];
+        [guarantees, self.client.pairs(), self.producer.pairs()].concat()
+    }
+
+    /// Everything that the experiment sets for consumers. A later entry overrides an earlier one.
+    pub fn consumer_properties(&self) -> Vec<(String, String)> {
+        [self.client.pairs(), self.consumer.pairs()].concat()
+    }
+
+    /// Moves `acks` and `enable.idempotence` from the properties to their fields, and checks the
+    /// result. An error has the key that is wrong, and the reason.
+    pub(super) fn validate(&mut self) -> Result<(), (String, String)> {
+        let wrong = |key: &str, reason: &str| (key.to_owned(), reason.to_owned());
+        for Properties(properties) in [&mut self.client, &mut self.producer] {
+            for key in ["acks", "request.required.acks"] {
+                let Some(text) = properties.remove(key) else { continue };
+                let acks = Acks::parse(&text).map_err(|reason| wrong(key, &reason))?;
+                if self.acks.replace(acks).is_some_and(|other| other != acks) {
+                    return Err(wrong(key, "acks is set twice, to different values"));
+                }
+            }
+            let key = "enable.idempotence";
+            let Some(text) = properties.remove(key) else { continue };
+            let enabled =
+                text.parse().map_err(|_| wrong(key, "enable.idempotence must be true or false"))?;
+            if self.idempotence.replace(enabled).is_some_and(|other| other != enabled) {
+                return Err(wrong(key, "idempotence is set twice, to different values"));
+            }
+        }
+        if self.is_idempotent() && self.acks() != Acks::All {
+            return Err(wrong("idempotence", "idempotence requires acks = \"all\""));
+        }
+        if self.transaction_ms > 0 && !self.is_idempotent() {
+            let reason = "transactions require idempotence and acks = \"all\"";
+            return Err(wrong("transaction_ms", reason));
+        }
+        for (key, value) in
+            [&self.client, &self.producer, &self.consumer].map(|it| &it.0).into_iter().flatten()
+        {
+            if let Some((_, advice)) = RESERVED.iter().find(|(name, _)| name == key) {
+                return Err(wrong(key, &format!("the lab sets {key} itself; {advice}")));
+            }
+            if let Err(error) = ClientConfig::new().set(key, value).create_native_config() {
+                let why = match error {
+                    rdkafka::error::KafkaError::ClientConfig(_, description, ..) => description,
+                    other => other.to_string(),
+                };
+                return Err(wrong(key, &format!("{why}; clients take librdkafka's properties")));
+            }
+        }
+        Ok(())
+    }
+}

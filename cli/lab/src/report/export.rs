@@ -1,0 +1,119 @@
+//! Results for other tools: CSV with a row per repeat, and JUnit XML with a test case per repeat.
+
+use maud::{Markup, html};
+
+use super::data::{Report, Run};
+use crate::history::Judgement;
+
+/// One run among those that are exported together.
+pub(super) struct Part<'a> {
+    /// The experiment's name.
+    pub name: &'a str,
+    /// The setting that a sweep varies, and its value in this run.
+    pub point: Option<(&'a str, &'a str)>,
+    pub report: &'a Report,
+}
+
+/// The columns of a repeat. A cell is empty if its value was not observed.
+fn columns(part: &Part<'_>, run: &Run) -> Vec<(String, Option<String>)> {
+    let (setting, value) = part.point.unzip();
+    let (verdict, reasons) = (run.verdict.to_string(), run.reasons.join("; "));
+    let (repeat, seed) = (run.repeat.to_string(), run.seed.to_string());
+    let (checks, cost) = (&run.checks, &run.cost);
+    let words = [
+        ("experiment", Some(part.name)),
+        ("setting", setting),
+        ("value", value),
+        ("system", Some(part.report.name_of(run))),
+        ("mode", run.mode.as_deref()),
+        ("repeat", Some(&repeat)),
+        ("seed", Some(&seed)),
+        ("verdict", Some(&verdict)),
+    ];
+    let numbers = [
+        ("acknowledged", Some(run.acknowledged as f64)),
+        ("lost", Some(checks.lost as f64)),
+        ("duplicated", Some(checks.duplicated as f64)),
+        ("reordered", Some(checks.reordered as f64)),
+        ("phantom", Some(checks.phantom as f64)),
+        ("false_failovers", run.false_failovers.map(|it| it as f64)),
+        ("outage_ms", run.outage_ms),
+        ("write_gap_ms", Some(run.write_gap_ms)),
+        ("read_gap_ms", Some(run.read_gap_ms)),
+        ("admin_gap_ms", Some(run.admin_gap_ms)),
+        ("complete_ms", run.complete_ms),
+        ("cpu_s", Some(cost.cpu_s)),
+        ("memory_mb", Some(cost.memory_mb)),
+        ("zookeeper_cpu_s", cost.zookeeper.map(|it| it.cpu_s)),
+        ("zookeeper_memory_mb", cost.zookeeper.map(|it| it.memory_mb)),
+    ];
+    let phase = |name: &str| format!("{}_ms", name.to_lowercase().replace(' ', "_"));
+    let phases = run.phases_ms.named().map(|(name, length)| (phase(name), length));
+    let numbers = numbers.into_iter().map(|(name, value)| (name.to_owned(), value)).chain(phases);
+    let numbers = numbers.map(|(name, value)| {
+        let value = run.unobserved.known(&name, value).flatten();
+        (name, value.map(|it| super::charts::number(it, 2)))
+    });
+    let words = words.into_iter().map(|(name, it)| (name.to_owned(), it.map(str::to_owned)));
+    words.chain(numbers).chain([("reasons".to_owned(), Some(reasons))]).collect()
+}
+
+/// Empty if no repeat was run.
+pub(super) fn csv(parts: &[Part<'_>]) -> String {
+    let mut table = String::new();
+    for part in parts {
+        for run in &part.report.runs {
+            let (names, values): (Vec<_>, Vec<_>) = columns(part, run).into_iter().unzip();
+            if table.is_empty() {
+                table = text::csv_row(names);
+            }
+            table += &text::csv_row(values.into_iter().map(Option::unwrap_or_default));
+        }
+    }
+    table
+}
+
+/// A fail is a `failure`. An unknown result is an `error`, so that no CI system takes it for a pass.
+pub(super) fn junit(parts: &[Part<'_>]) -> String {
+    let document =
+        html! { testsuites name="janus lab" { @for part in parts { (test_suite(part)) } } };
+    // XML cannot represent most control characters, not even as entities.
+    let document = document.into_string().replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}");
+    format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{}\n", text::escape_lines(&document))
+}
+
+fn test_suite(part: &Part<'_>) -> Markup {
+    let report = part.report;
+    let name = match part.point {
+        Some((setting, value)) => format!("{} {setting}={value}", part.name),
+        None => part.name.to_owned(),
+    };
+    let incomplete = report.interrupted || report.runs.is_empty();
+    let errors = report.count(Judgement::Unknown) + usize::from(incomplete);
+    let tests = report.runs.len() + report.left_out.len() + usize::from(incomplete);
+    html! {
+        testsuite name=(name) tests=(tests) failures=(report.count(Judgement::Fail)) errors=(errors)
+            skipped=(report.left_out.len()) time=(report.seconds) {
+            @for run in &report.runs {
+                @let message = run.reasons.first().map_or("", String::as_str);
+                @let details = run.reasons.iter().chain(&run.command).cloned().collect::<Vec<_>>().join("\n");
+                testcase classname=(name) name={ (report.name_of(run)) ", repeat " (run.repeat) }
+                    time=(format!("{:.3}", run.cost.seconds)) {
+                    @match run.verdict {
+                        Judgement::Pass => {}
+                        Judgement::Fail => { failure type="fail" message=(message) { (details) } }
+                        Judgement::Unknown => { error type="unknown" message=(message) { (details) } }
+                    }
+                }
+            }
+            @for system in &report.left_out {
+                testcase classname=(name) name=(system.what) { skipped message=(system.why) {} }
+            }
+            @if incomplete {
+                testcase classname=(name) name="remaining repeats" {
+                    error type="unknown" message="the run is incomplete" {}
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! Combines the reports of two runs for `janus lab compare`.
+
+use std::path::{Path, PathBuf};
+
+use super::data::{Report, together};
+
+impl Report {
+    /// Both reports in one. Systems that are in both are told apart by the folder of their run.
+    pub(super) fn beside(self, other: Self, folders: [&Path; 2], report: PathBuf) -> Self {
+        let [one, two] = folders.map(|folder| {
+            let name = folder.file_name().unwrap_or(folder.as_os_str());
+            name.to_string_lossy().into_owned()
+        });
+        let twice = |id: &str| {
+            let has = |report: &Self| report.systems.iter().any(|system| system.id == id);
+            has(&self) && has(&other)
+        };
+        let both: Vec<String> =
+            self.systems.iter().map(|it| it.id.clone()).filter(|id| twice(id)).collect();
+        let mut merged = Self {
+            verdict: together([self.verdict, other.verdict].into_iter()),
+            experiment: format!("{one} and {two}"),
+            about: match self.about == other.about {
+                true => self.about.clone(),
+                false => format!("{}; {}", self.about, other.about),
+            },
+            report,
+            seconds: self.seconds + other.seconds,
+            ..self
+        };
+        for system in merged.systems.iter_mut().filter(|system| both.contains(&system.id)) {
+            system.name = format!("{} ({one})", system.name);
+        }
+        for mut system in other.systems {
+            if both.contains(&system.id) {
+                system.name = format!("{} ({two})", system.name);
+                system.id = format!("{}-2", system.id);
+            }
+            merged.systems.push(system);
+        }
+        merged.runs.extend(other.runs.into_iter().map(|mut run| {
+            if both.contains(&run.system_id) {
+                run.system_id = format!("{}-2", run.system_id);
+            }
+            run
+        }));
+        merged.offending.extend(other.offending);
+        merged.not_shown.extend(other.not_shown);
+        merged.settings.extend(other.settings);
+        merged.commands.extend(other.commands);
+        merged
+    }
+}

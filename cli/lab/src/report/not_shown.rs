@@ -1,0 +1,78 @@
+//! What a reader should not conclude from a report.
+
+use std::collections::BTreeSet;
+
+use client::words::plural;
+
+use super::data::{NotShown, Report};
+use crate::experiment::{Act, Experiment};
+use crate::run::Results;
+
+impl NotShown {
+    /// Those of several reports, each once.
+    pub(super) fn of_all<'a>(reports: impl IntoIterator<Item = &'a Report>) -> Vec<Self> {
+        let mut seen = BTreeSet::new();
+        let all = reports.into_iter().flat_map(|report| &report.not_shown);
+        all.filter(|it| seen.insert(&it.what)).cloned().collect()
+    }
+}
+
+/// Those of one run.
+pub(super) fn not_shown(experiment: &Experiment, results: &Results) -> Vec<NotShown> {
+    let mut all = Vec::new();
+    let mut add = |what: &str, why: String| all.push(NotShown { what: what.into(), why });
+    for (name, why) in &results.left_out {
+        add(name, why.clone());
+    }
+    if results.interrupted {
+        add("Remaining repeats", "The run was interrupted".into());
+    }
+    let acts: Vec<Act> = experiment.faults.iter().map(|fault| fault.act).collect();
+    if acts.contains(&Act::Kill) {
+        let why = "A killed process is detected as soon as its connections close, but a failed \
+                   host is only detected by a session timeout. Run leader-pause to test this";
+        add("Host failure", why.into());
+        let why =
+            "Unflushed data in the page cache survives SIGKILL. Run power-loss to test losing it";
+        add("Power loss", why.into());
+    }
+    if acts.iter().any(|act| act.is_of_the_network()) {
+        let why = "Faults only affected traffic between servers. Clients could reach every broker";
+        add("Network partitions between clients and brokers", why.into());
+    }
+    if experiment.switches_the_mode() {
+        let why = "Each repeat starts in the mode that the previous repeat switched to. Systems \
+                   are labelled with their initial mode";
+        add("Results per mode", why.into());
+    }
+    if experiment.repeats < 10 {
+        let why = format!(
+            "Only large differences can be detected with {}. Use --repeats 20 for more precision",
+            plural(experiment.repeats, "repeat")
+        );
+        add("Small differences", why);
+    }
+    if results.cycles.iter().any(|cycle| cycle.mode.is_none()) {
+        add(
+            "Replicas of other systems",
+            "Replicas are compared byte by byte only for Janus".into(),
+        );
+    }
+    let builds = results.cycles.iter().map(|cycle| &cycle.build).filter(|it| !it.is_empty());
+    let builds = builds.collect::<BTreeSet<_>>().len();
+    if builds > 1 {
+        let why =
+            format!("The run was resumed, and its repeats used {builds} builds of the servers");
+        add("A single build", why);
+    }
+    if results.host.was_busy() {
+        let why = format!(
+            "The load average was {:.1} on {} before the run. Times may be shorter on an idle \
+             machine",
+            results.host.load_before,
+            plural(results.host.cores, "core")
+        );
+        add("Performance on an idle machine", why);
+    }
+    all
+}

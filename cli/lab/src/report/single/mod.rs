@@ -1,0 +1,62 @@
+//! The page of one experiment. Every sentence follows from the data.
+//!
+//! `verdict` has the result and its evidence, `results` the measurements, and `setup` the conditions.
+
+mod results;
+mod setup;
+mod verdict;
+
+use maud::{Markup, html};
+
+use super::data::{MedianRepeat, Report, SystemReport};
+use super::page::{Cell, Frame, not_covered, who};
+use crate::experiment::{Experiment, Measure};
+use crate::history::Judgement;
+
+/// Everything the page is made from.
+pub(super) struct Single<'a> {
+    pub report: &'a Report,
+    pub experiment: &'a Experiment,
+}
+
+type Median<'a> = (&'a SystemReport, &'a MedianRepeat);
+
+/// What a measure is called.
+pub(super) fn gap_of(measure: Measure) -> &'static str {
+    match measure {
+        Measure::Writes => "write gap",
+        Measure::Reads => "read gap",
+        Measure::Admin => "admin gap",
+    }
+}
+
+/// The head of a table's column for a system.
+fn column(system: &SystemReport) -> Cell {
+    Cell::number(who(&system.id, &system.name))
+}
+
+impl Single<'_> {
+    /// The whole page. If the run did not pass, the evidence comes first.
+    pub(super) fn page(&self) -> String {
+        let Report { experiment, verdict, .. } = self.report;
+        let passed = *verdict == Judgement::Pass;
+        let main: Markup = html! {
+            (self.hero())
+            @if !passed { (self.records()) (self.events()) (self.checks()) }
+            (self.setup()) (self.over_time()) (self.spread()) (self.phases()) (self.partitions())
+            @if passed { (self.checks()) }
+            (self.proof()) (self.cost()) (not_covered(&self.report.not_shown)) (self.again())
+        };
+        let frame = Frame {
+            title: format!("{experiment}: {verdict}. Janus failover report"),
+            top: [experiment.clone(), self.report.when()],
+            data: Some(serde_json::json!({ "systems": self.report.systems })),
+        };
+        frame.around(main)
+    }
+
+    fn medians(&self) -> Vec<Median<'_>> {
+        let systems = self.report.systems.iter();
+        systems.filter_map(|system| Some((system, system.median.as_ref()?))).collect()
+    }
+}

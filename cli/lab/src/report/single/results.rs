@@ -1,0 +1,199 @@
+//! The measurements of a run: throughput, gaps, failover phases and resource usage.
+
+use client::words::{list, plural, thousands};
+use maud::{Markup, html};
+
+use super::{Median, Single, column, gap_of};
+use crate::experiment::Measure;
+use crate::report::charts::{NO_BREAK, megabytes, ms, number};
+use crate::report::data::{SystemReport, median, worst};
+use crate::report::page::{Cell, Row, cells, figure, lead, note, section, style_of, table, who};
+use crate::report::{comparison, figures};
+use crate::run::cycle::Share;
+
+impl Single<'_> {
+    pub(super) fn over_time(&self) -> Markup {
+        let medians = self.medians();
+        let Some((_, first)) = medians.first() else { return html! {} };
+        let due_per_s = self.experiment.load.rate * self.experiment.load.partitions;
+        let least = |(system, repeat): &Median<'_>| {
+            let timeline = &repeat.timeline;
+            let steps = timeline.acked_per_s.iter().enumerate();
+            let during = steps.filter(|(index, _)| {
+                let at = timeline.from_s + *index as f64 * timeline.step_s;
+                at >= -timeline.step_s / 2.0 && at < repeat.until_s.unwrap_or(0.0)
+            });
+            let part = |acked| (100.0 * f64::from(acked) / f64::from(due_per_s.max(1))).min(100.0);
+            let least = during.map(|(_, acked)| *acked).min();
+            let least = least.map_or("unknown".into(), |it| format!("{:.0}{NO_BREAK}%", part(it)));
+            format!("{least} with {}", system.name)
+        };
+        let finding = format!(
+            "Throughput in the worst {} of the fault, relative to the target rate: {}.",
+            ms(first.timeline.step_s * 1000.0),
+            medians.iter().map(least).collect::<Vec<_>>().join("; ")
+        );
+        let due = format!("target rate {}; shaded while the fault is active", thousands(due_per_s));
+        let gap = gap_of(self.experiment.measure);
+        let body = html! {
+            (lead(finding))
+            div.pair {
+                (figure("Acknowledged records per second", &due, figures::throughput(&medians, due_per_s)))
+                (figure("Maximum acknowledgement latency", "by scheduled send time, log scale", figures::waiting(&medians)))
+            }
+            (note(format!("The charts show the repeat with the median {gap} for each system.")))
+            (lead("Detail around the fault. Each row is a partition, and each tick is an acknowledgement."))
+            div.pair { @for (system, repeat) in &medians { @if !repeat.close_up.partitions.is_empty() {
+                (figure(who(&system.id, &system.name), "", figures::close_up(system, repeat)))
+            } } }
+        };
+        section("time", "Throughput and latency", body)
+    }
+
+    pub(super) fn spread(&self) -> Markup {
+        let (measure, limits) = (self.experiment.measure, &self.report.limits);
+        let systems = self.report.systems.iter().map(|system| (system, system.gaps(measure)));
+        let systems: Vec<_> = systems.filter(|(_, gaps)| !gaps.is_empty()).collect();
+        if systems.is_empty() {
+            return html! {};
+        }
+        let limit = match measure {
+            Measure::Writes => limits.write_gap_ms,
+            Measure::Reads => limits.read_gap_ms,
+            Measure::Admin => limits.admin_gap_ms,
+        };
+        let scale = if figures::needs_log(&systems) { ", log scale" } else { "" };
+        let detail = format!("one point per repeat, with a bar at the median{scale}");
+        let row = |name: &str, explained: &str, of: fn(&SystemReport) -> &[f64]| -> Row {
+            let middle = |system| Cell::number(median(of(system)).map_or("unknown".into(), ms));
+            let title = html! { (name) @if !explained.is_empty() { small { (explained) } } };
+            (false, cells(title, systems.iter().map(|(system, _)| middle(system))))
+        };
+        let rows = [
+            row("Outage", "the gap that the fault caused", |it| &it.outage_ms),
+            row("Write gap", "", |it| &it.write_gap_ms),
+            row("Read gap", "", |it| &it.read_gap_ms),
+            row("Admin gap", "", |it| &it.admin_gap_ms),
+            row("Time until all replicas are in sync", "from the end of the fault", |it| {
+                &it.complete_ms
+            }),
+        ];
+        let head = cells("Median of all repeats", systems.iter().map(|(system, _)| column(system)));
+        let body = html! {
+            (lead(difference(&systems)))
+            (figure(format!("Longest {}", gap_of(measure)), &detail, figures::gaps(&systems, limit)))
+            (table(&head, &rows, None))
+        };
+        section("spread", "Results by repeat", body)
+    }
+
+    pub(super) fn phases(&self) -> Markup {
+        let mut medians = self.medians();
+        medians.retain(|(_, repeat)| repeat.phases_ms.detect.is_some());
+        if medians.is_empty() {
+            return html! {};
+        }
+        let decided = list(medians.iter().map(|(system, repeat)| {
+            let parts = repeat.phases_ms.named();
+            let until: f64 = parts.iter().take(6).filter_map(|(_, length)| *length).sum();
+            format!("{} with {}", ms(until), system.name)
+        }));
+        let finding = match self.experiment.measure {
+            Measure::Admin => format!("The failover was complete after {decided}."),
+            Measure::Writes | Measure::Reads => format!(
+                "New leaders took over after {decided}. Clients spent the remaining time \
+                 discovering them."
+            ),
+        };
+        let detail = format!("the repeat with the median {}", gap_of(self.experiment.measure));
+        let chart = figure("Phases after the fault", &detail, figures::phases(&medians));
+        section("phases", "Failover phases", html! { (lead(finding)) (chart) })
+    }
+
+    pub(super) fn partitions(&self) -> Markup {
+        let systems = self.report.systems.iter().filter(|system| !system.partitions.is_empty());
+        let systems: Vec<&SystemReport> = systems.collect();
+        let Some(first) = systems.first() else { return html! {} };
+        let most = first.partitions.iter().map(|it| it.gap_ms.median).fold(0.0, f64::max);
+        let finding = format!(
+            "{} of {} had a gap longer than half of the maximum ({}).",
+            first.partitions.iter().filter(|it| it.gap_ms.median > most / 2.0).count(),
+            plural(first.partitions.len(), "partition"),
+            first.name
+        );
+        let detail = "the point is the median, and the line extends to the maximum";
+        let chart =
+            figure("Longest write gap of each partition", detail, figures::partitions(&systems));
+        section("partitions", "Partitions", html! { (lead(finding)) (chart) })
+    }
+
+    pub(super) fn cost(&self) -> Markup {
+        let is_known =
+            |it: &&SystemReport| it.cost.memory_mb > 0.0 && !it.unobserved.0.contains("memory_mb");
+        let systems: Vec<&SystemReport> = self.report.systems.iter().filter(is_known).collect();
+        let least = systems.iter().min_by(|one, other| one.cost.cpu_s.total_cmp(&other.cost.cpu_s));
+        let Some(least) = least else { return html! {} };
+        let values = |it: Share| [it.cpu_s, it.memory_mb, it.written_mb];
+        let top = |index: usize| {
+            systems.iter().map(|it| values(it.cost.total())[index]).fold(1e-9, f64::max)
+        };
+        let row = |system: &SystemReport, title: Markup, share: Share| -> Row {
+            let cell = |(index, value): (usize, f64)| {
+                if index == 2 && system.unobserved.0.contains("written_mb") {
+                    return Cell::text("unknown");
+                }
+                Cell::text(html! {
+                    @if index == 0 { (number(value, 1)) (NO_BREAK) "s" } @else { (megabytes(value)) }
+                    svg class={ "meter " (style_of(&system.id)) } aria-hidden="true" {
+                        rect.bar width={ (number(100.0 * value / top(index), 1)) "%" } height="5" {}
+                    }
+                })
+            };
+            (false, cells(title, values(share).into_iter().enumerate().map(cell)))
+        };
+        let mut rows = Vec::new();
+        for system in &systems {
+            rows.push(row(system, who(&system.id, &system.name), system.cost.total()));
+            let title = html! { span.note { "of which the ZooKeeper ensemble" } };
+            rows.extend(system.cost.zookeeper.map(|share| row(system, title, share)));
+        }
+        let first = format!("All servers, one repeat of {:.0}{NO_BREAK}s", least.cost.seconds);
+        let head = [first.as_str(), "CPU time", "Peak memory", "Written"].map(Cell::text);
+        let finding = format!(
+            "{} used {}{NO_BREAK}s of CPU time and {} of memory{}.",
+            least.name,
+            number(least.cost.cpu_s, 1),
+            megabytes(least.cost.memory_mb),
+            if systems.len() > 1 { ", the lowest CPU time of all systems" } else { "" }
+        );
+        section("cost", "Resource usage", html! { (lead(finding)) (table(&head, &rows, None)) })
+    }
+}
+
+/// How the two modes compare, and how certain that is. `systems` is not empty.
+fn difference(systems: &[(&SystemReport, &[f64])]) -> String {
+    let of = |id: &str| systems.iter().find(|(system, _)| system.id == id).map(|(_, gaps)| *gaps);
+    if let (Some(raft), Some(zookeeper)) = (of("raft"), of("zookeeper"))
+        && raft.len().min(zookeeper.len()) > 2
+    {
+        let difference = median(zookeeper).unwrap_or(0.0) - median(raft).unwrap_or(0.0);
+        let (low, high) = comparison::interval(raft, zookeeper, |raft, zookeeper| zookeeper - raft);
+        return format!(
+            "The gap was {} {} with ZooKeeper than with raft (95{NO_BREAK}% confidence interval of \
+             the difference: {} to {}{NO_BREAK}ms).",
+            ms(difference.abs()),
+            if difference < 0.0 { "shorter" } else { "longer" },
+            number(low, 0),
+            number(high, 0)
+        );
+    }
+    let (system, gaps) = systems[0];
+    let (middle, name) = (ms(median(gaps).unwrap_or(0.0)), &system.name);
+    match gaps.len() {
+        1 => format!("{middle} with {name}. Variance cannot be estimated from one repeat."),
+        repeats => format!(
+            "Across {repeats} repeats with {name}, the median gap was {middle} and the longest was {}.",
+            ms(worst(gaps))
+        ),
+    }
+}

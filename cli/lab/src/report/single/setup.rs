@@ -1,0 +1,133 @@
+//! The conditions of a run, and the commands that reproduce it.
+
+use client::words::{count, plural};
+use maud::{Markup, html};
+
+use super::Single;
+use crate::report::charts::ms;
+use crate::report::data::SystemReport;
+use crate::report::page::{command, facts, lead, section};
+use crate::run::DURABILITY_KEYS;
+
+/// The value of a property whose name contains one of these is not shown.
+const SECRET_WORDS: [&str; 5] = ["password", "secret", "passphrase", ".pem", "jaas"];
+
+/// `key=value`, separated by commas.
+fn properties<'a>(all: impl IntoIterator<Item = (&'a str, &'a str)>) -> Markup {
+    html! {
+        @for (index, (key, value)) in all.into_iter().enumerate() {
+            @let is_secret = SECRET_WORDS.iter().any(|word| key.contains(word));
+            @if index > 0 { ", " }
+            code { (key) "=" @if is_secret { "(hidden)" } @else { (value) } }
+        }
+    }
+}
+
+fn pairs(all: &[(String, String)]) -> Markup {
+    properties(all.iter().map(|(key, value)| (key.as_str(), value.as_str())))
+}
+
+/// What the cluster reported about itself.
+fn cluster(system: &SystemReport) -> Markup {
+    let setup = &system.setup;
+    if setup.brokers.is_none() {
+        return html! { "topology and topic settings unknown" };
+    }
+    let known = |number: Option<usize>, noun: &str| {
+        number.map_or_else(|| format!("an unknown number of {noun}s"), |it| count(it, noun))
+    };
+    let config = setup.topic_config.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    let missing = DURABILITY_KEYS.into_iter().filter(|key| !setup.topic_config.contains_key(*key));
+    html! {
+        (known(setup.brokers, "broker")) ", " (known(setup.controllers, "controller"))
+        @if let Some(servers) = setup.zookeepers { ", " (count(servers, "ZooKeeper server")) }
+        @if let Some(all) = setup.cluster_partitions { ", " (count(all, "partition")) " in total" }
+        ". Test topic: " (known(setup.partitions, "partition")) ", replication factor "
+        (setup.replication_factor.map_or("unknown".into(), |it| it.to_string()))
+        @if !setup.topic_config.is_empty() { ", " (properties(config)) }
+        @for key in missing { ", " code { (key) } " unknown" }
+    }
+}
+
+impl Single<'_> {
+    pub(super) fn setup(&self) -> Markup {
+        let (report, load) = (self.report, &self.experiment.load);
+        let each = |of: &dyn Fn(&SystemReport) -> String| {
+            let all = report.systems.iter().map(|it| format!("{} with {}", of(it), it.name));
+            html! { (all.collect::<Vec<_>>().join("; ")) }
+        };
+        let fault = self.medians().first().map(|(_, repeat)| repeat.what.clone());
+        let fault = fault.or_else(|| report.events.first().map(|it| it.text.clone()));
+        let mut rows = vec![
+            (
+                "Repeats",
+                each(&|it| report.runs.iter().filter(|run| run.is_of(it)).count().to_string()),
+            ),
+            ("First fault", html! { (fault.unwrap_or("unknown".into())) }),
+        ];
+        rows.extend(report.systems.iter().map(|it| (it.name.as_str(), cluster(it))));
+        let session =
+            |it: &SystemReport| it.session_ms.map_or("unknown".into(), |it| ms(it.into()));
+        rows.extend([
+            ("Workload", html! {
+                (count(load.rate, "record")) " per second per partition, " (count(load.bytes, "byte"))
+                " each, sent on a fixed schedule without waiting for acknowledgements"
+            }),
+            ("Producers", html! {
+                @if load.transaction_ms > 0 { "transactional, " } (pairs(&load.producer_properties()))
+            }),
+            ("Consumers", html! {
+                (load.readers) " with manual assignment, " (plural(load.members, "group member"))
+                @let set = load.consumer_properties();
+                @if !set.is_empty() { ", " (pairs(&set)) }
+            }),
+            ("Session timeout", html! { "as configured: " (each(&session)) }),
+            ("Limits", self.limits()),
+            ("Seed", html! { (report.seed) }),
+        ]);
+        if !self.experiment.overrides.is_empty() {
+            rows.push(("Overrides", pairs(&self.experiment.overrides)));
+        }
+        let about = format!("{}, under steady load.", self.experiment.about);
+        section("done", "Setup", html! { (lead(about)) (facts(&rows)) })
+    }
+
+    fn limits(&self) -> Markup {
+        let limits = &self.report.limits;
+        let gaps = [
+            ("write gap", limits.write_gap_ms),
+            ("read gap", limits.read_gap_ms),
+            ("admin gap", limits.admin_gap_ms),
+        ];
+        html! {
+            "set before the run: no lost, duplicated, reordered or phantom records"
+            @for (what, limit) in gaps { @if let Some(limit) = limit {
+                "; " (what) " of at most " (ms(limit.into()))
+                @if self.report.limits_only_janus { " for Janus" }
+            } }
+        }
+    }
+
+    pub(super) fn again(&self) -> Markup {
+        let report = self.report;
+        let mut rows = vec![
+            ("Janus", html! { (env!("CARGO_PKG_VERSION")) }),
+            ("Host", html! { (report.host.to_string()) }),
+        ];
+        let settings = report.settings.iter().filter(|(_, settings)| !settings.is_empty());
+        rows.extend(settings.map(|(name, settings)| (name.as_str(), pairs(settings))));
+        let one = report.runs.iter().find_map(|run| Some((run.repeat, run.command.as_ref()?)));
+        let body = html! {
+            @for line in &report.commands { (command(line)) }
+            @if report.commands.is_empty() { p { "The release that saved these results did not record the command." } }
+            @if let Some((repeat, line)) = one {
+                p { "To run only repeat " (repeat) " with the same seed:" }
+                (command(line))
+            }
+            p { "To verify the saved histories again, run this command in the directory of a run:" }
+            (command("janus lab check histories"))
+            details { summary { "Settings and versions" } (facts(&rows)) }
+        };
+        section("again", "Reproduce this run", body)
+    }
+}

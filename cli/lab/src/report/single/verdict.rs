@@ -1,0 +1,231 @@
+//! The verdict of a run and its evidence: lost records, events, checks and the checker's self-test.
+
+use client::words::{count, plural, thousands};
+use maud::{Markup, html};
+
+use super::{Single, column, gap_of};
+use crate::experiment::Measure;
+use crate::history::Judgement;
+use crate::report::charts::{NO_BREAK, ms};
+use crate::report::data::{OffendingOf, SystemReport, median, worst};
+use crate::report::page::{Cell, Row, cells, facts, hero, lead, note, section, sign, table, who};
+use crate::run::cycle::{Event, Place, Unobserved};
+
+/// Lost records that are listed; the rest is in `report.json`.
+const RECORDS_SHOWN: usize = 100;
+/// Repeats that are listed with their reason.
+const REPEATS_SHOWN: usize = 20;
+
+/// A field of the JSON document, its title, its explanation and its value.
+type Count = (&'static str, &'static str, &'static str, fn(&SystemReport) -> u64);
+
+const TOTALS: [Count; 2] = [
+    ("acknowledged", "Acknowledged", "", |it| it.acknowledged),
+    ("unknown", "Outcome unknown", "timed out; may or may not be stored", |it| it.checks.unknown),
+];
+
+const VIOLATIONS: [Count; 10] = [
+    ("lost", "Lost", "acknowledged, but missing at the end", |it| it.checks.lost),
+    ("duplicated", "Duplicated", "one record at two offsets", |it| it.checks.duplicated),
+    ("reordered", "Reordered", "a later record before an earlier one", |it| it.checks.reordered),
+    ("phantom", "Phantom", "read, never sent", |it| it.checks.phantom),
+    ("inconsistent", "Conflicting values at one offset", "", |it| it.checks.inconsistent),
+    ("skipped", "Records skipped by a consumer", "", |it| it.checks.skipped),
+    ("committed_back", "Committed offset regressions", "", |it| it.checks.committed_back),
+    ("two_leaders", "Two leaders in one epoch", "", |it| it.checks.two_leaders),
+    ("replicas_differ", "Divergent replicas after the run", "", |it| it.checks.replicas_differ),
+    ("changes_lost", "Acknowledged metadata changes lost", "", |it| it.checks.changes_lost),
+];
+
+impl Single<'_> {
+    pub(super) fn hero(&self) -> Markup {
+        let report = self.report;
+        let acknowledged: u64 = report.systems.iter().map(|system| system.acknowledged).sum();
+        let lost: u64 = report.systems.iter().map(|system| system.checks.lost).sum();
+        let unobserved = Unobserved::of_any(report.systems.iter().map(|it| &it.unobserved));
+        let (runs, records) = (report.runs.len(), count(acknowledged, "acknowledged record"));
+        let repeats = plural(runs, "repeat");
+        let finding = match report.verdict {
+            Judgement::Pass => format!(
+                "{runs} of {repeats} passed: {records}, each stored exactly once and in order."
+            ),
+            Judgement::Fail if lost > 0 => {
+                format!("Lost {} of {records}.", unobserved.show("lost", lost, thousands))
+            }
+            Judgement::Fail => format!("{} of {repeats} failed.", report.count(Judgement::Fail)),
+            Judgement::Unknown if runs == 0 => "No repeat was completed.".into(),
+            Judgement::Unknown => match report.count(Judgement::Unknown) {
+                0 => format!("The run was interrupted after {repeats}. None failed."),
+                unknown => format!("No conclusive result for {unknown} of {repeats}. None failed."),
+            },
+        };
+        let more = match report.verdict {
+            Judgement::Pass => self.summary(),
+            _ => self.repeats(),
+        };
+        hero(report.verdict, "", &finding, more)
+    }
+
+    /// What a pass means, and the main figure of each system.
+    fn summary(&self) -> Markup {
+        let measure = self.experiment.measure;
+        let explained = match measure {
+            Measure::Writes => "between consecutive acknowledgements for a partition",
+            Measure::Reads => "between consecutive records consumed from a partition",
+            Measure::Admin => "between consecutive successful metadata changes",
+        };
+        let signs = [
+            "Every fault took effect",
+            "Every cluster fully recovered",
+            "The checker passed its self-test in every repeat",
+        ];
+        html! {
+            ul.signs { @for it in signs { li { (sign(Judgement::Pass)) (it) } } }
+            h2 { "Longest " (gap_of(measure)) " " span { (explained) } }
+            dl.figures { @for system in &self.report.systems {
+                @let gaps = system.gaps(measure);
+                @if let Some(middle) = median(gaps).map(ms) {
+                    @let (figure, unit) = middle.split_once(NO_BREAK).unwrap_or((&middle, ""));
+                    div {
+                        dt { (who(&system.id, &system.name)) }
+                        dd.n { (figure) span { (unit) } }
+                        dd { "median of " (gaps.len()) ", worst " (ms(worst(gaps))) }
+                    }
+                }
+            } }
+        }
+    }
+
+    /// The repeats that did not pass, and why.
+    fn repeats(&self) -> Markup {
+        let runs = self.report.runs.iter().filter(|run| run.verdict != Judgement::Pass);
+        let passed = self.report.count(Judgement::Pass);
+        html! {
+            @if passed < self.report.runs.len() {
+                h2 { "Repeats that did not pass" }
+                ol.repeats.told { @for run in runs.take(REPEATS_SHOWN) {
+                    li {
+                        (sign(run.verdict)) b { (run.repeat) } " "
+                        (run.mode.as_ref().unwrap_or(&run.system)) ": " (run.verdict.to_string())
+                        @if let Some(reason) = run.reasons.first() { br; (reason) }
+                    }
+                } }
+                @if passed > 0 { (note(format!("{} passed.", plural(passed, "other repeat")))) }
+            }
+        }
+    }
+
+    pub(super) fn records(&self) -> Markup {
+        let offending = &self.report.offending;
+        if offending.is_empty() {
+            return html! {};
+        }
+        let row = |it: &OffendingOf| -> Row {
+            let record = &it.record;
+            let leader = record.broker.zip(record.epoch);
+            let values = [
+                record.offset.map(thousands),
+                Some(thousands(record.value)),
+                record.acked_s.map(|it| format!("{it:.3}{NO_BREAK}s")),
+                leader.map(|(broker, epoch)| format!("broker {broker}, epoch {epoch}")),
+                Some(record.now.map_or("none".into(), thousands)),
+            ];
+            let title = format!("{} {}, partition {}", it.system, it.repeat, record.partition);
+            (false, cells(title, values.map(|it| Cell::text(it.unwrap_or("unknown".into())))))
+        };
+        let rows: Vec<Row> = offending.iter().take(RECORDS_SHOWN).map(row).collect();
+        let head = ["Repeat", "Offset", "Lost record", "Acknowledged", "Leader", "Current value"];
+        let body = html! {
+            (lead("These records were acknowledged to the producer but cannot be read."))
+            (note("Acknowledged: seconds after the fault. Leader: the partition leader at that time."))
+            (table(&head.map(Cell::text), &rows, None))
+            @if offending.len() > RECORDS_SHOWN {
+                p.note { "See " code { "report.json" } " for " (offending.len() - RECORDS_SHOWN) " more." }
+            }
+        };
+        section("records", "Lost records", body)
+    }
+
+    pub(super) fn events(&self) -> Markup {
+        if self.report.events.is_empty() {
+            return html! {};
+        }
+        let row = |event: &Event| -> Row {
+            (event.bad, vec![Cell::number(format!("{:.3}", event.at_s)), Cell::text(&event.text)])
+        };
+        let rows: Vec<Row> = self.report.events.iter().map(row).collect();
+        let head = [Cell::number("Seconds"), Cell::text("Event")];
+        let body = html! {
+            (lead("Events in the most informative repeat.")) (table(&head, &rows, Some("events")))
+        };
+        section("how", "Event timeline", body)
+    }
+
+    pub(super) fn checks(&self) -> Markup {
+        let systems = &self.report.systems;
+        if systems.is_empty() {
+            return html! {};
+        }
+        let row = |(field, title, explained, of): Count, is_violation: bool| -> Row {
+            let cell =
+                |it: &SystemReport| Cell::number(it.unobserved.show(field, of(it), thousands));
+            let title = html! { (title) @if !explained.is_empty() { small { (explained) } } };
+            let bad = is_violation && systems.iter().any(|system| of(system) > 0);
+            (bad, cells(title, systems.iter().map(cell)))
+        };
+        let mut rows: Vec<Row> = TOTALS.map(|it| row(it, false)).into();
+        rows.extend(VIOLATIONS.map(|it| row(it, true)));
+        let unobserved = Unobserved::of_any(systems.iter().map(|it| &it.unobserved));
+        let unknown = VIOLATIONS.iter().filter(|it| unobserved.0.contains(it.0)).count();
+        let finding = match rows.iter().filter(|(bad, _)| *bad).count() {
+            0 if unobserved.0.contains("lost") => {
+                "The records could not be verified, because not all of them were read back.".into()
+            }
+            0 => "None of these checks found a violation.".into(),
+            failed => format!("{} failed.", plural(failed, "check")),
+        };
+        let body = html! {
+            (lead(finding))
+            (table(&cells("", systems.iter().map(column)), &rows, None))
+            @if unknown > 0 {
+                (note("A result is unknown if a repeat had no evidence for it: no complete final \
+                       read, no committed offsets, or no access to the brokers' files."))
+            }
+        };
+        section("checks", "Consistency checks", body)
+    }
+
+    pub(super) fn proof(&self) -> Markup {
+        let systems = &self.report.systems;
+        let (noticed, all) = systems
+            .iter()
+            .fold((0, 0), |(noticed, all), it| (noticed + it.noticed.0, all + it.noticed.1));
+        let word = if noticed == all && all > 0 { "Passed" } else { "Not passed" };
+        let finding = format!(
+            "{word}: {noticed} of {all} detected. The self-test removes one acknowledged record from \
+             a copy of each history, and the checker must report exactly that record as lost."
+        );
+        let place = |place: &Place| {
+            let offset = place.offset.map(|offset| format!(", offset {}", thousands(offset)));
+            format!("partition {}{}", place.partition, offset.unwrap_or_default())
+        };
+        let example = systems.iter().find_map(|system| {
+            let removed = place(system.judge.removed.as_ref()?);
+            let reported: Vec<String> = system.judge.reported.iter().map(place).collect();
+            let reported = match reported.as_slice() {
+                [] => "nothing".to_owned(),
+                [one] => format!("lost: {one}; nothing else"),
+                many => format!("lost: {}", many.join("; ")),
+            };
+            Some(facts(&[
+                ("Removed", html! { (removed) " (" (system.name) ", first repeat)" }),
+                ("Reported", html! { (reported) }),
+            ]))
+        });
+        section(
+            "proof",
+            "Checker self-test",
+            html! { (lead(finding)) (example.unwrap_or_default()) },
+        )
+    }
+}

@@ -1,0 +1,153 @@
+//! The results of the standard set: both modes in each experiment, and how certain each difference is.
+
+mod page;
+
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use super::comparison;
+use super::data::{NotShown, Report, Run, SystemReport, median, together};
+use crate::experiment::Measure;
+use crate::history::Judgement;
+
+/// Ratios up to here count as none. Set before any run.
+const BAND: f64 = 1.2;
+/// Fewer repeats than this answer nothing, however alike they are.
+const REPEATS_MIN: usize = 4;
+
+/// What the standard set says at its end.
+#[derive(Debug, Clone, Serialize)]
+pub struct Suite {
+    /// `suite`.
+    pub experiment: &'static str,
+    /// Of all repeats of all experiments.
+    pub verdict: Judgement,
+    /// All repeats of all experiments.
+    pub runs: Vec<Run>,
+    /// The page that shows all this.
+    pub report: PathBuf,
+    /// Both modes, experiment by experiment.
+    pub experiments: Vec<Compared>,
+    /// The same with the timeouts that each system is delivered with.
+    pub delivered: Vec<Compared>,
+    /// What this does not show.
+    pub not_shown: Vec<NotShown>,
+    /// The command that reproduces it.
+    pub command: String,
+    #[serde(skip)]
+    reports: Vec<Report>,
+}
+
+/// One experiment with both modes.
+#[derive(Debug, Clone, Serialize)]
+pub struct Compared {
+    /// Its name.
+    pub experiment: String,
+    /// What happens.
+    pub about: String,
+    /// What was measured.
+    pub measure: Measure,
+    /// Of all its repeats.
+    pub verdict: Judgement,
+    /// The median gap.
+    pub raft_ms: f64,
+    /// The median gap.
+    pub zookeeper_ms: f64,
+    /// ZooKeeper's divided by raft's.
+    pub ratio: f64,
+    /// The true ratio is not smaller, with a certainty of 95 %.
+    pub low: f64,
+    /// Nor larger.
+    pub high: f64,
+    /// What follows.
+    pub answer: Answer,
+    /// Repeats with each mode that count.
+    pub repeats: usize,
+}
+
+/// Whether two modes differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Answer {
+    /// The whole range lies outside of what counts as none.
+    Differs,
+    /// More repeats would tell.
+    Open,
+    /// The whole range lies within.
+    Same,
+}
+
+fn answer(low: f64, high: f64, repeats: usize) -> Answer {
+    match (low, high) {
+        _ if repeats < REPEATS_MIN => Answer::Open,
+        _ if 1.0 / BAND < low && high < BAND => Answer::Same,
+        _ if low > BAND || high < 1.0 / BAND => Answer::Differs,
+        _ => Answer::Open,
+    }
+}
+
+impl Compared {
+    /// `None` where one of the modes has no gap that counts.
+    fn of(report: &Report) -> Option<Self> {
+        let gaps = |id: &str| -> Option<&[f64]> {
+            let system: &SystemReport = report.systems.iter().find(|system| system.id == id)?;
+            Some(system.gaps(report.measure)).filter(|gaps| !gaps.is_empty())
+        };
+        let (raft, zookeeper) = (gaps("raft")?, gaps("zookeeper")?);
+        let (raft_ms, zookeeper_ms) = (median(raft)?.max(0.1), median(zookeeper)?.max(0.1));
+        let ratio = |raft: f64, zookeeper: f64| zookeeper.max(0.1) / raft.max(0.1);
+        let (low, high) = comparison::interval(raft, zookeeper, ratio);
+        let repeats = raft.len().min(zookeeper.len());
+        Some(Self {
+            experiment: report.experiment.clone(),
+            about: report.about.clone(),
+            measure: report.measure,
+            verdict: report.verdict,
+            raft_ms,
+            zookeeper_ms,
+            ratio: zookeeper_ms / raft_ms,
+            low,
+            high,
+            answer: answer(low, high, repeats),
+            repeats,
+        })
+    }
+}
+
+impl Suite {
+    /// Puts the reports of all experiments together. `delivered`: those with other timeouts.
+    pub fn new(
+        reports: Vec<Report>,
+        delivered: &[Report],
+        report: PathBuf,
+        command: String,
+    ) -> Self {
+        let all = || reports.iter().chain(delivered);
+        Self {
+            experiment: "suite",
+            verdict: together(all().map(|report| report.verdict)),
+            runs: all().flat_map(|report| report.runs.clone()).collect(),
+            report,
+            experiments: reports.iter().filter_map(Compared::of).collect(),
+            delivered: delivered.iter().filter_map(Compared::of).collect(),
+            not_shown: NotShown::of_all(all()),
+            command,
+            reports,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_answer_needs_its_whole_range() {
+        assert_eq!(answer(0.9, 1.1, 7), Answer::Same);
+        assert_eq!(answer(1.3, 9.0, 7), Answer::Differs);
+        assert_eq!(answer(0.1, 0.8, 7), Answer::Differs);
+        assert_eq!(answer(1.1, 1.4, 7), Answer::Open);
+        assert_eq!(answer(1.3, 1.3, 1), Answer::Open);
+    }
+}

@@ -1,0 +1,277 @@
+//! The page of the standard set.
+
+use client::words::{count, plural, thousands};
+use maud::{Markup, html};
+
+use super::{Answer, BAND, Compared, Suite};
+use crate::experiment::Timeouts;
+use crate::history::Judgement;
+use crate::report::charts::{NO_BREAK, Scale, horizontal, mark, ms, number, plot, text, vertical};
+use crate::report::data::{Report, Run};
+use crate::report::page::{
+    Cell, Frame, Row, cells, command, facts, figure, hero, lead, not_covered, section, table, who,
+};
+use crate::report::single::gap_of;
+use crate::run::cycle::Unobserved;
+
+impl Suite {
+    /// The whole page.
+    pub fn page(&self) -> String {
+        let seconds: u64 = self.reports.iter().map(|report| report.seconds).sum();
+        let began = self.reports.first().map(|report| report.began.clone()).unwrap_or_default();
+        let frame = Frame {
+            title: "ZooKeeper compared with raft. Janus failover suite".into(),
+            top: ["suite".into(), format!("{began}, {} min", (seconds + 30) / 60)],
+            data: None,
+        };
+        frame.around(html! {
+            (self.hero())
+            @if !self.experiments.is_empty() { (self.answers()) (self.confidence()) (self.conditions()) }
+            (self.hangs()) (self.every()) (not_covered(&self.not_shown))
+            (section("again", "Reproduce this run", command(&self.command)))
+        })
+    }
+
+    fn those(&self, answer: Answer) -> Vec<&Compared> {
+        let mut those: Vec<&Compared> =
+            self.experiments.iter().filter(|it| it.answer == answer).collect();
+        those.sort_by(|one, other| other.ratio.total_cmp(&one.ratio));
+        those
+    }
+
+    fn hero(&self) -> Markup {
+        let of = |verdict| self.runs.iter().filter(|run| run.verdict == verdict).count();
+        let (passed, all) = (of(Judgement::Pass), self.runs.len());
+        let repeats = plural(all, "repeat");
+        let finding = match self.verdict {
+            Judgement::Pass if self.experiments.is_empty() => {
+                "No records were lost. Run both modes to compare them.".to_owned()
+            }
+            Judgement::Pass => format!("Neither mode lost a record. {}", self.faster()),
+            Judgement::Fail => format!("{} of {repeats} failed.", of(Judgement::Fail)),
+            Judgement::Unknown if passed == all => "The run is incomplete.".into(),
+            Judgement::Unknown => {
+                format!("No conclusive result for {} of {repeats}.", all - passed)
+            }
+        };
+        let acknowledged: u64 = self.runs.iter().map(|run| run.acknowledged).sum();
+        let (experiments, records) =
+            (plural(self.reports.len(), "experiment"), count(acknowledged, "acknowledged record"));
+        let detail = format!(", {passed} of {all} passed");
+        hero(self.verdict, &detail, &finding, lead(format!("{experiments}, {records}.")))
+    }
+
+    fn faster(&self) -> String {
+        let differs = self.those(Answer::Differs);
+        let raft = differs.iter().filter(|it| it.ratio > 1.0).count();
+        let all = plural(self.experiments.len(), "experiment");
+        match (raft, differs.len() - raft) {
+            (0, 0) if self.those(Answer::Open).is_empty() => {
+                "Their recovery times are equivalent.".into()
+            }
+            (0, 0) => "The difference in recovery time is inconclusive.".into(),
+            (raft, 0) => format!("Raft recovered faster in {raft} of {all}."),
+            (0, zookeeper) => format!("ZooKeeper recovered faster in {zookeeper} of {all}."),
+            (raft, zookeeper) => {
+                format!("Raft recovered faster in {raft} of {all}, ZooKeeper in {zookeeper}.")
+            }
+        }
+    }
+
+    fn answers(&self) -> Markup {
+        let widest = self.experiments.iter().map(|it| it.high).fold(2.0, f64::max);
+        let least = self.experiments.iter().map(|it| it.low).fold(0.7, f64::min);
+        let scale = Scale::log(least * 0.95, widest * 1.5);
+        let ticks: Vec<f64> =
+            (-3..=6).map(|it| 2f64.powi(it)).filter(|it| scale.holds(*it)).collect();
+        let groups = [
+            (self.those(Answer::Differs), "Significant difference"),
+            (self.those(Answer::Open), "Inconclusive"),
+            (self.those(Answer::Same), "No difference"),
+        ];
+        let differs = &groups[0].0;
+        let names: Vec<String> = differs.iter().map(|it| format!("“{}”", it.about)).collect();
+        let finding = match differs.len() {
+            0 => "No experiment shows a significant difference between the modes.".to_owned(),
+            some => {
+                format!("The modes differ in {}: {}.", plural(some, "experiment"), names.join(", "))
+            }
+        };
+        let body = html! {
+            (lead(finding))
+            table.forest {
+                thead { tr {
+                    th scope="col" { "Experiment" }
+                    th.r scope="col" { (who("raft", "raft")) }
+                    th.r scope="col" { (who("zookeeper", "ZooKeeper")) }
+                    th.chart scope="col" {
+                        span { "Ratio of ZooKeeper to raft" }
+                        div.plot { svg height="16" aria-hidden="true" { @for tick in &ticks {
+                            @if *tick == 1.0 {
+                                (text(&scale.at(1.0), 11.0, "same", "m", 0))
+                            } @else {
+                                (text(&scale.at(*tick), 11.0, times(*tick).replace(".00", ""), "m wide", 0))
+                            }
+                        } } }
+                    }
+                } }
+                @for (rows, title) in groups.iter().filter(|(rows, _)| !rows.is_empty()) { tbody {
+                    tr.group { th scope="rowgroup" colspan="4" { (title) } }
+                    @for it in rows { tr {
+                        th scope="row" {
+                            a href={ (it.experiment) "/report.html" } { (it.about) }
+                            small { "longest " (gap_of(it.measure)) }
+                        }
+                        td.r { (ms(it.raft_ms)) }
+                        td.r { (ms(it.zookeeper_ms)) }
+                        td.chart { (interval(it, scale, &ticks)) }
+                    } }
+                } }
+            }
+        };
+        section("answer", "Mode comparison", body)
+    }
+
+    fn confidence(&self) -> Markup {
+        let (open, all) = (self.those(Answer::Open), self.experiments.len());
+        let body = html! {
+            p.lead {
+                "Conclusive results at 95" (NO_BREAK) "% confidence: " (all - open.len()) " of " (all) "."
+                @for it in open.iter().take(3) {
+                    " “" (it.about) "” is inconclusive: after " (plural(it.repeats, "repeat"))
+                    ", the ratio of ZooKeeper to raft is between " (number(it.low, 2)) " and "
+                    (number(it.high, 2)) "."
+                }
+            }
+            p {
+                "The dot is the measured ratio, and the line is its confidence interval. Differences below "
+                (number(100.0 * (BAND - 1.0), 0)) (NO_BREAK)
+                "% (the grey band, fixed before the run) are treated as equivalent. Use "
+                code { "--repeats 20" } " for narrower intervals."
+            }
+        };
+        section("sure", "Confidence", body)
+    }
+
+    fn conditions(&self) -> Markup {
+        let Some(first) = self.reports.first() else { return html! {} };
+        let timeouts = match first.timeouts {
+            Timeouts::Equal => "3 s for brokers and controllers in both modes",
+            Timeouts::Responsive => {
+                "the defaults of janus up: 3 s for brokers; for controllers, 0.6 s with raft and \
+                 3 s with ZooKeeper"
+            }
+            Timeouts::Default => "server defaults: 9 s with raft, 18 s with ZooKeeper",
+        };
+        let rows = [
+            ("Software", "the same broker and controller binaries"),
+            (
+                "Servers",
+                "the same number of brokers and controllers, plus the ensemble in ZooKeeper mode",
+            ),
+            ("Timeouts", timeouts),
+            ("Workload", "the same records at the same times, from the same clients"),
+            (
+                "Order",
+                "alternating (raft, ZooKeeper, ZooKeeper, raft, ...), so that drift affects both modes equally",
+            ),
+            ("Host", &first.host.to_string()),
+            ("Seed", &first.seed.to_string()),
+        ];
+        let rows = rows.map(|(term, words)| (term, html! { (words) }));
+        let body =
+            html! { (lead("The runs differ only in the coordination mode.")) (facts(&rows)) };
+        section("equal", "Test conditions", body)
+    }
+
+    /// A leader that hangs, with the default timeouts of each mode.
+    fn hangs(&self) -> Markup {
+        let Some(default) = self.delivered.first() else { return html! {} };
+        let equal = self.experiments.iter().find(|it| it.experiment == default.experiment);
+        let rows = [("Default timeouts", Some(default)), ("In this run", equal)];
+        let rows: Vec<(&str, &Compared)> =
+            rows.into_iter().filter_map(|(name, it)| Some((name, it?))).collect();
+        let most = rows.iter().map(|(_, it)| it.raft_ms.max(it.zookeeper_ms)).fold(1.0, f64::max);
+        let (scale, height) = (Scale::linear(0.0, most * 1.25), 52.0 * rows.len() as f64);
+        let inner = html! {
+            @for (value, label) in scale.ticks_ms() {
+                (vertical(&scale.at(value), 0.0, height, "grid"))
+                (text(&scale.at(value), height + 16.0, label, "m", 0))
+            }
+            @for (index, (name, it)) in rows.iter().enumerate() {
+                @let y = 34.0 + 52.0 * index as f64;
+                @let (raft, zookeeper) = (ms(it.raft_ms), ms(it.zookeeper_ms));
+                (text("0", y - 18.0, format!("{name}: raft {raft}, ZooKeeper {zookeeper}"), "ink halo", 0))
+                (horizontal(&scale.at(it.raft_ms), &scale.at(it.zookeeper_ms), y, "ci"))
+                g.raft { (mark("raft", &scale.at(it.raft_ms), y, "mark", &raft)) }
+                g.zk { (mark("zk", &scale.at(it.zookeeper_ms), y, "mark", &zookeeper)) }
+            }
+        };
+        let mut finding = format!(
+            "With default timeouts, an unresponsive leader stalls writes for {} with raft and {} \
+             with ZooKeeper.",
+            ms(default.raft_ms),
+            ms(default.zookeeper_ms)
+        );
+        if let Some(equal) = equal {
+            let (raft, zookeeper) = (ms(equal.raft_ms), ms(equal.zookeeper_ms));
+            finding += &format!(" In this run, the gaps were {raft} and {zookeeper}.");
+        }
+        let title = "Write gap when a leader hangs";
+        let chart = plot(height, inner, &format!("{title}. {finding}"), "0 16px 26px 0", None);
+        let body = html! { (lead(finding)) (figure(title, "median", chart)) };
+        section("timeouts", "Effect of timeouts", body)
+    }
+
+    fn every(&self) -> Markup {
+        let head = ["Passed", "Acknowledged", "Lost", "Duplicated", "Reordered"];
+        let row = |report: &Report| -> Row {
+            let unobserved = Unobserved::of_any(report.runs.iter().map(|run| &run.unobserved));
+            let sum = |field: &str, of: fn(&Run) -> u64| {
+                unobserved.show(field, report.runs.iter().map(of).sum(), thousands)
+            };
+            let values = [
+                format!("{} of {}", report.count(Judgement::Pass), report.runs.len()),
+                sum("acknowledged", |run| run.acknowledged),
+                sum("lost", |run| run.checks.lost),
+                sum("duplicated", |run| run.checks.duplicated),
+                sum("reordered", |run| run.checks.reordered),
+            ];
+            let name =
+                html! { a href={ (report.experiment) "/report.html" } { (report.experiment) } };
+            (report.verdict == Judgement::Fail, cells(name, values.map(Cell::number)))
+        };
+        let rows: Vec<Row> = self.reports.iter().map(row).collect();
+        let body = html! {
+            (lead("Select an experiment to open its full report."))
+            (table(&cells("Experiment", head.map(Cell::number)), &rows, None))
+        };
+        section("every", "Results by experiment", body)
+    }
+}
+
+/// The ratio of an experiment and its confidence interval.
+fn interval(it: &Compared, scale: Scale, ticks: &[f64]) -> Markup {
+    let label = format!("{}, between {} and {}", times(it.ratio), times(it.low), times(it.high));
+    html! {
+        div.plot { svg role="img" aria-label=(label) {
+            rect.bandbox x=(scale.at(1.0 / BAND)) width=(scale.width(1.0 / BAND, BAND)) height="100%" {}
+            @for tick in ticks {
+                @let class = if *tick == 1.0 { "base" } else { "grid" };
+                line x1=(scale.at(*tick)) x2=(scale.at(*tick)) y1="0" y2="100%" class=(class) {}
+            }
+            line.ci x1=(scale.at(it.low)) x2=(scale.at(it.high)) y1="50%" y2="50%" {}
+            circle.dot cx=(scale.at(it.ratio)) cy="50%" r="4.5" {}
+            text.ink.halo x=(scale.at(it.high)) y="50%" dx="10" dy="4" { (times(it.ratio)) }
+        } }
+    }
+}
+
+/// How many times as long.
+fn times(ratio: f64) -> String {
+    match ratio {
+        9.95.. => format!("{ratio:.0}×"),
+        1.995.. => format!("{ratio:.1}×"),
+        _ => format!("{ratio:.2}×"),
+    }
+}

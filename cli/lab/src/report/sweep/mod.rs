@@ -1,0 +1,231 @@
+//! The results of a sweep: one run for each value of a setting, and a plot for each metric.
+
+mod page;
+mod plot;
+
+use std::path::PathBuf;
+
+use client::words::thousands;
+use serde::Serialize;
+
+use super::charts::{NO_BREAK, megabytes, ms, number};
+use super::data::{NotShown, Report, Run, median, together};
+use crate::experiment::{Experiment, Metric, Sweep};
+use crate::history::Judgement;
+
+/// What a sweep says at its end. The names are fixed: scripts read them.
+#[derive(Debug, Clone, Serialize)]
+pub struct SweepReport {
+    /// The experiment's name.
+    pub experiment: String,
+    /// What happened, in a few words.
+    pub about: String,
+    /// Of all repeats with all values.
+    pub verdict: Judgement,
+    /// The key that was varied.
+    pub setting: String,
+    /// The page that shows all this.
+    pub report: PathBuf,
+    /// The command that reproduces it.
+    pub command: String,
+    /// Whether it was stopped before its end.
+    pub interrupted: bool,
+    /// One for each value that was run.
+    pub points: Vec<Point>,
+    /// One for each metric.
+    pub plots: Vec<Plot>,
+    /// What this does not show.
+    pub not_shown: Vec<NotShown>,
+    /// In the order of `points`.
+    #[serde(skip)]
+    pub(super) reports: Vec<Report>,
+}
+
+/// The run with one value.
+#[derive(Debug, Clone, Serialize)]
+pub struct Point {
+    /// The value of the setting.
+    pub value: String,
+    /// Of its repeats.
+    pub verdict: Judgement,
+    /// Its own page.
+    pub report: PathBuf,
+    /// Its repeats.
+    pub runs: Vec<Run>,
+}
+
+/// One metric against the setting.
+#[derive(Debug, Clone, Serialize)]
+pub struct Plot {
+    /// What is plotted.
+    pub metric: Metric,
+    /// `ms`, `s`, `MB` or `count`.
+    pub unit: &'static str,
+    /// One for each system.
+    pub series: Vec<Series>,
+}
+
+/// One metric of one system. The lists have an entry for each point.
+#[derive(Debug, Clone, Serialize)]
+pub struct Series {
+    /// The system's id.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// The results of the conclusive repeats that observed the metric.
+    pub samples: Vec<Vec<f64>>,
+    /// `null` where there is no sample.
+    pub medians: Vec<Option<f64>>,
+    /// The ensemble's part of memory or CPU time; otherwise `null`.
+    pub zookeeper_medians: Vec<Option<f64>>,
+}
+
+impl Metric {
+    /// Its name in experiment files, its title, its unit and its explanation.
+    fn words(self) -> [&'static str; 4] {
+        match self {
+            Self::Outage => ["outage", "Outage", "ms", "the gap that the fault caused"],
+            Self::WriteGap => {
+                ["write_gap", "Write gap", "ms", "the longest wait for an acknowledgement"]
+            }
+            Self::ReadGap => ["read_gap", "Read gap", "ms", "the longest wait for a record"],
+            Self::AdminGap => {
+                ["admin_gap", "Admin gap", "ms", "the longest wait for a metadata change"]
+            }
+            Self::Recovery => [
+                "recovery",
+                "Recovery",
+                "ms",
+                "from the end of the fault until all replicas are in sync",
+            ],
+            Self::Lost => ["lost", "Lost records", "count", "acknowledged, but missing at the end"],
+            Self::Duplicated => {
+                ["duplicated", "Duplicated records", "count", "stored at two offsets"]
+            }
+            Self::FalseFailovers => {
+                ["false_failovers", "False failovers", "count", "from a broker that had not failed"]
+            }
+            Self::Memory => ["memory", "Peak memory", "MB", "all servers, including ZooKeeper"],
+            Self::Cpu => ["cpu", "CPU time", "s", "all servers, including ZooKeeper"],
+        }
+    }
+
+    /// Its name in experiment files.
+    pub fn name(self) -> &'static str {
+        self.words()[0]
+    }
+
+    /// A value with its unit, or `unknown`.
+    pub fn show(self, value: Option<f64>) -> String {
+        let Some(value) = value else { return "unknown".into() };
+        match self.words()[2] {
+            "ms" => ms(value),
+            "MB" => megabytes(value),
+            "s" => format!("{}{NO_BREAK}s", number(value, 1)),
+            _ => thousands(number(value, 1)),
+        }
+    }
+
+    fn of(self, run: &Run) -> Option<f64> {
+        let known = |field: &str, value: f64| run.unobserved.known(field, value);
+        match self {
+            Self::Outage => run.outage_ms,
+            Self::WriteGap => known("write_gap_ms", run.write_gap_ms),
+            Self::ReadGap => known("read_gap_ms", run.read_gap_ms),
+            Self::AdminGap => known("admin_gap_ms", run.admin_gap_ms),
+            Self::Recovery => run.complete_ms,
+            Self::Lost => known("lost", run.checks.lost as f64),
+            Self::Duplicated => known("duplicated", run.checks.duplicated as f64),
+            Self::FalseFailovers => run.false_failovers.map(|it| it as f64),
+            Self::Memory => known("memory_mb", run.cost.memory_mb),
+            Self::Cpu => known("cpu_s", run.cost.cpu_s),
+        }
+    }
+
+    fn of_ensemble(self, run: &Run) -> Option<f64> {
+        match self {
+            Self::Memory => Some(run.cost.zookeeper?.memory_mb),
+            Self::Cpu => Some(run.cost.zookeeper?.cpu_s),
+            _ => None,
+        }
+    }
+}
+
+impl Plot {
+    fn new(metric: Metric, reports: &[Report]) -> Self {
+        let mut series: Vec<Series> = Vec::new();
+        for system in reports.iter().flat_map(|report| &report.systems) {
+            if series.iter().any(|known| known.id == system.id) {
+                continue;
+            }
+            let samples = |of: fn(Metric, &Run) -> Option<f64>| -> Vec<Vec<f64>> {
+                let counts = |run: &&Run| run.is_of(system) && run.verdict != Judgement::Unknown;
+                let of_report = |it: &Report| {
+                    it.runs.iter().filter(counts).filter_map(|run| of(metric, run)).collect()
+                };
+                reports.iter().map(of_report).collect()
+            };
+            let medians = |all: &[Vec<f64>]| all.iter().map(|it| median(it)).collect();
+            let values = samples(Metric::of);
+            series.push(Series {
+                id: system.id.clone(),
+                name: system.name.clone(),
+                medians: medians(&values),
+                zookeeper_medians: medians(&samples(Metric::of_ensemble)),
+                samples: values,
+            });
+        }
+        Self { metric, unit: metric.words()[2], series }
+    }
+}
+
+impl SweepReport {
+    /// Combines the reports of the sweep's values, in their order. The last ones may be missing.
+    pub fn new(
+        experiment: &Experiment,
+        sweep: &Sweep,
+        reports: Vec<Report>,
+        report: PathBuf,
+        command: String,
+    ) -> Self {
+        let interrupted =
+            reports.len() < sweep.values.len() || reports.iter().any(|it| it.interrupted);
+        let verdicts = reports.iter().map(|it| it.verdict);
+        let lost = reports.iter().flat_map(|it| &it.runs).any(|run| run.checks.lost > 0);
+        let metrics = match sweep.plot.as_slice() {
+            [] => [Metric::Outage].into_iter().chain(lost.then_some(Metric::Lost)).collect(),
+            chosen => chosen.to_vec(),
+        };
+        let point = |(value, it): (&String, &Report)| Point {
+            value: value.clone(),
+            verdict: it.verdict,
+            report: it.report.clone(),
+            runs: it.runs.clone(),
+        };
+        Self {
+            experiment: experiment.name.clone(),
+            about: experiment.about.clone(),
+            verdict: together(verdicts.chain(interrupted.then_some(Judgement::Unknown))),
+            setting: sweep.setting.clone(),
+            report,
+            command,
+            interrupted,
+            points: sweep.values.iter().zip(&reports).map(point).collect(),
+            plots: metrics.into_iter().map(|metric| Plot::new(metric, &reports)).collect(),
+            not_shown: NotShown::of_all(&reports),
+            reports,
+        }
+    }
+}
+
+impl Point {
+    /// The name of the directory for a value. Its position keeps different values apart.
+    pub fn directory(index: usize, value: &str) -> String {
+        let legal = |it: char| if it.is_ascii_alphanumeric() || it == '.' { it } else { '-' };
+        format!("{}-{}", index + 1, value.chars().map(legal).take(50).collect::<String>())
+    }
+
+    fn label(&self) -> String {
+        self.value.parse::<u64>().map_or_else(|_| self.value.clone(), thousands)
+    }
+}

@@ -1,0 +1,138 @@
+//! Draws one metric against the values of a sweep, for the page and as a file of its own.
+
+use maud::{Markup, html};
+
+use super::{Plot, Point, Series, SweepReport};
+use crate::report::charts::{Scale, horizontal, mark, number, percent, plot, round_step, text};
+use crate::report::page::{MARKS, PLOT_STYLE, style_of};
+
+/// Of the plot area, in pixels.
+const HEIGHT: f64 = 240.0;
+/// An axis is logarithmic if its values span this factor.
+const LOG_FACTOR: f64 = 8.0;
+/// The part of the width before the first value and after the last one.
+const MARGIN: f64 = 0.1;
+/// Pixels between the marks of two systems at one value.
+const DODGE: f64 = 8.0;
+
+/// Where the values lie, from 0 to 1, and whether they are numbers, which a line may connect.
+fn positions(points: &[Point]) -> (Vec<f64>, bool) {
+    let numbers = points.iter().map(|it| it.value.parse().ok().filter(|it: &f64| it.is_finite()));
+    let numbers: Vec<f64> = numbers.collect::<Option<_>>().unwrap_or_default();
+    let low = numbers.iter().copied().fold(f64::MAX, f64::min);
+    let high = numbers.iter().copied().fold(f64::MIN, f64::max);
+    if low >= high {
+        let count = points.len() as f64;
+        return ((0..points.len()).map(|it| (it as f64 + 0.5) / count).collect(), false);
+    }
+    let scale = Scale { from: low, to: high, log: low > 0.0 && high >= LOG_FACTOR * low };
+    (numbers.iter().map(|it| MARGIN + (1.0 - 2.0 * MARGIN) * scale.part(*it)).collect(), true)
+}
+
+impl Plot {
+    /// The vertical scale and its ticks.
+    fn scale(&self) -> (Scale, Vec<f64>) {
+        let samples = || self.series.iter().flat_map(|it| it.samples.iter().flatten().copied());
+        let (low, high) = (samples().fold(f64::MAX, f64::min), samples().fold(1.0, f64::max));
+        if self.unit == "ms" && low >= 1.0 && high >= 3.0 * LOG_FACTOR * low {
+            let powers = low.log10().floor() as i32..=high.log10().floor() as i32;
+            let ticks: Vec<f64> = powers.map(|it| 10f64.powi(it)).collect();
+            return (Scale::log(ticks[0], high * 1.5), ticks);
+        }
+        let step = round_step(high / 4.0).max(if self.unit == "count" { 1.0 } else { 0.0 });
+        let ticks = (0..=(high * 1.1 / step) as u32).map(|it| f64::from(it) * step);
+        (Scale::linear(0.0, high * 1.1), ticks.collect())
+    }
+
+    /// What the marks mean.
+    pub(super) fn detail(&self) -> String {
+        let scale = if self.scale().0.log { ", log scale" } else { "" };
+        format!("{}; medians, with a pale mark for each repeat{scale}", self.metric.words()[3])
+    }
+}
+
+impl SweepReport {
+    /// The plot for the page.
+    pub(super) fn chart(&self, of: &Plot) -> Markup {
+        let label =
+            format!("{} against {}. The table has the values.", of.metric.words()[1], self.setting);
+        plot(HEIGHT, self.drawing(of), &label, "8px 8px 46px 64px", None)
+    }
+
+    /// The plot as an SVG document.
+    pub(in crate::report) fn svg(&self, of: &Plot) -> String {
+        let title = format!("{}: {}", of.metric.words()[1], text::escape(&self.about));
+        let top = 64.0 + 18.0 * of.series.len() as f64;
+        let height = top + HEIGHT + 56.0;
+        let document = html! {
+            svg xmlns="http://www.w3.org/2000/svg" width="720" height=(height) viewBox={ "0 0 720 " (height) } role="img" {
+                title { (title) }
+                style { (PLOT_STYLE) }
+                (MARKS)
+                rect.paper width="100%" height="100%" {}
+                (text("16", 24.0, &title, "ink b", 0))
+                (text("16", 42.0, of.detail(), "", 0))
+                @for (index, series) in of.series.iter().enumerate() {
+                    @let (style, y) = (style_of(&series.id), 62.0 + 18.0 * index as f64);
+                    g class=(style) {
+                        (mark(style, "22", y, "mark", ""))
+                        (text("34", y + 4.0, text::escape(&series.name), "c b", 0))
+                    }
+                }
+                svg x="72" y=(top) width="624" height=(HEIGHT) overflow="visible" { (self.drawing(of)) }
+            }
+        };
+        document.into_string() + "\n"
+    }
+
+    fn drawing(&self, of: &Plot) -> Markup {
+        let ((xs, _), (scale, ticks)) = (positions(&self.points), of.scale());
+        html! {
+            @for tick in ticks {
+                @let y = HEIGHT * (1.0 - scale.part(tick));
+                (horizontal("0", "100%", y, "grid"))
+                (text("0", y + 4.0, of.metric.show(Some(tick)), "e", -8))
+            }
+            (horizontal("0", "100%", HEIGHT, "base"))
+            @for (index, (x, point)) in xs.iter().zip(&self.points).enumerate() {
+                @let class = if xs.len() > 5 && index % 2 == 1 { "m ink wide" } else { "m ink" };
+                (text(&percent(*x), HEIGHT + 20.0, text::escape(&point.label()), class, 0))
+            }
+            (text("50%", HEIGHT + 40.0, text::escape(&self.setting), "m", 0))
+            @for (index, series) in of.series.iter().enumerate() {
+                @let shift = DODGE * (index as f64 - (of.series.len() - 1) as f64 / 2.0);
+                g class=(style_of(&series.id)) transform={ "translate(" (shift) ")" } {
+                    (self.series(of, series, index))
+                }
+            }
+        }
+    }
+
+    fn series(&self, of: &Plot, series: &Series, position: usize) -> Markup {
+        let ((xs, is_numeric), (scale, _)) = (positions(&self.points), of.scale());
+        let y = |value: f64| HEIGHT * (1.0 - scale.part(value));
+        let style = style_of(&series.id);
+        let mut line: Vec<(f64, Option<f64>)> =
+            xs.iter().copied().zip(series.medians.clone()).collect();
+        line.sort_by(|one, other| one.0.total_cmp(&other.0));
+        // With two systems, one has its figures on the left of the marks and one on the right.
+        let (class, dx) = if position == 0 { ("c halo e", -8) } else { ("c halo", 8) };
+        html! {
+            @for pair in line.windows(2).filter(|_| is_numeric) {
+                @if let [(x1, Some(from)), (x2, Some(to))] = pair {
+                    line.span x1=(percent(*x1)) x2=(percent(*x2)) y1=(number(y(*from), 1)) y2=(number(y(*to), 1)) {}
+                }
+            }
+            @for (index, x) in xs.iter().map(|it| percent(*it)).enumerate() {
+                @for sample in &series.samples[index] { (mark(style, &x, y(*sample), "pt pale", "")) }
+                @if let Some(middle) = series.medians[index] {
+                    @let value = of.metric.show(Some(middle));
+                    (mark(style, &x, y(middle), "mark", &format!("{}: {value}", text::escape(&series.name))))
+                    @if of.series.len() <= 2 && xs.len() <= 5 {
+                        (text(&x, y(middle) - 7.0, &value, &format!("{class} wide"), dx))
+                    }
+                }
+            }
+        }
+    }
+}

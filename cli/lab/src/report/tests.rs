@@ -1,0 +1,161 @@
+//! Reports of results in the format of the first release, which has none of the later fields.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::experiment::{Experiment, Sweep};
+use crate::history::Judgement;
+use crate::run::cycle::Cycle;
+use crate::run::{Host, Invocation, RunOptions, Setup};
+
+const MARKUP: &str = "=Kafka <img src=x onerror=alert(1)> </script><!-- \"&\u{1b}";
+const EXPERIMENT: &str = "about = '<img src=y>'\n[[fault]]\nat_s = 1\nkill = 'all'\nfor_s = 1";
+
+fn stored_cycle(verdict: &str, read_back: bool) -> Value {
+    let checks =
+        ["unknown", "lost", "duplicated", "reordered", "phantom", "inconsistent", "skipped"];
+    let checks = checks.into_iter().chain(["committed_back", "two_leaders", "replicas_differ"]);
+    json!({
+        "system": "staging", "name": MARKUP, "mode": null, "repeat": 1, "seed": 7,
+        "verdict": verdict, "reasons": [MARKUP], "acknowledged": 1, "read_back": read_back,
+        "checks": Value::from_iter(checks.map(|name| (name, 0))),
+        "gaps": { "write_ms": 40.0, "read_ms": 41.0, "admin_ms": 9.0, "complete_ms": 100.0 },
+        "before_ms": 1.0,
+        "phases_ms": { "detect": 1.0, "commit": 2.0, "first_ack": 36.0 },
+        "faults": [{ "what": MARKUP, "servers": [], "at_s": 0.0, "until_s": 1.0 }],
+        "partitions": [{ "id": 0, "led": true, "gap_ms": 40.0 }],
+        "timeline": { "from_s": -1.0, "step_s": 1.0, "acked_per_s": [1, 0], "latency_max_ms": [1.0, null] },
+        "close_up": { "from_ms": -20.0, "to_ms": 80.0, "partitions": [{ "id": 0, "led": true, "acks_ms": [40.0] }] },
+        "judge": { "removed": { "partition": 0, "offset": 0 }, "reported": [], "noticed": true },
+        "cost": { "cpu_s": 1.0, "memory_mb": 50.0, "written_mb": 1.0, "seconds": 3.0 },
+        "offending": [], "events": [{ "at_s": 0.0, "text": MARKUP }],
+    })
+}
+
+/// Saves a repeat, reads it as `--resume` does, and writes the report.
+fn report_of(directory: &Path, stored: &Value, change: impl FnOnce(&mut Cycle)) -> Report {
+    let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
+    let options = json!({ "experiment": "mine", "seed": 7, "timeouts": "responsive" });
+    let options: RunOptions = serde_json::from_value(options).unwrap();
+    let folder = Folder::open(directory, false, EXPERIMENT, &options).unwrap();
+    write_json(&directory.join("cycles/staging-001.json"), stored).unwrap();
+    let mut cycle = folder.done("staging", 1).unwrap().unwrap();
+    change(&mut cycle);
+    let invocation = Invocation { beside: vec![MARKUP.into()], ..Invocation::default() };
+    let plan = Plan {
+        experiment,
+        systems: Vec::new(),
+        repeats: vec![1],
+        folder,
+        limits_only_janus: false,
+        invocation,
+    };
+    let results = Results {
+        began: jiff::Zoned::now(),
+        took: Default::default(),
+        host: Host::default(),
+        cycles: vec![cycle],
+        left_out: vec![(MARKUP.into(), MARKUP.into())],
+        interrupted: false,
+    };
+    write(&plan, &results).unwrap()
+}
+
+fn file(directory: &Path, name: &str) -> String {
+    fs::read_to_string(directory.join(name)).unwrap()
+}
+
+#[test]
+fn names_stay_text_in_every_file() {
+    for verdict in ["pass", "fail"] {
+        let directory = tempfile::tempdir().unwrap();
+        let (run, all) = (directory.path().join("run"), directory.path());
+        let report = report_of(&run, &stored_cycle(verdict, true), |it| it.outage_ms = Some(40.0));
+        let sweep = Sweep { setting: MARKUP.into(), values: vec![MARKUP.into()], plot: Vec::new() };
+        let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
+        let page = all.join("report.html");
+        write_sweep(&SweepReport::new(&experiment, &sweep, vec![report], page, MARKUP.into()))
+            .unwrap();
+        for name in ["run/report.html", "run/junit.xml", "report.html", "junit.xml", "outage.svg"] {
+            let text = file(all, name);
+            assert!(text.contains("&lt;img src=x"), "{name} does not show the name");
+            assert!(!text.contains("<img") && !text.contains("<!--"), "markup in {name}");
+            assert!(name.ends_with(".html") || !text.contains('\u{1b}'), "{name} is not XML");
+        }
+        let csv = file(all, "results.csv");
+        assert!(csv.contains("'=Kafka") && !csv.contains(",=") && !csv.contains(",\"="), "{csv}");
+    }
+}
+
+#[test]
+fn what_was_not_read_back_is_unknown_and_the_json_keeps_its_numbers() {
+    let directory = tempfile::tempdir().unwrap();
+    let report = report_of(directory.path(), &stored_cycle("unknown", false), |_| {});
+    let run = json!(report.runs[0]);
+    assert!(run["lost"] == 0 && run["unobserved"].as_array().unwrap().contains(&json!("lost")));
+    let page = file(directory.path(), "report.html");
+    assert!(page.contains("missing at the end</small></th><td class=\"r\">unknown<"), "{page}");
+    assert!(page.contains("topology and topic settings unknown"));
+    let csv = file(directory.path(), "results.csv");
+    assert!(csv.contains(",verdict,acknowledged,lost,") && csv.contains(",unknown,1,,"), "{csv}");
+    let junit = file(directory.path(), "junit.xml");
+    assert!(junit.contains("tests=\"2\" failures=\"0\" errors=\"1\" skipped=\"1\""), "{junit}");
+}
+
+#[test]
+fn the_page_shows_what_the_cluster_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    report_of(directory.path(), &stored_cycle("pass", true), |cycle| {
+        let topic_config = [("min.insync.replicas".to_owned(), "1".to_owned())].into();
+        let one = Some(1);
+        cycle.setup = Setup {
+            brokers: one,
+            partitions: one,
+            replication_factor: one,
+            topic_config,
+            ..Setup::default()
+        };
+    });
+    let page = file(directory.path(), "report.html");
+    for expected in [
+        "1 broker, an unknown number of controllers",
+        "1 partition, replication factor 1, <code>min.insync.replicas=1</code>",
+        "<code>unclean.leader.election.enable</code> unknown",
+        "1 of 1 repeat passed: 1 acknowledged record,",
+    ] {
+        assert!(page.contains(expected), "{expected} is missing");
+    }
+}
+
+#[test]
+fn a_report_without_the_later_fields_can_be_compared() {
+    let directory = tempfile::tempdir().unwrap();
+    let run = directory.path().join("run");
+    let mut stored = json!(report_of(&run, &stored_cycle("fail", false), |_| {}));
+    let later =
+        ["unobserved", "outage_ms", "setup", "session_ms", "commands", "command", "left_out"];
+    for pointer in ["", "/runs/0", "/systems/0"] {
+        let object = stored.pointer_mut(pointer).unwrap().as_object_mut().unwrap();
+        object.retain(|key, _| !later.contains(&key.as_str()) && key != "limits_only_janus");
+    }
+    write_json(&run.join("report.json"), &stored).unwrap();
+    let both = compare(&run, &run, &directory.path().join("both.html")).unwrap();
+    assert_eq!(both.verdict, Judgement::Fail);
+    assert!(both.systems.iter().all(|system| system.unobserved.known("lost", 0).is_none()));
+}
+
+#[test]
+fn a_sweep_plots_no_inconclusive_repeat_and_does_not_pass_with_a_value_missing() {
+    let directory = tempfile::tempdir().unwrap();
+    let experiment = Experiment::parse("mine", EXPERIMENT).unwrap();
+    let reports = ["pass", "unknown"].map(|verdict| {
+        let stored = stored_cycle(verdict, true);
+        report_of(&directory.path().join(verdict), &stored, |it| it.outage_ms = Some(40.0))
+    });
+    let of = |reports: &[Report]| {
+        let sweep = Sweep::parse("load.rate=1,2").unwrap();
+        SweepReport::new(&experiment, &sweep, reports.to_vec(), "page".into(), String::new())
+    };
+    assert_eq!(of(&reports).plots[0].series[0].medians, [Some(40.0), None]);
+    assert_eq!(of(&reports[..1]).verdict, Judgement::Unknown);
+}

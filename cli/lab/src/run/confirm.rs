@@ -1,0 +1,199 @@
+//! Confirms over the network that a kill, a shutdown or a pause took effect.
+//!
+//! A successful command proves nothing: it may have hit a wrapper script or another container. So
+//! the target must stop responding, and the other brokers of a described cluster must not.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use client::{Client, ClientError, Connection};
+use cluster::{Role, ServerId};
+use futures::future::join_all;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::system::System;
+
+/// A server that has not responded since the fault is unresponsive after this time.
+const SILENCE: Duration = Duration::from_millis(500);
+/// One that has responded since may only be slow, and must be silent for longer.
+const LATE_SILENCE: Duration = Duration::from_secs(2);
+/// How long a broker that was not targeted may take to respond.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a server may go on responding after the command that ends it.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than any fault, so that a probe ends only with a response or a failed connection.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 3600);
+const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Where the servers of a cluster listen.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Endpoints {
+    addresses: BTreeMap<ServerId, String>,
+    /// The lab signals the processes itself, and the operating system has confirmed each signal.
+    own_processes: bool,
+}
+
+impl Endpoints {
+    /// Looks them up before the first fault. The brokers of a described cluster must respond now,
+    /// or their silence during a fault would mean nothing.
+    pub(super) async fn find(system: &dyn System) -> Result<Self> {
+        let servers = system.servers()?.into_iter().map(|(id, _)| id);
+        if system.description().is_none() {
+            let addresses = servers.filter_map(|id| Some((id, system.endpoint(id)?))).collect();
+            return Ok(Self { addresses, own_processes: true });
+        }
+        let metadata = Client::connect(&system.bootstrap()?).await?.metadata(Some(&[])).await?;
+        let mut addresses = BTreeMap::new();
+        for id in servers {
+            let broker = metadata.brokers.iter().find(|it| it.node_id == id.id);
+            let broker = broker.with_context(|| format!("the cluster does not list {id}"))?;
+            let address = format!("{}:{}", broker.host, broker.port);
+            ensure!(responds_in_time(id, &address).await, "{id} does not respond at {address}");
+            addresses.insert(id, address);
+        }
+        Ok(Self { addresses, own_processes: false })
+    }
+
+    /// Adds the servers that have joined since, such as a replacement broker.
+    pub(super) fn add(&mut self, system: &dyn System, servers: &[ServerId]) {
+        self.addresses.extend(servers.iter().filter_map(|id| Some((*id, system.endpoint(*id)?))));
+    }
+
+    /// Starts to probe servers that were just signalled.
+    pub(super) fn watch(&self, servers: &[ServerId]) -> Watch {
+        let (over, _) = watch::channel(false);
+        let mut probes = JoinSet::new();
+        for &server in servers {
+            let (address, own) = (self.addresses.get(&server).cloned(), self.own_processes);
+            let over = over.subscribe();
+            probes.spawn(async move {
+                let Some(address) = address else {
+                    return Some(format!("the address of {server} is unknown"));
+                };
+                let stopped = stops_responding(server, &address, own, over).await;
+                (!stopped).then(|| format!("{server} still responded at {address}"))
+            });
+        }
+        Watch { over, probes }
+    }
+
+    /// Waits for a server to exit. Returns why that was not confirmed.
+    pub(super) async fn exit_of(&self, server: ServerId) -> Option<String> {
+        let mut watch = self.watch(&[server]);
+        match timeout(EXIT_TIMEOUT, watch.result()).await {
+            Ok(result) => result,
+            Err(_) => watch.end().await,
+        }
+    }
+
+    /// A broker of a described cluster that does not respond although no fault has targeted it.
+    pub(super) async fn unresponsive_except(&self, targeted: &[ServerId]) -> Option<ServerId> {
+        let others = self.addresses.iter();
+        let others = others.filter(|(id, _)| !self.own_processes && !targeted.contains(id));
+        let probes = others.map(|(id, address)| async move {
+            (!responds_in_time(*id, address).await).then_some(*id)
+        });
+        join_all(probes).await.into_iter().flatten().next()
+    }
+}
+
+/// Probes the targets of one fault until it is dropped.
+#[derive(Debug)]
+pub(super) struct Watch {
+    over: watch::Sender<bool>,
+    probes: JoinSet<Option<String>>,
+}
+
+impl Watch {
+    /// Call this before the servers are restored. Returns why the fault was not confirmed.
+    pub(super) async fn end(mut self) -> Option<String> {
+        self.over.send_replace(true);
+        self.result().await
+    }
+
+    async fn result(&mut self) -> Option<String> {
+        while let Some(probe) = self.probes.join_next().await {
+            if let Some(why) = probe.unwrap_or_else(|error| Some(error.to_string())) {
+                return Some(why);
+            }
+        }
+        None
+    }
+}
+
+/// Whether a connection fails during the fault, or the server is silent when the fault is `over`.
+async fn stops_responding(
+    server: ServerId,
+    address: &str,
+    own_process: bool,
+    mut over: watch::Receiver<bool>,
+) -> bool {
+    let mut has_responded = false;
+    loop {
+        let silent = async {
+            let ended = async { drop(over.wait_for(|over| *over).await) };
+            let waited = sleep(if has_responded { LATE_SILENCE } else { SILENCE });
+            if own_process && !has_responded {
+                // The signal is certain, so a short fault need not be extended for the probe.
+                tokio::select! { () = ended => {}, () = waited => {} }
+            } else {
+                tokio::join!(ended, waited);
+            }
+        };
+        let responded = tokio::select! {
+            biased;
+            responded = responds(server, address) => responded,
+            () = silent => false,
+        };
+        if !responded || *over.borrow() {
+            return !responded;
+        }
+        has_responded = true;
+        sleep(PROBE_INTERVAL).await;
+    }
+}
+
+async fn responds_in_time(server: ServerId, address: &str) -> bool {
+    timeout(RESPONSE_TIMEOUT, responds(server, address)).await.unwrap_or(false)
+}
+
+/// False if the connection fails. Does not return while the server is paused.
+async fn responds(server: ServerId, address: &str) -> bool {
+    if server.role == Role::Broker {
+        // A request, because a proxy in front of a dead broker still accepts connections.
+        let opened = Connection::open(address, PROBE_TIMEOUT).await;
+        return !matches!(opened, Err(ClientError::Unreachable { .. }));
+    }
+    // Whatever its protocol, a running server greets a client or closes an ended connection.
+    let Ok(mut stream) = TcpStream::connect(address).await else { return false };
+    stream.shutdown().await.is_ok() && stream.read(&mut [0]).await.is_ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_a_server_that_stops_responding_confirms_a_fault() {
+        let listen = || async { TcpListener::bind("127.0.0.1:0").await.unwrap() };
+        let (running, paused, killed) = (listen().await, listen().await, listen().await);
+        let servers = [1, 2, 3].map(ServerId::controller);
+        let addresses = [&running, &paused, &killed].map(|it| it.local_addr().unwrap().to_string());
+        let addresses = servers.into_iter().zip(addresses).collect();
+        let endpoints = Endpoints { addresses, own_processes: false };
+        drop(killed);
+        tokio::spawn(async move { while running.accept().await.is_ok() {} });
+        let why = endpoints.watch(&servers).end().await.unwrap();
+        assert!(why.starts_with("controller 1 still responded"), "{why}");
+        assert_eq!(endpoints.watch(&servers[1..]).end().await, None);
+        assert_eq!(endpoints.unresponsive_except(&servers[1..]).await, None);
+        assert_eq!(endpoints.unresponsive_except(&servers[..2]).await, Some(servers[2]));
+    }
+}

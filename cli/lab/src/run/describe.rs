@@ -1,0 +1,49 @@
+//! Describes an injected fault for reports.
+
+use cluster::ServerId;
+
+use crate::experiment::{Act, Disk, Fault, Way, Whom};
+
+/// `killed broker 2 (the leader of partition 0)`
+pub(super) fn describe(fault: &Fault, servers: &[ServerId]) -> String {
+    let verb = match fault.act {
+        Act::Kill => "killed",
+        Act::Stop => "shut down",
+        Act::Pause => "paused",
+        Act::Restart => "restarted",
+        Act::Cut(Way::Both) => "isolated",
+        Act::Cut(Way::In) => "blocked the inbound traffic of",
+        Act::Cut(Way::Out) => "blocked the outbound traffic of",
+        Act::Delay { .. } => "delayed",
+        Act::Throttle { .. } => "throttled",
+        Act::Disk(Disk::Full) => "filled the disk of",
+        Act::Disk(Disk::ReadOnly) => "write-protected the disk of",
+        Act::Disk(Disk::Failing) => "injected I/O errors on the disk of",
+        Act::Disk(Disk::Slow { .. }) => "slowed down the disk of",
+        Act::Unplug => "simulated a power loss on",
+        Act::Flip => "flipped a bit on the disk of",
+        Act::Replace => "replaced",
+        Act::Switch => return "started a mode switch".into(),
+    };
+    let roles =
+        |whom: &[Whom]| whom.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
+    let from = match fault.from.as_slice() {
+        [] => String::new(),
+        from => format!(" from {}", roles(from)),
+    };
+    let what = match fault.whom.as_slice() {
+        [all @ (Whom::All | Whom::Brokers | Whom::Controllers | Whom::ZooKeepers)] => {
+            format!("{verb} {all}{from}")
+        }
+        [Whom::Command] => format!("{verb} {}", Whom::Command),
+        whom => format!("{verb} {} ({}){from}", names(servers), roles(whom)),
+    };
+    match fault.during {
+        Some(step) => format!("{what} at switch step '{step}'"),
+        None => what,
+    }
+}
+
+pub(super) fn names(servers: &[ServerId]) -> String {
+    servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}

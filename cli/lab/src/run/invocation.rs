@@ -1,0 +1,71 @@
+//! The command line that reproduces a run.
+
+use serde::{Deserialize, Serialize};
+
+/// The arguments of `janus lab run`. Paths are absolute, so the command works in any directory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Invocation {
+    /// A built-in name, or the saved copy of the experiment file.
+    pub experiment: String,
+    /// The value of `--mode`.
+    pub mode: String,
+    /// The values of `--beside`.
+    pub beside: Vec<String>,
+    /// All other arguments, except `--only`.
+    pub options: Vec<String>,
+    /// The value of `--only`.
+    pub only: Option<u32>,
+}
+
+impl Invocation {
+    /// The command, quoted for a POSIX shell.
+    pub fn line(&self) -> String {
+        let (beside, only) = (self.beside.join(","), self.only.map(|it| it.to_string()));
+        let mut words = vec!["janus", "lab", "run", &self.experiment, "--mode", &self.mode];
+        if !beside.is_empty() {
+            words.extend(["--beside", &beside]);
+        }
+        words.extend(self.options.iter().map(String::as_str));
+        words.extend(only.iter().flat_map(|only| ["--only", only.as_str()]));
+        words.into_iter().map(quote).collect::<Vec<_>>().join(" ")
+    }
+
+    /// The command for one repeat. `mode` is the one in which Janus was, if the repeat ran on Janus.
+    pub fn of_repeat(&self, repeat: u32, mode: Option<&str>) -> Self {
+        let same = Self { only: Some(repeat), ..self.clone() };
+        match mode {
+            Some(mode) => Self { mode: mode.to_owned(), beside: Vec::new(), ..same },
+            None => same,
+        }
+    }
+}
+
+fn quote(word: &str) -> String {
+    // The library also quotes `=` and `,`, which a shell does not interpret in an argument.
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./=,".contains(it);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        return word.to_owned();
+    }
+    // Only a NUL cannot be quoted, and no argument can contain one.
+    shlex::try_quote(word).map(String::from).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shell_reads_back_the_same_arguments() {
+        let invocation = Invocation {
+            experiment: "/results/it's $HOME/experiment.toml".into(),
+            mode: "none".into(),
+            beside: vec!["/my clusters/a.toml".into(), "kafka-4.3".into()],
+            options: vec!["--set".into(), "load.acks=1".into()],
+            only: None,
+        };
+        let words = shlex::split(&invocation.of_repeat(2, None).line()).unwrap();
+        let beside = "/my clusters/a.toml,kafka-4.3";
+        let rest = ["--mode", "none", "--beside", beside, "--set", "load.acks=1", "--only", "2"];
+        assert!(words[3] == invocation.experiment && words[4..] == rest, "{words:?}");
+    }
+}

@@ -1,0 +1,69 @@
+//! The topology and settings of a repeat, as the cluster reports them.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use client::{Client, Resource};
+use serde::{Deserialize, Serialize};
+
+use crate::system::System;
+
+/// The topic settings that decide what an acknowledgement is worth.
+pub const DURABILITY_KEYS: [&str; 2] = ["min.insync.replicas", "unclean.leader.election.enable"];
+
+/// What the cluster reported before the first fault. `None` is unknown.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Setup {
+    /// Its id.
+    pub cluster_id: Option<String>,
+    /// Brokers that clients can use.
+    pub brokers: Option<usize>,
+    /// Controllers.
+    pub controllers: Option<usize>,
+    /// Servers of the ensemble.
+    pub zookeepers: Option<usize>,
+    /// Of all topics.
+    pub cluster_partitions: Option<usize>,
+    /// Of the test topic.
+    pub partitions: Option<usize>,
+    /// The lowest of the test topic's partitions.
+    pub replication_factor: Option<usize>,
+    /// [`DURABILITY_KEYS`] and the keys that the experiment sets, as far as they were reported.
+    pub topic_config: BTreeMap<String, String>,
+}
+
+impl Setup {
+    /// Asks the cluster. `keys` are the topic settings of the experiment.
+    pub(super) async fn read(system: &dyn System, topic: &str, keys: &[&str]) -> Self {
+        let mut setup = Self::default();
+        if let Ok(status) = system.status().await {
+            let known = |count: usize| Some(count).filter(|count| *count > 0);
+            setup.controllers = known(status.controllers.len());
+            setup.zookeepers = status.zookeeper.and_then(|it| known(it.servers.len()));
+            setup.cluster_partitions = status.partitions;
+        }
+        // What a failed request leaves out stays unknown.
+        let _ = setup.read_topic(system, topic, keys).await;
+        setup
+    }
+
+    async fn read_topic(&mut self, system: &dyn System, topic: &str, keys: &[&str]) -> Result<()> {
+        let mut client = Client::connect(&system.bootstrap()?).await?;
+        let metadata = client.metadata(Some(&[topic.to_owned()])).await?;
+        self.cluster_id = client.cluster_id.clone();
+        self.brokers = Some(metadata.brokers.len());
+        if let Some(found) = metadata.topics.first().filter(|it| !it.partitions.is_empty()) {
+            self.partitions = Some(found.partitions.len());
+            self.replication_factor =
+                found.partitions.iter().map(|it| it.replica_nodes.len()).min();
+        }
+        for config in client.describe_configs(&Resource::topic(topic)).await? {
+            let name = config.name.to_string();
+            let wanted = DURABILITY_KEYS.iter().chain(keys).any(|key| *key == name);
+            if let Some(value) = config.value.filter(|_| wanted) {
+                self.topic_config.insert(name, value.to_string());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,143 @@
+//! The topics of a run: one test topic per repeat, and idle topics that make the cluster large.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use client::{Client, NewTopic};
+use kafka::ErrorCode;
+use kafka::messages::DeleteTopicsRequest;
+use kafka::messages::delete_topics::DeleteTopicState;
+use tokio::time::{sleep, timeout};
+
+use crate::experiment::Experiment;
+use crate::system::System;
+
+/// Characters of the experiment's name in a topic name, which may have 249.
+const NAME_LENGTH_MAX: usize = 100;
+/// Partitions of one idle topic.
+const IDLE_TOPIC_PARTITIONS: u32 = 1000;
+/// How long the end of a repeat waits for its topic to be deleted.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(10);
+/// A broker that has just started may not know a topic yet, so it is asked this often.
+const LOOKUPS: u32 = 20;
+const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Names the topics of one run.
+#[derive(Debug)]
+pub(super) struct Topics {
+    name: String,
+    /// Random, because somebody else may run the same experiment on the same cluster.
+    run: u32,
+    idle_partitions: u32,
+    replication_factor: Option<u32>,
+}
+
+impl Topics {
+    pub(super) fn new(experiment: &Experiment) -> Self {
+        let legal = |it: char| if it.is_ascii_alphanumeric() || it == '_' { it } else { '-' };
+        let name: String = experiment.name.chars().map(legal).take(NAME_LENGTH_MAX).collect();
+        Self {
+            name: Some(name.trim_matches('-')).filter(|it| !it.is_empty()).unwrap_or("run").into(),
+            run: rand::random(),
+            idle_partitions: experiment.cluster.idle_partitions,
+            replication_factor: experiment.load.replication_factor,
+        }
+    }
+
+    /// The test topic of a repeat.
+    pub(super) fn of_repeat(&self, repeat: u32) -> String {
+        format!("lab-{}-{repeat}-{:08x}", self.name, self.run)
+    }
+
+    /// They sort before every test topic. Janus fails partitions over in the order of their names,
+    /// so the outage of the test topic includes the time for all of these.
+    pub(super) fn idle(&self) -> Vec<String> {
+        let numbers = 0..self.idle_partitions.div_ceil(IDLE_TOPIC_PARTITIONS);
+        numbers.map(|number| format!("lab--idle-{:08x}-{number:04}", self.run)).collect()
+    }
+
+    /// Creates the idle topics that are missing. Moves the leadership of the others back to the
+    /// preferred replicas, because a broker that an earlier repeat has killed leads nothing.
+    pub(super) async fn prepare_idle(&self, system: &dyn System) -> Result<()> {
+        let mut left = self.idle_partitions;
+        for name in self.idle() {
+            let mut client = Client::connect(&system.bootstrap()?).await?;
+            let partitions = left.min(IDLE_TOPIC_PARTITIONS);
+            left -= partitions;
+            let default = client.brokers().count().min(3) as u32;
+            let topic = NewTopic {
+                name,
+                partitions: Some(partitions as i32),
+                replication_factor: Some(self.replication_factor.unwrap_or(default) as i16),
+                configs: Vec::new(),
+            };
+            if !client.create_topic(&topic, true).await? {
+                let elected = client.elect_preferred_leaders(Some(&[topic.name])).await;
+                elected.context("cannot balance the idle partitions")?;
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether every broker keeps reporting that the topic does not exist.
+pub(super) async fn is_gone(system: &dyn System, topic: &str) -> bool {
+    let unknown_to_all = || async {
+        let bootstrap = system.bootstrap().ok()?;
+        let brokers =
+            Client::connect(&bootstrap).await.ok()?.metadata(Some(&[])).await.ok()?.brokers;
+        for broker in &brokers {
+            let mut client =
+                Client::connect(&format!("{}:{}", broker.host, broker.port)).await.ok()?;
+            let metadata = client.metadata(Some(&[topic.to_owned()])).await.ok()?;
+            let error = ErrorCode::from(metadata.topics.first()?.error_code);
+            (error == ErrorCode::UnknownTopicOrPartition).then_some(())?;
+        }
+        (!brokers.is_empty()).then_some(())
+    };
+    for _ in 0..LOOKUPS {
+        if unknown_to_all().await.is_none() {
+            return false;
+        }
+        sleep(LOOKUP_INTERVAL).await;
+    }
+    true
+}
+
+/// Deletes topics that may exist. A failure only leaves them behind.
+pub(super) async fn delete(system: &dyn System, names: Vec<String>) {
+    if names.is_empty() {
+        return;
+    }
+    let state =
+        |it: &String| DeleteTopicState { name: Some(it.as_str().into()), ..Default::default() };
+    let request = DeleteTopicsRequest {
+        topics: names.iter().map(state).collect(),
+        topic_names: names.iter().map(|name| name.as_str().into()).collect(),
+        timeout_ms: 5000,
+    };
+    let delete = async {
+        let mut client = Client::connect(&system.bootstrap()?).await?;
+        client.call_controller(&request).await
+    };
+    let _ = timeout(DELETE_TIMEOUT, delete).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::experiment::BuiltIn;
+
+    #[test]
+    fn any_file_name_gives_a_valid_topic_that_sorts_after_the_idle_ones() {
+        let mut experiment = BuiltIn::find("leader-kill").unwrap().experiment();
+        experiment.cluster.idle_partitions = 1001;
+        for name in ["my test", "\u{65e5}\u{672c}", "--a.b", "", &"x".repeat(250)] {
+            let topics = Topics::new(&Experiment { name: name.into(), ..experiment.clone() });
+            let topic = topics.of_repeat(10_000);
+            let legal = |it: char| it.is_ascii_alphanumeric() || "_-".contains(it);
+            assert!(topic.len() < 200 && topic.chars().all(legal), "{topic}");
+            assert!(topics.idle().len() == 2 && topics.idle()[1] < topic, "{topic}");
+        }
+    }
+}

@@ -1,0 +1,127 @@
+//! Prints the progress and the result of a run, and turns its verdict into the exit status.
+
+use anyhow::{Result, anyhow};
+use client::words::plural;
+use indicatif::ProgressBar;
+use lab::history::Judgement;
+use lab::report::{Report, Run, SystemReport, median, worst};
+use lab::run::{Moment, Plan};
+
+use crate::Unknown;
+use crate::commands::up::Interrupts;
+use crate::output::{Output, Table};
+
+/// Runs a plan and says what happens; Ctrl-C ends it in order.
+pub(super) async fn run(plan: &Plan, output: &Output) -> Result<Report> {
+    let mut interrupts = Interrupts::new()?;
+    let title = format!("{}: {}", plan.experiment.name, plan.experiment.about);
+    let bar = output.progress(text::escape(&title));
+    let count = plan.repeats.len();
+    let tell = |moment: Moment<'_>| say(&bar, output, count, &moment);
+    let results = lab::run::run(plan, &tell, interrupts.next()).await;
+    bar.finish_and_clear();
+    let results = results?;
+    if results.interrupted {
+        output
+            .note("interrupted; all servers were stopped, and the report contains partial results");
+    }
+    lab::report::write(plan, &results)
+}
+
+/// What is under way stands in one line, what is over stays.
+fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Moment<'_>) {
+    let set_message = |line: String| bar.set_message(text::escape(&line).into_owned());
+    match moment {
+        Moment::Starts { system } => set_message(format!("starting {system}")),
+        Moment::Told { system, repeat, what } => {
+            set_message(format!("{system} {repeat}/{count}: {what}"))
+        }
+        Moment::Ends(cycle) => {
+            let what = match cycle.reasons.as_slice() {
+                [] => format!(
+                    "write gap {:.0} ms, {} acknowledged",
+                    cycle.gaps.write_ms,
+                    plural(cycle.acknowledged, "record")
+                ),
+                reasons => reasons.join("; "),
+            };
+            let line =
+                format!("{} {}/{count} {}: {what}", cycle.system, cycle.repeat, cycle.verdict);
+            bar.suspend(|| output.note(line));
+        }
+    }
+}
+
+/// Prints the report and turns the verdict into the exit status.
+pub(super) fn show(report: &Report, output: &Output) -> Result<()> {
+    output.show(report, || table(report))?;
+    output.note(format!("report written to {}", report.report.display()));
+    conclude(report.verdict, &report.runs)
+}
+
+/// The exit status of some repeats, with the reasons of those that decided the verdict.
+pub(super) fn conclude<'a>(
+    verdict: Judgement,
+    runs: impl IntoIterator<Item = &'a Run>,
+) -> Result<()> {
+    let deciding = runs.into_iter().filter(|run| run.verdict == verdict);
+    conclude_with(verdict, &deciding.flat_map(|run| run.reasons.clone()).collect::<Vec<_>>())
+}
+
+pub(super) fn conclude_with(verdict: Judgement, reasons: &[String]) -> Result<()> {
+    let why = match reasons {
+        [] => "not all repeats were run".to_owned(),
+        [first] => first.clone(),
+        [first, rest @ ..] => format!("{first}; and {} more", rest.len()),
+    };
+    match verdict {
+        Judgement::Pass => Ok(()),
+        Judgement::Fail => Err(anyhow!("verification failed: {why}")),
+        Judgement::Unknown => Err(Unknown(format!("verification was inconclusive: {why}")).into()),
+    }
+}
+
+fn table(report: &Report) -> Table {
+    let mut table = Table::new([
+        "system",
+        "repeats",
+        "acknowledged",
+        "lost",
+        "duplicated",
+        "reordered",
+        "write gap",
+        "read gap",
+        "admin gap",
+    ]);
+    table.title(format!("{}: {}", report.about, report.verdict));
+    for system in &report.systems {
+        let SystemReport { checks, unobserved, .. } = system;
+        let count = |field: &str, count| unobserved.show(field, count, |it| it.to_string());
+        let gap = |values: &[f64]| match median(values) {
+            Some(middle) => format!("{middle:.0} ms (worst {:.0})", worst(values)),
+            None => "-".into(),
+        };
+        table.row([
+            system.name.clone(),
+            report.runs.iter().filter(|run| run.is_of(system)).count().to_string(),
+            count("acknowledged", system.acknowledged),
+            count("lost", checks.lost),
+            count("duplicated", checks.duplicated),
+            count("reordered", checks.reordered),
+            gap(&system.write_gap_ms),
+            gap(&system.read_gap_ms),
+            gap(&system.admin_gap_ms),
+        ]);
+    }
+    let phases = report.systems.iter().filter_map(|system| {
+        let median = system.median.as_ref()?;
+        let known = median.phases_ms.named().into_iter();
+        let known = known.filter_map(|(name, ms)| Some(format!("{name} {:.0} ms", ms?)));
+        let known = known.collect::<Vec<_>>().join(", ").to_lowercase();
+        let repeat = median.repeat;
+        (!known.is_empty()).then(|| format!("{}, repeat {repeat}: {known}", system.name))
+    });
+    let left_out = report.not_shown.iter().map(|it| format!("{}: {}", it.what, it.why));
+    table.footer(phases.chain(left_out).collect::<Vec<_>>().join("\n"));
+    table
+}

@@ -1,0 +1,298 @@
+//! The lab reports only what it observed: wrong cluster descriptions never pass, real loss fails, and
+//! its reports describe and reproduce the run.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tests::{Mode, Program, binaries, janus, with_cluster_in};
+
+const LIMIT: Duration = Duration::from_secs(400);
+const LOAD: &str = "[load]\npartitions = 3\nrate = 20\nmembers = 0\n";
+
+/// A directory for experiment files, cluster descriptions and results.
+struct Lab(TempDir);
+
+/// A finished `janus lab run`.
+struct Ran {
+    status: Option<i32>,
+    report: Value,
+    directory: PathBuf,
+}
+
+impl Ran {
+    fn file(&self, name: &str) -> String {
+        fs::read_to_string(self.directory.join(name)).unwrap()
+    }
+
+    #[track_caller]
+    fn assert(&self, verdict: &str, reason: &str) {
+        let status = match verdict {
+            "pass" => 0,
+            "fail" => 1,
+            _ => 3,
+        };
+        let (found, reasons) =
+            (&self.report["verdict"], self.report["runs"][0]["reasons"].to_string());
+        assert_eq!((found, self.status), (&json!(verdict), Some(status)), "{reasons}");
+        assert!(reasons.contains(reason), "{reasons}");
+    }
+}
+
+impl Lab {
+    fn new() -> Self {
+        Self(tempfile::tempdir().unwrap())
+    }
+
+    fn write(&self, name: &str, text: &str) -> PathBuf {
+        let path = self.0.path().join(name);
+        fs::write(&path, text).unwrap();
+        path
+    }
+
+    /// One fault of a second, and more settings. The file name is no valid topic name.
+    fn experiment(&self, fault: &str, more: &str) -> PathBuf {
+        let text = format!(
+            "about = 'x'\nrepeats = 1\n{LOAD}{more}\n[[fault]]\nat_s = 0.2\nfor_s = 1\n{fault}\n"
+        );
+        self.write("my test.toml", &text)
+    }
+
+    /// Describes the local cluster in `data` with commands that work, except for the `wrong` ones.
+    fn description(
+        &self,
+        file: &str,
+        bootstrap: &str,
+        data: &Path,
+        wrong: &[(&str, &str)],
+    ) -> PathBuf {
+        let honest = [
+            ("name", "Staging"),
+            ("kill", "JANUS kill broker {id}"),
+            ("start", "JANUS start broker {id}"),
+            ("pause", "JANUS pause broker {id}"),
+            ("resume", "JANUS resume broker {id}"),
+        ];
+        let kept = honest.iter().filter(|(key, _)| wrong.iter().all(|(other, _)| other != key));
+        let janus = format!("{}/janus --data {}", binaries().display(), data.display());
+        let lines = kept
+            .chain(wrong)
+            .map(|(key, value)| format!("{key} = {}\n", json!(value.replace("JANUS", &janus))));
+        let head = format!("bootstrap = '{bootstrap}'\nsession_ms = 3000\nbrokers = [1, 2, 3]\n");
+        self.write(file, &(head + &lines.collect::<String>()))
+    }
+
+    /// Like [`Self::description`], for a cluster that the lab starts and removes.
+    fn disposable(&self, port: u16, wrong: &[(&str, &str)]) -> PathBuf {
+        let bootstrap = [0, 1, 2].map(|it| format!("127.0.0.1:{}", port + it)).join(",");
+        let up = format!(
+            "JANUS up --detach --controllers 1 --port {port} --set auto.create.topics.enable=false"
+        );
+        let down = "JANUS down --wipe --yes";
+        let wrong =
+            wrong.iter().map(|(key, it)| (*key, it.replace("UP", &up).replace("DOWN", down)));
+        let all: Vec<(&str, String)> =
+            wrong.chain([("up", up.clone()), ("down", down.into())]).collect();
+        let all: Vec<(&str, &str)> = all.iter().map(|(key, it)| (*key, it.as_str())).collect();
+        self.description("system.toml", &bootstrap, &self.0.path().join("outside"), &all)
+    }
+
+    fn command(&self, experiment: &Path, out: &str, words: &str) -> Program {
+        let run =
+            janus(&format!("lab run {words} -o json --out")).argument(self.0.path().join(out));
+        run.argument(experiment).limit(LIMIT)
+    }
+
+    fn finish(&self, command: Program, out: &str) -> Ran {
+        let finished = command.run();
+        let report =
+            serde_json::from_str(&finished.stdout).unwrap_or_else(|it| panic!("{it}: {finished}"));
+        Ran { status: finished.status.code(), report, directory: self.0.path().join(out) }
+    }
+
+    fn run(&self, experiment: &Path, out: &str, words: &str) -> Ran {
+        self.finish(self.command(experiment, out, words), out)
+    }
+
+    fn run_beside(&self, experiment: &Path, out: &str, system: &Path, words: &str) -> Ran {
+        self.run(
+            experiment,
+            out,
+            &format!("--mode none --yes {words} --beside {}", system.display()),
+        )
+    }
+}
+
+#[test]
+fn a_kill_that_does_nothing_is_unknown_and_gets_no_other_clusters_result() {
+    with_cluster_in(Mode::Raft, &[], |cluster| {
+        let lab = Lab::new();
+        let describe =
+            |file, wrong: &[_]| lab.description(file, &cluster.bootstrap, &cluster.data(), wrong);
+        let idle = describe("idle.toml", &[("kill", "true"), ("start", "true")]);
+        let honest = describe("honest.toml", &[]);
+        let experiment = lab.experiment("kill = 'leader 0'", "");
+        let ran = lab.run_beside(&experiment, "out", &idle, "");
+        ran.assert("unknown", "still responded");
+        assert!(!ran.file("report.html").contains("Every fault took effect"));
+        assert!(ran.file("junit.xml").contains("<error type=\"unknown\""));
+        let setup = &ran.report["systems"][0]["setup"];
+        assert_eq!([&setup["brokers"], &setup["replication_factor"]], [3, 3], "{setup}");
+        let beside = format!("--mode none --yes --beside {}", honest.display());
+        let resumed = lab.command(&experiment, "out", &beside).words("--resume").run().failure(2);
+        assert!(resumed.contains("a different cluster description"), "{resumed}");
+        let both = lab.command(&experiment, "both", &format!("{beside},{}", idle.display()));
+        assert!(both.run().failure(2).contains("the same name"));
+        // The records are intact, and the check says that this is all it knows.
+        let checked = janus("lab check").argument(&ran.directory).run().success();
+        assert!(checked.stderr.contains("verifies only the records"), "{checked}");
+    });
+}
+
+#[test]
+fn a_sweep_applies_each_value_and_the_page_shows_the_real_topic() {
+    let lab = Lab::new();
+    let sweep = "acks = 1\n[cluster]\nbrokers = 2\ncontrollers = 1\nidle_partitions = 10\n\
+                 [sweep]\nsetting = 'load.replication_factor'\nvalues = [1, 2]";
+    let ran = lab.run(&lab.experiment("pause = 'leader 0'", sweep), "out", "--mode raft");
+    assert_eq!((ran.status, &ran.report["verdict"]), (Some(0), &json!("pass")), "{:#}", ran.report);
+    for replicas in [1, 2] {
+        let page = ran.file(&format!("{replicas}-{replicas}/report.html"));
+        let topic = format!("replication factor {replicas}, <code>min.insync.replicas=1</code>");
+        for expected in ["2 brokers, 1 controller,", &topic, "<code>acks=1</code>"] {
+            assert!(page.contains(expected), "{expected}");
+        }
+        let run: Value =
+            serde_json::from_str(&ran.file(&format!("{replicas}-{replicas}/report.json"))).unwrap();
+        assert!(run["systems"][0]["setup"]["cluster_partitions"].as_u64() >= Some(13), "{run:#}");
+    }
+    let outages = ran.report["plots"][0]["series"][0]["medians"].as_array().unwrap();
+    assert!(outages.len() == 2 && outages.iter().all(Value::is_number), "{outages:?}");
+    assert_eq!(ran.file("results.csv").lines().count(), 3);
+    assert!(ran.file("outage.svg").starts_with("<svg xmlns="));
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_no_fault_that_misses_its_target_passes() {
+    let next = "broker $(({id} % 3 + 1))";
+    let on_next = |verb: &str| format!("JANUS {verb} {next}");
+    let (kill, start, pause, resume) =
+        (on_next("kill"), on_next("start"), on_next("pause"), on_next("resume"));
+    let both = format!("JANUS kill broker {{id}}; {kill}");
+    let restart = "restart = 'broker 1'";
+    let cases: [(&str, &[(&str, &str)], &str); 7] = [
+        ("pause = 'leader 0'", &[("pause", "true"), ("resume", "true")], "still responded"),
+        ("pause = 'leader 0'", &[("pause", &pause), ("resume", &resume)], "still responded"),
+        ("kill = 'leader 0'", &[("kill", &kill), ("start", &start)], "still responded"),
+        ("kill = 'leader 0'", &[("kill", &both)], "although it was not a target"),
+        ("stop = 'leader 0'", &[("stop", "true"), ("start", "true")], "still responded"),
+        (restart, &[("stop", "true"), ("start", "true")], "still responded"),
+        ("kill = 'controllers'", &[], "no such servers"),
+    ];
+    for (fault, wrong, reason) in cases {
+        let lab = Lab::new();
+        let experiment = lab.experiment(fault, "");
+        if fault == restart {
+            fs::write(
+                &experiment,
+                fs::read_to_string(&experiment).unwrap().replace("for_s = 1", ""),
+            )
+            .unwrap();
+        }
+        lab.run_beside(&experiment, "out", &lab.disposable(23_000, wrong), "")
+            .assert("unknown", reason);
+    }
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_no_start_that_wipes_data_passes() {
+    let wipe =
+        "find outside/broker-{id} -path '*/lab-*' -name '0*' -delete; JANUS start broker {id}";
+    let lab = Lab::new();
+    let system = lab.disposable(24_000, &[("start", wipe)]);
+    lab.run_beside(&lab.experiment("kill = 'brokers'", ""), "wiped", &system, "")
+        .assert("fail", "");
+    let system = lab.disposable(24_000, &[("start", "DOWN; UP")]);
+    let ran = lab.run_beside(&lab.experiment("kill = 'leader 0'", ""), "empty", &system, "");
+    ran.assert("fail", "no longer exists");
+    let run = &ran.report["runs"][0];
+    assert!(run["lost"] == run["acknowledged"] && run["lost"] != 0, "{run:#}");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_an_honest_description_passes_and_its_printed_command_reproduces_a_failure() {
+    let lab = Lab::new();
+    let name = ("name", "Kafka <staging> <img src=x onerror=window.hit=1>");
+    let background =
+        format!("{}/janus-broker outside/broker-{{id}}/server.properties &", binaries().display());
+    let system = lab.disposable(25_000, &[name]);
+    for (out, fault) in [("killed", "kill = 'leader 0'"), ("paused", "pause = 'leader 0'")] {
+        let ran = lab.run_beside(&lab.experiment(fault, ""), out, &system, "");
+        ran.assert("pass", "");
+        assert!(!ran.file("report.html").contains("<img"));
+        assert_eq!(ran.report["systems"][0]["setup"]["controllers"], 1);
+    }
+    let limited = lab.experiment("kill = 'leader 0'", "[limits]\nwrite_gap_ms = 1");
+    let ran = lab.run_beside(
+        &limited,
+        "limited",
+        &system,
+        "--partitions 2 --timeouts equal --set load.rate=30",
+    );
+    ran.assert("fail", "exceeding the limit of 1 ms");
+    fs::remove_file(limited).unwrap();
+    let line = format!(
+        "{}/{} -o json --out {}/again",
+        binaries().display(),
+        ran.report["runs"][0]["command"].as_str().unwrap(),
+        lab.0.path().display()
+    );
+    let again = lab.finish(Program::new("sh").words("-c").argument(line).limit(LIMIT), "again");
+    again.assert("fail", "exceeding the limit of 1 ms");
+    assert_eq!(again.file("run.json"), ran.file("run.json").replace("my test", "experiment"));
+    assert_eq!(again.file("systems.json"), ran.file("systems.json"));
+    // `janus down` does not know a broker that the description has started itself.
+    let start = format!("{background} echo $! > started");
+    let system = lab.disposable(25_000, &[("start", &start)]);
+    let ran = lab.run_beside(&lab.experiment("kill = 'leader 0'", ""), "background", &system, "");
+    let started = fs::read_to_string(lab.0.path().join("started")).unwrap();
+    Program::new("sh").words("-c").argument(format!("kill -9 {started}")).run();
+    ran.assert("pass", "");
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_real_loss_fails_and_a_single_broker_passes() {
+    let lab = Lab::new();
+    lab.run(&lab.experiment("unplug = 'brokers'", ""), "unplugged", "").assert("fail", "");
+    let one = lab.experiment("kill = 'broker 1'", "[cluster]\nbrokers = 1\ncontrollers = 1");
+    let ran = lab.run(&one, "one", "");
+    ran.assert("pass", "");
+    assert!(ran.file("report.html").contains("1 broker, 1 controller,"));
+    for (name, losing) in [("acks-loss", 0), ("unclean-election", 1)] {
+        let ran = lab.run(Path::new(name), name, "--repeats 1");
+        let all = ran.report["plots"][0]["series"].as_array().unwrap();
+        assert_eq!((ran.status, all.len()), (Some(1), 2), "{:#}", ran.report);
+        for lost in all.iter().map(|series| &series["medians"]) {
+            assert!(lost[losing].as_f64() > Some(0.0) && lost[1 - losing] == 0.0, "{name}: {lost}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_only_a_short_session_turns_stalls_into_failovers() {
+    let words = "--repeats 1 --sweep cluster.session_timeout_ms=1000,8000";
+    let ran = Lab::new().run(Path::new("session-timeout"), "out", words);
+    assert_eq!(ran.status, Some(0), "{:#}", ran.report);
+    let all = ran.report["plots"][1]["series"].as_array().unwrap();
+    assert_eq!(all.len(), 2);
+    for failovers in all.iter().map(|series| &series["medians"]) {
+        assert!(failovers[0].as_f64() >= Some(2.0) && failovers[1] == 0.0, "{failovers}");
+    }
+}
