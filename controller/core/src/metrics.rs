@@ -40,7 +40,7 @@ impl Metrics {
                 && let Some(leader) = new.leader.filter(|leader| old.leader != Some(*leader))
             {
                 self.leader_elections.increment();
-                self.unclean_elections.add(u64::from(!is_eligible(old, leader)));
+                self.unclean_elections.add(u64::from(is_unclean(old, new, leader)));
             }
         }
         for change in before.brokers.diff(&after.brokers) {
@@ -51,9 +51,11 @@ impl Metrics {
     }
 }
 
-/// Replicas in the ISR, and those that are eligible beside it, have every acknowledged record.
-fn is_eligible(partition: &Partition, leader: i32) -> bool {
-    partition.isr.contains(&leader) || partition.elr.contains(&leader)
+/// Only an unclean election sets `recovering`. The earlier ISR alone does not tell, because a reassignment can add a
+/// replica to the ISR and elect it in one commit.
+fn is_unclean(old: &Partition, new: &Partition, leader: i32) -> bool {
+    let was_eligible = old.isr.contains(&leader) || old.elr.contains(&leader);
+    new.recovering && !(old.recovering && was_eligible)
 }
 
 /// What the metrics page and the health checks are made of.
@@ -265,7 +267,7 @@ mod tests {
 
     use super::*;
 
-    fn image(leader: Option<i32>, isr: &[i32]) -> ClusterImage {
+    fn image(leader: Option<i32>, isr: &[i32], recovering: bool) -> ClusterImage {
         let partition = Partition {
             id: TopicPartition::new("orders", 0),
             replicas: vec![1, 2, 3].into(),
@@ -275,7 +277,7 @@ mod tests {
             leader,
             leader_epoch: 0,
             partition_epoch: 0,
-            recovering: false,
+            recovering,
             adding_replicas: Default::default(),
             removing_replicas: Default::default(),
         };
@@ -283,19 +285,28 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_from_outside_the_isr_is_an_unclean_election() {
+    fn only_unclean_elections_are_counted_as_unclean() {
         let metrics = Metrics::default();
         let steps = [
-            image(Some(1), &[1, 2]),
-            image(Some(2), &[2]),
-            image(None, &[2]),
-            image(Some(2), &[2]),
-            image(Some(3), &[3]),
+            image(Some(1), &[1, 2], false),
+            image(Some(2), &[2], false),
+            image(None, &[2], false),
+            image(Some(2), &[2], false),
+            // A reassignment completes: broker 1 catches up and takes over.
+            image(Some(1), &[1], false),
+            image(Some(3), &[3], true),
+            // The leader restarts before it has recovered.
+            image(None, &[3], true),
+            image(Some(3), &[3], true),
+            image(Some(2), &[2], true),
         ];
         let counted = steps.windows(2).map(|pair| {
             metrics.committed(&pair[0], &pair[1]);
             (metrics.leader_elections.get(), metrics.unclean_elections.get())
         });
-        assert_eq!(counted.collect::<Vec<_>>(), [(1, 0), (1, 0), (2, 0), (3, 1)]);
+        assert_eq!(
+            counted.collect::<Vec<_>>(),
+            [(1, 0), (1, 0), (2, 0), (3, 0), (4, 1), (4, 1), (5, 1), (6, 2)]
+        );
     }
 }
