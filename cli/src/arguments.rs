@@ -323,8 +323,8 @@ impl Common {
 
     fn install(&self, default: Option<PathBuf>) -> Result<()> {
         let Some(path) = self.command_config.clone().or(default) else { return Ok(()) };
-        let installed = Credentials::install(&path).map_err(|it| Usage::new(it.to_string()))?;
         ::config::client_properties::warnings(&path).iter().for_each(|it| self.output().warn(it));
+        let installed = Credentials::install(&path).map_err(|it| Usage::new(it.to_string()))?;
         if !installed.ignored_keys.is_empty() {
             let (path, keys) = (path.display(), installed.ignored_keys.join(", "));
             self.output().note(format!("{path}: only security settings apply; ignoring {keys}"));

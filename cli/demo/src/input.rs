@@ -128,7 +128,7 @@ pub struct Summary {
 pub fn inspect(path: &Path, hints: Hints<'_>) -> Result<Plan, InputError> {
     let mapping = hints.map.map(Mapping::parse).transpose()?.unwrap_or_default();
     let layout = Layout::detect(path, |names| mapping.recognized(names))?;
-    let mut rows = Rows::open(path, layout)?;
+    let mut rows = Rows::open(path, &layout)?;
     let names = rows.names.clone();
     let mut columns = Columns::find(path, &names, &mapping)?;
     if let Some(first) = rows.peek()? {
@@ -168,7 +168,7 @@ pub fn inspect(path: &Path, hints: Hints<'_>) -> Result<Plan, InputError> {
     }
     let decided = plan.formats.decide(&plan.columns);
     summary.remarks = decided.map_err(|(line, problem)| row_error(path, line, problem))?;
-    if let Layout::Csv { lines_above_header: lines @ 1.., .. } = layout {
+    if let Layout::Csv { lines_above_header: lines @ 1.., .. } = plan.layout {
         let lines = client::words::plural(lines, "line");
         summary.remarks.push(format!("{lines} above the header skipped"));
     }
@@ -205,7 +205,7 @@ struct Sale {
 impl Plan {
     /// Starts the replay.
     pub fn replay(&self) -> Result<Replay, InputError> {
-        let rows = Rows::open(&self.path, self.layout)?;
+        let rows = Rows::open(&self.path, &self.layout)?;
         Ok(Replay { plan: self.clone(), rows, pending: None })
     }
 

@@ -137,6 +137,17 @@ fn format_reads_a_windows_file_and_warns_about_quotes_and_comments() {
 }
 
 #[test]
+fn quotes_in_a_command_config_are_named_when_it_is_rejected() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), "security.protocol=\"SSL\"\n").unwrap();
+    let line = format!(
+        "topics list --bootstrap localhost:9092 --command-config {}",
+        file.path().display()
+    );
+    assert!(fails(&line, 2).contains(":1: the value includes its quotes"));
+}
+
+#[test]
 fn an_error_cannot_send_commands_to_the_terminal() {
     let error = fails("config explain \x1b]0;title\x07", 2);
     assert!(error.contains(r"\u{1b}]0;title\u{7}"), "{error:?}");

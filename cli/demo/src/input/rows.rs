@@ -1,6 +1,6 @@
 //! Rows of a CSV or NDJSON file, with the line each began on.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Cursor, Read};
 use std::path::{Path, PathBuf};
@@ -16,16 +16,18 @@ use super::InputError;
 const ROW_BYTES_MAX: usize = 1 << 20;
 /// How many lines are searched for the header.
 const HEAD_LINES_MAX: usize = 50;
+/// How many different keys of an NDJSON file are columns.
+const KEYS_MAX: usize = 1000;
 const DELIMITERS: [u8; 4] = *b",;\t|";
 /// Follows the last line. Text has no zero bytes, so a cell with one has an unclosed quote.
 const END: &str = "\0";
 const UNCLOSED_QUOTE: &str = "a quote is never closed; close or remove it";
 
 /// What kind of file it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Layout {
     Csv { delimiter: u8, lines_above_header: usize },
-    Ndjson,
+    Ndjson { keys: Vec<String> },
 }
 
 impl Layout {
@@ -44,8 +46,15 @@ impl Layout {
             let why = "the file is empty".to_owned();
             return Err(InputError::Empty { path: path.to_owned(), why });
         };
-        if first.starts_with(['{', '[']) && !first[1..].starts_with(char::is_alphabetic) {
-            return Ok(Layout::Ndjson);
+        let is_object = |line: &String| serde_json::from_str::<Object>(line).is_ok();
+        let is_json = first.starts_with(['{', '[']) && !first[1..].starts_with(char::is_alphabetic);
+        if is_json || head.iter().take(3).any(is_object) {
+            // Writers omit empty values, so the first object need not have every key.
+            let (mut feed, mut keys) = (Feed::new(path)?, BTreeSet::new());
+            while let Some((_, object)) = next_object(&mut feed)? {
+                keys.extend(object.into_keys().take(KEYS_MAX - keys.len()));
+            }
+            return Ok(Layout::Ndjson { keys: Vec::from_iter(keys) });
         }
         let delimiters = match first.trim_matches('"').strip_prefix("sep=").map(str::as_bytes) {
             Some([delimiter, ..]) if delimiter.is_ascii() => &[*delimiter][..],
@@ -85,7 +94,7 @@ pub(super) enum Cell {
 /// Reads rows one after the other.
 pub(super) struct Rows {
     source: Source,
-    /// The header, or the keys of the first object.
+    /// The header, or the keys of all objects.
     pub names: Vec<String>,
     /// The row that [`Rows::peek`] read.
     peeked: Option<Row>,
@@ -97,13 +106,14 @@ enum Source {
 }
 
 impl Rows {
-    pub(super) fn open(path: &Path, layout: Layout) -> Result<Rows, InputError> {
+    pub(super) fn open(path: &Path, layout: &Layout) -> Result<Rows, InputError> {
         let mut feed = Feed::new(path)?;
-        let Layout::Csv { delimiter, lines_above_header } = layout else {
-            let (line, object) = next_object(&mut feed)?.unwrap_or_default();
-            let names: Vec<String> = object.keys().cloned().collect();
-            let peeked = Some(object_row(line, object, &names));
-            return Ok(Rows { source: Source::Ndjson(Box::new(feed)), names, peeked });
+        let (delimiter, lines_above_header) = match layout {
+            Layout::Csv { delimiter, lines_above_header } => (*delimiter, *lines_above_header),
+            Layout::Ndjson { keys } => {
+                let source = Source::Ndjson(Box::new(feed));
+                return Ok(Rows { source, names: keys.clone(), peeked: None });
+            }
         };
         for _ in 0..lines_above_header {
             feed.next_line().map_err(|error| io_error(path, error))?;
