@@ -97,6 +97,9 @@ export const legend = (line, ...words) => h('span', { class: 'key' }, s('svg', {
 /// Lines over two minutes. lines: [{ name, values, area }]; marks: [{ at, text }].
 export function overTime(at, lines, marks, now, label) {
   const height = 110, row = 16, from = now - 120e3, x = t => Math.min(100, 100 * Math.max(0, t - from) / 120e3);
+  // With a long poll interval, the series begin before the chart does.
+  const first = Math.max(0, at.findLastIndex(t => t <= from));
+  at = at.slice(first); lines = lines.map(it => ({ ...it, values: it.values.slice(first) }));
   const top = ceiling(lines.flatMap(it => it.values)), y = value => height - value / top * height;
   const ticks = [0, top / 2, top].map(value => [
     s('line', { x1: 0, x2: '100%', y1: y(value), y2: y(value), class: value ? 'grid' : 'base' }),

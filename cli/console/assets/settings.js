@@ -23,7 +23,7 @@ function describe(name, value) {
   const amount = Number(value), isDuration = name.endsWith('.ms');
   const unit = (isDuration ? DURATIONS : name.endsWith('.bytes') ? SIZES : []).find(([size]) => amount >= size && amount % size === 0);
   if (value === LONG_MAX || (value === '-1' && UNLIMITED_IF_NEGATIVE.test(name))) return [value, h('small', null, 'no limit')];
-  if (!unit || !Number.isSafeInteger(amount)) return value;
+  if (!unit || !Number.isSafeInteger(amount)) return value.split(/(?<=,)/).map(part => [part, h('wbr')]);
   return [value, h('small', null, isDuration ? plural(amount / unit[0], unit[1]) : `${number(amount / unit[0])} ${unit[1]}`)];
 }
 
