@@ -75,6 +75,17 @@ impl Mark {
         self.topics.iter().any(|id| image.topic_names.contains_key(id))
             || directories(image).any(|id| self.directories.contains(&id))
     }
+
+    /// A broker may move from a store without topics to one that has some, and registers its directories there. Only a
+    /// common registration shows that such a mark belongs to `image`.
+    pub(super) fn may_be_from_unused_store(&self, image: &ClusterImage) -> bool {
+        let is_registered = |seen: &SeenBroker| {
+            image.brokers.get(&seen.id).is_some_and(|it| it.incarnation == seen.incarnation)
+        };
+        self.topics.is_empty()
+            && !image.topics.is_empty()
+            && !self.brokers.iter().any(is_registered)
+    }
 }
 
 /// The fingerprint of an image, reduced to the 53 bits that every JSON tool preserves.

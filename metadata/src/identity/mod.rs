@@ -66,7 +66,7 @@ pub fn check(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
         check_lineage(mark, term, lineage, store)?;
         return check_counters(mark, image);
     }
-    let shares_ids = mark.shares_ids_with(image);
+    let shares_ids = mark.shares_ids_with(image) && !mark.may_be_from_unused_store(image);
     if shares_ids && was_recovered_since(mark, store) {
         return Ok(());
     }

@@ -115,6 +115,29 @@ fn empty_and_foreign_stores_are_rejected_at_any_position() {
 }
 
 #[test]
+fn a_broker_from_an_unused_store_is_still_accepted_once_it_has_registered() {
+    for (had_lineage, has_lineage) in [(false, false), (true, false), (false, true), (true, true)] {
+        let mut unused = History::bootstrap(had_lineage, 2);
+        unused.register(7).elect().elect();
+        let mut store = History::in_use(has_lineage, 1);
+        assert_eq!(store.conflict(&unused.mark()), None);
+        let log_dirs = unused.image.brokers[&1].log_dirs.clone();
+        let incarnation = store.id();
+        store.commit(Record::Broker(Broker { incarnation, log_dirs, ..broker(1, 2) }));
+        assert_eq!(store.conflict(&unused.mark()), None);
+    }
+}
+
+#[test]
+fn a_backup_is_rejected_after_the_last_topic_was_deleted() {
+    let mut store = History::in_use(false, 1);
+    let backup = store.backup();
+    let topic = store.image.topics.keys().next().unwrap().clone();
+    store.commit(Record::TopicRemoved(topic));
+    assert_eq!(backup.conflict(&store.mark()), Some(Older));
+}
+
+#[test]
 fn a_restored_backup_is_rejected_after_it_caught_up_and_accepted_after_a_recovery() {
     for has_lineage in [false, true] {
         let mut store = History::in_use(has_lineage, 1);
