@@ -63,6 +63,8 @@ struct Changes {
     controller_since_ms: i64,
     /// Active brokers that have stopped fetching.
     silent: BTreeSet<BrokerId>,
+    /// The time of each broker's latest fetch, as of the last check for silence.
+    fetched_ms: BTreeMap<BrokerId, i64>,
 }
 
 impl IsrChanges {
@@ -90,7 +92,10 @@ impl IsrChanges {
                 _ = scan.tick() => self.look_at_all(&mut changes),
                 () = self.replicas.isr_may_change_anywhere() => self.look_at_all(&mut changes),
                 _ = silence.tick() => {
-                    if self.somebody_fell_silent(&mut changes) {
+                    let fell_silent = self.somebody_fell_silent(&mut changes);
+                    if self.somebody_resumed_fetching(&mut changes) {
+                        self.look_at(&self.replicas.all(), &mut changes);
+                    } else if fell_silent {
                         self.look_at_all(&mut changes);
                     }
                 }
@@ -187,6 +192,19 @@ impl IsrChanges {
         let more = !silent.is_subset(&changes.silent);
         changes.silent = silent;
         more
+    }
+
+    /// Whether a silent broker has fetched since the last call. It may join ISRs again, but its fetch session does not
+    /// name idle partitions, so they would rest until their next record.
+    fn somebody_resumed_fetching(&self, changes: &mut Changes) -> bool {
+        let Some(session_ms) = self.lease.session_ms() else { return false };
+        let gap_max_ms = session_ms + self.options.fetch_wait_max_ms;
+        let image = self.images.load();
+        let latest = image.brokers.keys().filter_map(|id| Some((*id, self.contacts.last_ms(*id)?)));
+        let before = std::mem::replace(&mut changes.fetched_ms, latest.collect());
+        before.iter().any(|(id, before_ms)| {
+            changes.fetched_ms.get(id).is_some_and(|last_ms| last_ms - before_ms > gap_max_ms)
+        })
     }
 
     async fn submit(&self, changes: &mut Changes) {
