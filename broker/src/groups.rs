@@ -19,12 +19,14 @@ use tokio::sync::{Semaphore, mpsc};
 use crate::control::Images;
 use crate::coordinator::Runtime;
 use crate::replica::{LeadershipChange, Partition};
+use crate::self_fencing::SelfFencing;
 
 pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The groups whose partitions of `__consumer_offsets` this broker leads.
 pub struct Groups {
     images: Images,
+    self_fencing: SelfFencing,
     runtime: Runtime<Coordinator>,
     /// `group.coordinator.rebalance.protocols` includes `consumer`.
     offers_consumer_protocol: bool,
@@ -68,7 +70,12 @@ impl Background {
 
 impl Groups {
     /// `damaged` hears of partitions whose logs cannot be read here.
-    pub fn new(settings: &Settings, images: Images, damaged: mpsc::Sender<Arc<Partition>>) -> Self {
+    pub fn new(
+        settings: &Settings,
+        images: Images,
+        self_fencing: SelfFencing,
+        damaged: mpsc::Sender<Arc<Partition>>,
+    ) -> Self {
         let threads = settings.i32("group.coordinator.background.threads") as usize;
         let background = Background(Arc::new(Semaphore::new(threads)));
         let for_jobs = background.clone();
@@ -81,6 +88,7 @@ impl Groups {
             consumer_config: config.consumer.clone(),
             runtime: Runtime::new(config, images.clone(), damaged, calls),
             images,
+            self_fencing,
             background,
         }
     }
@@ -111,11 +119,19 @@ impl Groups {
     /// Asks the coordinator of a group.
     pub async fn ask(&self, group_id: &str, request: Request) -> Reply {
         match self.partitions() {
+            Some(_) if self.is_stale(group_id) => request.refuse(GroupError::NotCoordinator),
             Some(partitions) => {
                 self.runtime.ask(partition_for(group_id, partitions), request).await
             }
             None => request.refuse(GroupError::CoordinatorNotAvailable),
         }
+    }
+
+    /// A replaced coordinator would let members keep partitions that its successor assigns to others.
+    fn is_stale(&self, group_id: &str) -> bool {
+        self.self_fencing.may_have_been_replaced()
+            && offsets_partition(&self.images.load(), group_id)
+                .is_some_and(|it| self.self_fencing.is_stale_coordinator(it))
     }
 
     /// Asks every shard of this broker the same.
@@ -205,8 +221,11 @@ fn consumer_config_of(settings: &Settings) -> ConsumerConfig {
     }
 }
 
-/// The broker that coordinates a group: the leader of its partition.
-pub fn coordinator_of(image: &ClusterImage, group_id: &str) -> Option<i32> {
+/// The partition whose leader coordinates a group.
+pub fn offsets_partition<'a>(
+    image: &'a ClusterImage,
+    group_id: &str,
+) -> Option<&'a metadata::Partition> {
     let topic = image.topics.get(OFFSETS_TOPIC)?;
-    image.partition(&topic.name, partition_for(group_id, topic.partitions))?.leader
+    image.partition(&topic.name, partition_for(group_id, topic.partitions)).map(|it| &**it)
 }

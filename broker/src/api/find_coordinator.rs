@@ -1,6 +1,6 @@
 //! FindCoordinator: the leader of the internal partition that a key belongs to.
 
-use ::metadata::ClusterImage;
+use ::metadata::{ClusterImage, Partition};
 use kafka::messages::find_coordinator::Coordinator;
 use kafka::messages::{FindCoordinatorRequest, FindCoordinatorResponse};
 use kafka::{ErrorCode, Str};
@@ -8,7 +8,7 @@ use kafka::{ErrorCode, Str};
 use super::Context;
 use super::lookup::endpoint_of;
 use super::topics_on_demand::create_internal_topic;
-use crate::groups::{OFFSETS_TOPIC, coordinator_of};
+use crate::groups::{OFFSETS_TOPIC, offsets_partition};
 use crate::transactions::{STATE_TOPIC, is_enabled, state_partition};
 
 /// FindCoordinator's key types.
@@ -56,9 +56,13 @@ fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> 
         error_message: Some(Str::from_static(code.message())),
         ..Default::default()
     };
+    // A broker that was replaced, and does not know it, would send clients to itself for ever.
+    let leader = |partition: &Partition| {
+        partition.leader.filter(|_| !context.broker.self_fencing.is_stale_coordinator(partition))
+    };
     let coordinator = match key_type {
-        GROUP => coordinator_of(image, &key),
-        TRANSACTION if is_enabled(image) => state_partition(image, &key).and_then(|it| it.leader),
+        GROUP => offsets_partition(image, &key).and_then(leader),
+        TRANSACTION if is_enabled(image) => state_partition(image, &key).and_then(leader),
         // InitProducerId is rejected next, which stops every client. Some would retry an error here for ever.
         TRANSACTION => Some(context.broker.options.id),
         SHARE => {

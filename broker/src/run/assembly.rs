@@ -28,6 +28,7 @@ use crate::replica::{
     Cleaner, Contacts, Disks, FetchSessions, FetcherOptions, Fetchers, IsrChanges, IsrOptions,
     LeadershipChange, LogDirectory, Maintenance, MaintenanceOptions, Replicas, ReplicasOptions,
 };
+use crate::self_fencing::SelfFencing;
 use crate::transactions::{self, Transactions};
 
 /// A broker, and what has to run for it.
@@ -111,7 +112,10 @@ pub(super) fn assemble(
         isr_wanted.clone(),
         leadership_changes,
     ));
-    let groups = Groups::new(&settings, membership.images.clone(), isr_wanted.clone());
+    let contacts = Arc::<Contacts>::default();
+    let self_fencing = SelfFencing::new(&settings, membership.clone(), contacts.clone());
+    let groups =
+        Groups::new(&settings, membership.images.clone(), self_fencing.clone(), isr_wanted.clone());
     let (groups, producer_ids) = (Arc::new(groups), Arc::<ProducerIds>::default());
     let transactions = Transactions::new(
         &settings,
@@ -134,7 +138,8 @@ pub(super) fn assemble(
         sessions: FetchSessions::new(fetch_sessions, rand::random()),
         deleted_topics: Default::default(),
         quotas: Default::default(),
-        contacts: Arc::<Contacts>::default(),
+        contacts,
+        self_fencing,
         groups,
         transactions,
         producer_ids,

@@ -1,0 +1,93 @@
+//! Whether this broker may have lost the partitions that its metadata says it leads (`janus.self.fencing`).
+//!
+//! A valid lease rules that out. Without one, clients are sent elsewhere once the possible successors stop fetching.
+
+use std::sync::Arc;
+
+use config::Settings;
+use metadata::{BrokerId, Partition};
+use mutants::Mutant;
+
+use crate::clock::monotonic_ms;
+use crate::control::Membership;
+use crate::replica::Contacts;
+
+/// How long a follower may take from the response to one fetch to the next fetch.
+const SILENCE_SLACK_MS: i64 = 500;
+
+#[derive(Clone)]
+pub struct SelfFencing {
+    me: BrokerId,
+    is_enabled: bool,
+    silence_max_ms: i64,
+    membership: Membership,
+    contacts: Arc<Contacts>,
+}
+
+impl SelfFencing {
+    pub fn new(settings: &Settings, membership: Membership, contacts: Arc<Contacts>) -> Self {
+        Self {
+            me: settings.node_id(),
+            is_enabled: settings.bool("janus.self.fencing"),
+            silence_max_ms: settings.i64("replica.fetch.wait.max.ms") + SILENCE_SLACK_MS,
+            membership,
+            contacts,
+        }
+    }
+
+    /// Whether the lease has expired, so that the controller may have elected other leaders.
+    pub fn may_have_been_replaced(&self) -> bool {
+        self.is_enabled && !self.membership.is_in_touch() && !mutants::active(Mutant::TrustOldLease)
+    }
+
+    /// Whether this broker leads a partition, as far as it knows, and no other member of the ISR fetches from it.
+    pub fn is_deserted(&self, partition: &Partition) -> bool {
+        is_deserted(partition, self.me, &[], |id| self.fetches(id))
+    }
+
+    /// Whether another broker may be the coordinator for a partition of an internal topic that this one leads.
+    ///
+    /// A coordinator responds to heartbeats without a write that would expose its successor, so the ELR counts too.
+    pub fn is_stale_coordinator(&self, partition: &Partition) -> bool {
+        self.may_have_been_replaced()
+            && is_deserted(partition, self.me, &partition.elr, |id| self.fetches(id))
+    }
+
+    fn fetches(&self, broker: BrokerId) -> bool {
+        let since_ms = monotonic_ms() - self.silence_max_ms;
+        self.contacts.last_ms(broker).is_some_and(|last_ms| last_ms >= since_ms)
+    }
+}
+
+fn is_deserted(
+    partition: &Partition,
+    me: BrokerId,
+    eligible: &[BrokerId],
+    fetches: impl Fn(BrokerId) -> bool,
+) -> bool {
+    let others = || partition.isr.iter().chain(eligible).copied().filter(|id| *id != me);
+    partition.leader == Some(me) && others().next().is_some() && !others().any(fetches)
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::contract;
+
+    use super::*;
+
+    #[test]
+    fn a_leader_is_deserted_when_no_other_replica_in_sync_fetches() {
+        let partition = contract::partition("orders", 0, &[1, 2, 3]);
+        let is_deserted = |partition: &Partition, me, fetching: &[BrokerId]| {
+            is_deserted(partition, me, &partition.elr, |id| fetching.contains(&id))
+        };
+        assert_eq!((partition.leader, &*partition.isr), (Some(1), &[1, 2, 3][..]));
+        assert!(is_deserted(&partition, 1, &[]));
+        assert!(!is_deserted(&partition, 1, &[3]));
+        assert!(!is_deserted(&partition, 2, &[]), "others may know better");
+        let alone = Partition { isr: vec![1].into(), ..partition };
+        assert!(!is_deserted(&alone, 1, &[2, 3]), "nobody else could lead");
+        let replaceable = Partition { elr: vec![3].into(), ..alone };
+        assert!(is_deserted(&replaceable, 1, &[2]) && !is_deserted(&replaceable, 1, &[3]));
+    }
+}
