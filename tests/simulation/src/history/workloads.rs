@@ -18,6 +18,8 @@ pub(super) fn add(draw: &mut Draw, history: &mut History, random_clients: usize)
         0..4 => transactions,
         4..6 => group,
         6 => follower_reads,
+        7 if draw.one_in(2) => markers_compacted_during_outage,
+        7 => coordinators_die_in_turn,
         _ => return,
     };
     history.clients.drain(..random_clients.saturating_sub(1));
@@ -151,9 +153,67 @@ fn delay_marker(draw: &mut Draw, history: &mut History, at_ms: u64) {
     add_fault(history, at_ms + 700, 50, Trouble::Kill(brokers[2]));
 }
 
+/// A replica misses the end of a transaction, and the others compact several times before it returns.
+fn markers_compacted_during_outage(draw: &mut Draw, history: &mut History) {
+    history.set("transaction.state.log.num.partitions", 1);
+    history.set("log.cleaner.backoff.ms", 100);
+    let settings = vec![
+        setting("internal.segment.bytes", 300),
+        setting("cleanup.policy", "compact"),
+        setting("min.cleanable.dirty.ratio", "0.01"),
+        setting("delete.retention.ms", draw.below(50)),
+    ];
+    let outputs = add_topic(draw, history, "x", 2, settings);
+    add_steady_producer(draw, history, "p", &outputs, 16, 200);
+    let kill = Trouble::Kill(any_broker(draw));
+    add_fault(history, draw.between(200, 600), draw.between(2_000, 3_000), kill);
+}
+
+/// Each broker coordinates one producer, and the second one to die may have loaded a decision that only it has.
+fn coordinators_die_in_turn(draw: &mut Draw, history: &mut History) {
+    history.set("transaction.state.log.num.partitions", 3);
+    let outputs = add_topic(draw, history, "x", 3, Vec::new());
+    for id in ["p", "q", "r"] {
+        add_steady_producer(draw, history, id, &outputs, 3, 800);
+    }
+    let (at_ms, first) = (draw.between(100, 400), draw.below(3) as usize);
+    kill_stalled_leaders(draw, history, at_ms, first, true);
+}
+
+fn add_steady_producer(
+    draw: &mut Draw,
+    history: &mut History,
+    id: &str,
+    to: &[Partition],
+    count: u32,
+    hold_ms: u64,
+) {
+    let producer = TransactionalProducer {
+        id: id.to_owned(),
+        version: draw.between(1, 2) as i16,
+        to: to.to_vec(),
+        count,
+        hold_ms,
+        timeout_ms: 4_000,
+        input: None,
+        abandons: false,
+    };
+    add_application(history, vec![once(Operation::Transact(producer))]);
+}
+
 /// A leader dies with records that no follower has, or that only its successor has, which then dies too.
-fn lose_log_end(draw: &mut Draw, history: &mut History, mut at_ms: u64) {
+fn lose_log_end(draw: &mut Draw, history: &mut History, at_ms: u64) {
     let (first, twice) = (draw.below(3) as usize, draw.one_in(2));
+    kill_stalled_leaders(draw, history, at_ms, first, twice);
+}
+
+fn kill_stalled_leaders(
+    draw: &mut Draw,
+    history: &mut History,
+    mut at_ms: u64,
+    first: usize,
+    twice: bool,
+) {
     for turn in 0..=usize::from(twice) {
         let leader = Place::Broker((first + turn) % 3 + 1);
         let count = if twice && turn == 0 { 1 } else { 2 };
