@@ -105,7 +105,6 @@ impl Play {
             return;
         }
         let (image, evidence) = (self.cluster.metadata.image(), &mut self.evidence.borrow_mut());
-        evidence.longest_fencing_ms = self.cluster.metadata.longest_fencing() / MILLISECOND;
         check_evidence(&self.history, evidence, &image);
         check_deletions(&self.cluster.metadata.deletions(), evidence);
         check_replicas(&self.history, &self.cluster, &image, evidence);

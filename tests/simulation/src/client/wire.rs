@@ -160,9 +160,13 @@ impl Wire {
     ) -> Result<R::Response, Failure> {
         let answer = self.ask(self.favourite, request, version).await;
         if answer.is_err() {
-            self.favourite = self.favourite % self.addresses.len() as i32 + 1;
+            self.try_next_broker();
         }
         answer
+    }
+
+    fn try_next_broker(&mut self) {
+        self.favourite = self.favourite % self.addresses.len() as i32 + 1;
     }
 
     /// Topic id and leader of a partition, as this client knows them.
@@ -193,7 +197,7 @@ impl Wire {
         };
         if let Err(refused) = accept(topic.error_code) {
             // Another broker may know more.
-            self.favourite = self.favourite % self.addresses.len() as i32 + 1;
+            self.try_next_broker();
             return Err(refused);
         }
         let leaders = topic.partitions.iter().map(|it| (it.partition_index, it.leader_id));
@@ -214,7 +218,7 @@ impl Wire {
         }
         let request = FindCoordinatorRequest { key: group.into(), ..Default::default() };
         let answer = self.ask_any(&request, 3).await?;
-        accept(answer.error_code)?;
+        accept(answer.error_code).inspect_err(|_| self.try_next_broker())?;
         self.coordinators.insert(group.to_owned(), answer.node_id);
         Ok(answer.node_id)
     }

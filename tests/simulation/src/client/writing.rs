@@ -13,6 +13,7 @@ use records::BatchBuilder;
 
 use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
 use super::{Client, did_nothing};
+use crate::cluster::id_of;
 use crate::history::{Partition, Producer};
 use crate::judge::{Record, now};
 use crate::kernel::{MILLISECOND, SECOND, Time};
@@ -126,7 +127,10 @@ impl Client {
     fn check_in_sync(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let wanted = self.history.topic(&to.topic).and_then(|it| it.setting("min.insync.replicas"));
         // A leader that is cut off from the controllers may go on with the ISR that it knows, while that follows it.
-        let in_touch = self.metadata.with(|image| image.is_active(broker));
+        // It also stays active for a session after each controller election.
+        let is_cut_off = kernel(|it| it.network.cuts.iter().any(|(_, to)| id_of(*to) == broker));
+        let in_touch =
+            self.metadata.with(|image| image.is_active(broker)) && is_cut_off != Some(true);
         let alone_since = self.metadata.alone_since(topic, to.index).filter(|_| in_touch);
         if wanted != Some("1") && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
             let what = format!(

@@ -14,6 +14,7 @@ use crate::history::Partition;
 use crate::kernel::NodeId;
 
 const IN_MEMORY: &str = "simulated disks are in memory";
+const HIGH_WATERMARK_SLOT_BYTES: usize = 64;
 
 /// A snapshot of every disk at one instant.
 pub struct Backup {
@@ -40,6 +41,19 @@ impl Cluster {
     pub fn replica(&self, node: NodeId, of: &Partition) -> PathBuf {
         let mut candidates = self.directories(node).into_iter().map(|it| it.join(of.directory()));
         candidates.find(|it| it.is_dir()).unwrap_or_else(|| self.data(node).join(of.directory()))
+    }
+
+    /// The high watermark that a broker has recorded for its replica, or 0.
+    pub fn high_watermark(&self, node: NodeId, topic: Uuid, partition: i32) -> i64 {
+        let key = [&topic.as_bytes()[..], &partition.to_be_bytes()].concat();
+        let recorded = self.directories(node).into_iter().filter_map(|directory| {
+            let slots = fs::read(directory.join("janus-high-watermarks")).ok()?;
+            // A slot starts with a CRC, the key and the offset.
+            let mut entries = slots.chunks_exact(HIGH_WATERMARK_SLOT_BYTES);
+            let entry = entries.find_map(|slot| slot[4..].strip_prefix(&*key))?;
+            Some(i64::from_be_bytes(*entry.first_chunk()?))
+        });
+        recorded.max().unwrap_or(0)
     }
 
     /// The chroot that holds the metadata. None: the cluster is not in ZooKeeper mode.

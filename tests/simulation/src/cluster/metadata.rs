@@ -48,9 +48,6 @@ struct Known {
     deletions: BTreeMap<Arc<str>, u32>,
     /// When the cluster has changed its mode last.
     switched_at: Time,
-    /// When each broker was fenced, if it has been active before.
-    fenced_since: BTreeMap<BrokerId, Time>,
-    longest_fencing: Time,
     levels: Levels,
     deleted_topics: BTreeSet<Uuid>,
     /// Of each controller's current disk.
@@ -136,11 +133,6 @@ impl Metadata {
         self.lock().deleted_topics.contains(&topic)
     }
 
-    /// The longest time for which a broker was fenced.
-    pub fn longest_fencing(&self) -> Time {
-        self.lock().longest_fencing
-    }
-
     /// What `janus metadata export` would save.
     pub fn export(&self) -> (Position, ClusterImage) {
         let known = self.lock();
@@ -180,7 +172,6 @@ impl Known {
             self.image.apply(record);
         }
         self.check_leaders(records);
-        self.time_fencing(&before);
         self.check_level(before.level(), records);
         self.count_deletions(&before, records);
         for (before, after) in changed {
@@ -203,18 +194,6 @@ impl Known {
                 broker: *broker,
             };
             self.leavers.extend(left.map(leaver));
-        }
-    }
-
-    fn time_fencing(&mut self, before: &ClusterImage) {
-        for broker in self.image.brokers.values() {
-            if broker.fenced && before.brokers.get(&broker.id).is_some_and(|it| !it.fenced) {
-                self.fenced_since.insert(broker.id, now());
-            } else if !broker.fenced
-                && let Some(since) = self.fenced_since.remove(&broker.id)
-            {
-                self.longest_fencing = self.longest_fencing.max(now().saturating_sub(since));
-            }
         }
     }
 

@@ -14,7 +14,7 @@ use metadata::ClusterImage;
 
 use self::operator::Incident;
 use crate::cluster::{Backup, Cluster, Layout, id_of, ports_of};
-use crate::history::{Fault, History, Kind, Partition, Place, RESTART_PAUSE_MS, Trouble};
+use crate::history::{Fault, History, Kind, Partition, Place, Trouble};
 use crate::judge::{Evidence, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
 use crate::world::World;
@@ -25,6 +25,8 @@ const DAMAGED_BYTES: u64 = 16;
 /// An active follower that its leader has not heard for this long may leave the ISR: a session, and half a second. Its last
 /// long poll may have begun before the fault.
 const SILENCE_MAX: Time = 3_500 * MILLISECOND;
+/// A service manager's pause before it starts a process again.
+const RESTART_PAUSE_MS: u64 = 1_000;
 /// How often a fault that must wait is looked at.
 const RETRY: Time = 100 * MILLISECOND;
 

@@ -140,15 +140,27 @@ impl Faults {
         if is_permanent && broker.is_some_and(has_only_replica) {
             return Err("a partition has no other replica");
         }
+        let is_trusted = self.incident.unclean_recovery_disabled
+            || cluster.metadata.with(ClusterImage::level) < unclean_recovery::LEVEL;
+        if let OperatorFault::Replace { disks: Disks::Of(on), with: Contents::Backup } = fault
+            && is_trusted
+            && broker.is_some()
+            && is_only_witness(node_of(on, &cluster.layout), cluster)
+        {
+            return Err("no other replica knows that the newest records are committed");
+        }
         self.inject(fault, until, cluster)?;
         self.incident.stage = Stage::Open;
         let runbook = &mut self.incident.runbook;
         match broker {
             Some(broker) => {
                 let has_other_logs = matches!(fault, OperatorFault::Replace { with, .. } | OperatorFault::Exchange { with, .. } if with != Contents::Empty);
-                let is_trusted = self.incident.unclean_recovery_disabled
-                    || cluster.metadata.with(ClusterImage::level) < unclean_recovery::LEVEL;
                 evidence.unverified_disk |= has_other_logs && is_trusted;
+                evidence.outdated_disk |= matches!(
+                    fault,
+                    OperatorFault::Replace { with: Contents::Backup, .. }
+                        | OperatorFault::Exchange { .. }
+                );
                 self.lossy = true;
                 self.bad_disks.insert(broker);
                 runbook.broker_disk_lost |= is_permanent || evidence.unverified_disk;
@@ -282,6 +294,19 @@ impl Faults {
             }
         }
     }
+}
+
+/// Whether a broker may lead a partition again whose followers have not learned its high watermark. Without unclean
+/// recovery they would truncate the records in between, as in Kafka.
+fn is_only_witness(node: NodeId, cluster: &Cluster) -> bool {
+    let image = cluster.metadata.image();
+    let others = || cluster.layout.broker_nodes().filter(|it| *it != node);
+    image.partitions.values().any(|partition| {
+        let Some(topic) = image.topics.get(&partition.id.topic) else { return false };
+        let known = |node| cluster.high_watermark(node, topic.id, partition.id.partition);
+        let takes_over = |it| partition.isr.contains(&id_of(it)) && cluster.world.runs(it);
+        others().all(|it| !takes_over(it) && known(it) < known(node))
+    })
 }
 
 /// Whether all data is back in place when the fault ends.

@@ -19,9 +19,6 @@ pub use applications::{
 pub use generate::generate;
 pub use text::parse;
 
-/// A service manager's pause before it starts a process again.
-pub const RESTART_PAUSE_MS: u64 = 1_000;
-
 /// Everything that decides what happens.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct History {
@@ -309,19 +306,6 @@ pub enum Place {
 pub enum Kind {
     Brokers,
     Controllers,
-}
-
-impl Fault {
-    /// For how long its server may be away.
-    pub fn away_ms(&self) -> u64 {
-        match self.what {
-            // A broker that cannot write ends by itself, and is started again later.
-            Trouble::FullDisk { .. } | Trouble::BrokenDisk(_) => self.lasts_ms + RESTART_PAUSE_MS,
-            // Until the operator has completed the runbook.
-            Trouble::Operator(_) => u64::MAX,
-            _ => self.lasts_ms,
-        }
-    }
 }
 
 impl History {

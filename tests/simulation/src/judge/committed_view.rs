@@ -1,12 +1,14 @@
 //! Derives what each replica would show to `read_committed` from its data batches and markers, without its indexes.
 
 use std::collections::BTreeMap;
+use std::mem::replace;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use records::{BatchHeader, ControlRecord, Record, RecordIter, batches};
 
+use super::abort_index::stale_abort_entry;
 use super::transactions::Read;
 use super::{Evidence, now};
 use crate::client::{BATCH_BYTES_MAX, decode};
@@ -34,13 +36,28 @@ pub(super) fn add_replica_views(cluster: &Cluster, evidence: &mut Evidence) {
         };
         let partition = Partition { topic: state.id.topic.to_string(), index: log.1 };
         for node in cluster.layout.broker_nodes().filter(|it| state.isr.contains(&id_of(*it))) {
-            let Some(view) = View::read(&cluster.replica(node, &partition)) else { continue };
+            let (broker, directory) = (id_of(node), cluster.replica(node, &partition));
+            let Some(stored) = read_log(&directory) else { continue };
+            if let Some(offset) = stale_abort_entry(&directory, &stored) {
+                let what = format!(
+                    "broker {broker} has an index entry without an abort marker at offset {offset} of {partition}"
+                );
+                evidence.object("abort_index", "transaction", what);
+            }
+            if let Some(offset) =
+                stored.fenced_batch().filter(|_| !evidence.transactions.state_lost)
+            {
+                let what = format!(
+                    "broker {broker} has a batch with a fenced epoch at offset {offset} of {partition}"
+                );
+                evidence.object("fenced_batch", "transaction", what);
+            }
+            let Some(view) = View::of(stored) else { continue };
             let reads = evidence.transactions.reads.iter().filter(|it| it.log == log);
             let log_start = reads.clone().map(|it| it.log_start).fold(view.offsets.start, i64::max);
             if let Some(what) = reads.into_iter().find_map(|it| view.check_stable_offset(it)) {
                 evidence.object("unstable", "transaction", format!("{partition}: {what}"));
             }
-            let broker = id_of(node);
             if let Some((offset, _)) =
                 view.open.values().find_map(|it| it.range(log_start..).next())
             {
@@ -75,6 +92,28 @@ pub(super) struct StoredLog {
     pub records: Vec<(BatchHeader, Record)>,
 }
 
+impl StoredLog {
+    /// The offset of a transactional record or marker that follows a higher producer epoch or coordinator epoch.
+    fn fenced_batch(&self) -> Option<i64> {
+        let mut epochs = BTreeMap::new();
+        let mut transactional = self.records.iter().filter(|(header, _)| header.is_transactional());
+        let fenced = transactional.find(|(header, record)| {
+            let (producer, coordinator) = epochs.entry(header.producer_id).or_insert((0, 0));
+            let marker = header.is_control().then(|| ControlRecord::parse(record).ok()).flatten();
+            let coordinator_epoch = match marker {
+                Some(
+                    ControlRecord::Abort { coordinator_epoch }
+                    | ControlRecord::Commit { coordinator_epoch },
+                ) => coordinator_epoch,
+                _ => *coordinator,
+            };
+            replace(producer, header.producer_epoch) > header.producer_epoch
+                || replace(coordinator, coordinator_epoch) > coordinator_epoch
+        });
+        fenced.map(|(_, record)| record.offset)
+    }
+}
+
 /// None: the replica has a corrupt block that its broker has not read yet.
 pub(super) fn read_log(directory: &Path) -> Option<StoredLog> {
     let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
@@ -99,8 +138,7 @@ pub(super) fn read_log(directory: &Path) -> Option<StoredLog> {
 }
 
 impl View {
-    fn read(directory: &Path) -> Option<Self> {
-        let StoredLog { offsets, records } = read_log(directory)?;
+    fn of(StoredLog { offsets, records }: StoredLog) -> Option<Self> {
         let mut view = Self { offsets, ..Self::default() };
         for (header, record) in records {
             if header.is_control() {

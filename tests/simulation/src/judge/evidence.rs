@@ -57,8 +57,8 @@ pub struct Evidence {
     /// A broker runs on a restored or foreign disk while unclean recovery is off, and the runbook is not complete. As
     /// the last member of an ISR it leads with an outdated log while its followers halt.
     pub unverified_disk: bool,
-    /// A broker stays fenced beyond the end of its fault if no controller is active.
-    pub longest_fencing_ms: u64,
+    /// A broker got back an older copy of its logs, which the other replicas' removal bound does not account for.
+    pub outdated_disk: bool,
     /// Every id that a broker has assigned.
     pub producer_ids: BTreeSet<i64>,
     pub transactions: Transactions,

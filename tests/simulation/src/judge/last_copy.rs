@@ -26,7 +26,7 @@ pub fn check_last_copies(history: &History, cluster: &Cluster, evidence: &mut Ev
         if evidence.may_be_deleted(*topic, name) || evidence.beyond_the_model.contains(name) {
             return None;
         }
-        let mut missing = retained(log, Policy::of(history, evidence, name));
+        let mut missing = retained(log, Policy::of(history, name));
         missing.retain(|(offset, _)| *offset >= evidence.trimmed_to(log));
         // `janus strays restore --as` renames a topic.
         let renamed = cluster.metadata.with(|image| image.topic_names.get(topic).cloned());

@@ -3,6 +3,7 @@
 //! Some violations are found while the history runs, by clients and the player, and reported to `evidence`. This file
 //! judges the rest when the history is over.
 
+mod abort_index;
 mod committed_view;
 mod decisions;
 mod evidence;
@@ -42,13 +43,10 @@ pub struct Violation {
 struct Policy {
     expires: bool,
     compacts: bool,
-    /// A replica may be away for longer than tombstones are kept. When it leads again, deleted keys have their old
-    /// values, as in Kafka.
-    forgets_deletions: bool,
 }
 
 impl Policy {
-    fn of(history: &History, evidence: &Evidence, topic: &str) -> Self {
+    fn of(history: &History, topic: &str) -> Self {
         let altered =
             history.clients.iter().flat_map(|it| &it.steps).filter_map(|step| {
                 match &step.operation {
@@ -57,13 +55,7 @@ impl Policy {
                 }
             });
         let created = history.topic(topic).into_iter().flat_map(|it| &it.settings);
-        let kept_ms = history.topic(topic).and_then(|it| it.setting("delete.retention.ms"));
-        let kept_ms = kept_ms.and_then(|it| it.parse().ok()).unwrap_or(u64::MAX);
-        let forgets_deletions = evidence.longest_fencing_ms >= kept_ms
-            || history.faults.iter().any(|fault| fault.away_ms() >= kept_ms);
-        let policy = Self { forgets_deletions, ..Self::default() };
-        created.chain(altered).fold(policy, |policy, setting| Self {
-            forgets_deletions,
+        created.chain(altered).fold(Self::default(), |policy, setting| Self {
             expires: policy.expires || setting.key.starts_with("retention."),
             compacts: policy.compacts
                 || setting.key == "cleanup.policy" && setting.value.contains("compact"),
@@ -75,7 +67,7 @@ impl Policy {
 pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &ClusterImage) {
     let logs = std::mem::take(&mut evidence.logs);
     for ((topic, _), log) in &logs {
-        let policy = Policy::of(history, evidence, &log.partition.topic);
+        let policy = Policy::of(history, &log.partition.topic);
         let trimmed_to = evidence.trimmed_to(log);
         // Level 1 has no proof of a deletion, so a recovery may start a deleted topic again with empty logs.
         let may_restart =
@@ -86,7 +78,7 @@ pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &Cluste
         if image.topic_names.contains_key(topic) {
             check_acknowledged(log, policy, trimmed_to, evidence);
             if policy.compacts && !policy.expires && log.found_all {
-                check_keys(log, &log.found, "readers end", policy, trimmed_to, evidence);
+                check_keys(log, &log.found, "readers end", trimmed_to, evidence);
             }
         } else {
             check_deleted(*topic, log, evidence);
@@ -138,13 +130,12 @@ fn check_keys(
     log: &Log,
     found: &BTreeMap<i64, Record>,
     readers: &str,
-    policy: Policy,
     trimmed_to: i64,
     evidence: &mut Evidence,
 ) {
     for (key, records) in &log.keys {
         let Some((offset, (number, tombstone))) = records.last_key_value() else { continue };
-        if *offset < trimmed_to || *tombstone && policy.forgets_deletions {
+        if *offset < trimmed_to || *tombstone && evidence.outdated_disk {
             continue;
         }
         let found = found.iter().rev().find(|(_, record)| record.key == Some(*key));

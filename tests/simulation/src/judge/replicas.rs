@@ -25,9 +25,7 @@ pub fn check_replicas(
     let compacted: Vec<&str> = evidence
         .logs
         .values()
-        .filter(|log| {
-            !log.keys.is_empty() || Policy::of(history, evidence, &log.partition.topic).compacts
-        })
+        .filter(|log| !log.keys.is_empty() || Policy::of(history, &log.partition.topic).compacts)
         .map(|log| &*log.partition.topic)
         .collect();
     let is_sound = |broker: i32| !evidence.damaged.contains(&broker);
@@ -55,7 +53,7 @@ pub fn check_replicas(
             })
             .collect();
         let Some(start) = log.found.keys().next() else { continue };
-        let first = match Policy::of(history, evidence, name).expires {
+        let first = match Policy::of(history, name).expires {
             // Each replica deletes old segments at its own time.
             true => {
                 let starts = replicas.iter().filter_map(|(_, it)| it.range(start..).next());
@@ -103,7 +101,7 @@ pub fn check_compacted(
     let logs = std::mem::take(&mut evidence.logs);
     for ((topic, index), log) in &logs {
         let name = &log.partition.topic;
-        let policy = Policy::of(history, evidence, name);
+        let policy = Policy::of(history, name);
         let partition = image.topic_names.get(topic).and_then(|it| image.partition(it, *index));
         let Some(partition) = partition.filter(|_| policy.compacts && !policy.expires) else {
             continue;
@@ -115,7 +113,7 @@ pub fn check_compacted(
             // A damaged block is read by nobody, until it is noticed.
             let Some(found) = read_records(&directory) else { continue };
             let reader = format!("the log of broker {} ends", id_of(node));
-            check_keys(log, &found, &reader, policy, trimmed_to, evidence);
+            check_keys(log, &found, &reader, trimmed_to, evidence);
         }
     }
     evidence.logs = logs;

@@ -145,7 +145,7 @@ impl Transactions {
     /// A read contains every plain or committed record in its range that compaction may not have removed.
     fn check_complete(&self, read: &Read, history: &History, evidence: &mut Evidence) {
         let log = &evidence.logs[&read.log];
-        let compacts = Policy::of(history, evidence, &log.partition.topic).compacts;
+        let compacts = Policy::of(history, &log.partition.topic).compacts;
         let is_required =
             |number: u64| match self.writes_to(read.log).find(|(_, it)| it.number == number) {
                 Some((transaction, write)) => {

@@ -1,0 +1,33 @@
+//! Checks that the transaction indexes of a replica list only abort markers that its log has.
+//!
+//! A stale entry hides committed records only from fetches that start at certain offsets, which consumers rarely hit.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use bytes::Buf;
+use records::ControlRecord;
+
+use super::committed_view::StoredLog;
+
+/// Version, producer id, first offset, offset of the marker, and last stable offset.
+const ENTRY_BYTES: usize = 34;
+
+/// The marker offset of an entry that has no abort marker of its own.
+pub(super) fn stale_abort_entry(directory: &Path, log: &StoredLog) -> Option<i64> {
+    let markers = log.records.iter().filter(|(header, record)| {
+        header.is_control()
+            && matches!(ControlRecord::parse(record), Ok(ControlRecord::Abort { .. }))
+    });
+    let mut markers: BTreeSet<(i64, i64)> =
+        markers.map(|(header, record)| (header.producer_id, record.offset)).collect();
+    let files = std::fs::read_dir(directory).ok()?.flatten().map(|it| it.path());
+    let indexes = files.filter(|it| it.extension().is_some_and(|it| it == "txnindex"));
+    let mut entries = Vec::new();
+    for index in indexes.filter(|it| it.with_extension("log").is_file()) {
+        let bytes = std::fs::read(index).ok()?;
+        let entry = |bytes: &[u8]| ((&bytes[2..]).get_i64(), (&bytes[18..]).get_i64());
+        entries.extend(bytes.chunks_exact(ENTRY_BYTES).map(entry));
+    }
+    entries.into_iter().filter(|it| !markers.remove(it)).map(|(_, offset)| offset).min()
+}
