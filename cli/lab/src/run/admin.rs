@@ -91,7 +91,8 @@ impl Requests {
         let gaps = std::mem::replace(&mut *lock(&self.gaps), Gaps::new(1));
         let phases = gaps.finish(self.clock.now_us());
         let silence = phases.last().and_then(|phase| phase.silences[0]);
-        let writes = std::mem::take(&mut *lock(&self.writes));
+        // Copied, because a request that is being cancelled may still record its result.
+        let writes = lock(&self.writes).clone();
         let mut changes_lost = None;
         // A broker may hear of the last change a moment later. Where nobody answers the cluster is not well, and
         // that is said elsewhere.
