@@ -310,6 +310,9 @@ impl Repeat<'_> {
             let origin_us = origin_us(faults, outage);
             let milestones = evidence.milestones.as_ref();
             let progress = milestones.map(|it| Progress::towards(outage.to_us, origin_us, it));
+            // A controller election alone explains an admin gap, but gives no partition a leader.
+            let is_admin = self.experiment.measure == Measure::Admin;
+            let progress = progress.filter(|it| is_admin || it.committed_us.is_some());
             measures::phases(outage, origin_us, progress)
         });
         // The close-up is of the fault, even if a later stall was longer.
