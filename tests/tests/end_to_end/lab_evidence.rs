@@ -183,7 +183,8 @@ fn soak_no_fault_that_misses_its_target_passes() {
         (on_next("kill"), on_next("start"), on_next("pause"), on_next("resume"));
     let both = format!("JANUS kill broker {{id}}; {kill}");
     let restart = "restart = 'broker 1'";
-    let cases: [(&str, &[(&str, &str)], &str); 7] = [
+    type Commands<'a> = &'a [(&'a str, &'a str)];
+    let cases: [(&str, Commands<'_>, &str); 7] = [
         ("pause = 'leader 0'", &[("pause", "true"), ("resume", "true")], "still responded"),
         ("pause = 'leader 0'", &[("pause", &pause), ("resume", &resume)], "still responded"),
         ("kill = 'leader 0'", &[("kill", &kill), ("start", &start)], "still responded"),
