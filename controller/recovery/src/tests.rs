@@ -11,7 +11,7 @@ use metadata::log_report::{
 use metadata::recovery::{RestoreTopic, Step};
 use metadata::{
     Broker, ClusterImage, Command, Config, ConfigResource, ControllerEpoch, Defaults, Partition,
-    Position, ProducerIds, Record, Tombstone, TombstoneCause, Topic, Uuid, decide,
+    Position, ProducerIds, Record, ResourceAcls, Tombstone, TombstoneCause, Topic, Uuid, decide,
 };
 use security::{
     AclEntry, Operation, PatternType, Permission, Principal, ResourcePattern, ResourceType,
@@ -295,7 +295,7 @@ fn access_changes_in_a_late_copy_are_reported() {
         permission: Permission::Deny,
     };
     let mut late = image(&[ORDERS]);
-    late.acls.set(&pattern, vec![denial]);
+    late.apply(&Record::Acls(ResourceAcls { pattern: pattern.clone(), entries: vec![denial] }));
     let current = || of_broker(1, 9, &[ORDERS], &[]);
     let omitted = plan([copy(Origin::Superseded, 2, 5, late.clone()), current()]).omitted_access;
     assert_eq!(omitted.len(), 1);
