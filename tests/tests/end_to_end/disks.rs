@@ -42,6 +42,12 @@ impl Mount {
         Self { directory: directory.to_owned() }
     }
 
+    /// The same files, read-only.
+    fn read_only(directory: &Path) -> Self {
+        Program::new("mount").words("-o bind,ro").argument(directory).argument(directory).success();
+        Self { directory: directory.to_owned() }
+    }
+
     /// Gives a broker that is stopped a small disk, with everything that it had on the large one.
     fn small_disk_of(cluster: &Cluster, broker: i64) -> Self {
         let directory = cluster.log_dir(broker);
@@ -234,7 +240,7 @@ fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
         cluster.expect_error("Read-only file system");
         let report = under_load(cluster, |load| {
             load.mark_fault("a disk takes no writes");
-            let disk = Mount::over(&cluster.log_dir(3), "ro");
+            let disk = Mount::read_only(&cluster.log_dir(3));
             cluster.wait_for_status("the broker has ended", |status| {
                 let broker = &status["brokers"][2];
                 broker["state"] == "down" && broker["leaders"] == 0 && status["offline"] == 0
@@ -246,7 +252,7 @@ fn as_root_a_broker_that_cannot_write_ends_and_the_rest_goes_on() {
             let directory = cluster.log_dir(3).display().to_string();
             let words = [directory.as_str(), "Read-only file system", "repair the disk"];
             assert!(words.iter().all(|word| last.contains(word)), "{last}");
-            // It does not take the empty disk for its own either.
+            // It does not start on that disk either.
             let refused = cluster.janus("start broker 3").run();
             assert!(!refused.status.success(), "{refused}");
             assert!(refused.stderr.contains("Read-only file system"), "{refused}");
