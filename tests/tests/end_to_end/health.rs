@@ -79,9 +79,12 @@ fn every_view_agrees_in_raft_mode() {
         let replace = format!("janus quorum replace {standby}");
         let started = cluster.janus("start all").run().success();
         assert!(started.stderr.contains(&replace), "{started}");
-        assert!(document(remote(cluster, "status"))["problems"].to_string().contains(&replace));
-        let member = &document(remote(cluster, "quorum status"))["members"][standby as usize - 101];
-        assert_eq!((&member["role"], &member["voter"]), (&json!("observer"), &json!(false)));
+        agree(cluster, "degraded", &replace);
+        eventually("the quorum lists it as an observer", || {
+            let quorum = document(remote(cluster, "quorum status"));
+            let member = &quorum["members"][standby as usize - 101];
+            (member["role"] == "observer" && member["voter"] == false).then_some(())
+        });
         cluster.json(&format!("quorum replace {standby}"));
 
         cluster.kill("broker 2");
