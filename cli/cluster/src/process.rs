@@ -67,12 +67,6 @@ impl Process {
         Ok(Self { pid, started })
     }
 
-    #[cfg(test)]
-    pub(super) fn of_this_program() -> Self {
-        let pid = std::process::id() as i32;
-        Self { pid, started: read_stat(pid).unwrap().started }
-    }
-
     /// What the machine says of it now.
     pub fn state(&self) -> ProcessState {
         match read_stat(self.pid) {
