@@ -26,7 +26,7 @@ const LOOKUP_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub(super) struct Topics {
     name: String,
-    /// Random, because somebody else may run the same experiment on the same cluster.
+    /// Random, because another run of the same experiment may use the same cluster.
     run: u32,
     idle_partitions: u32,
     replication_factor: Option<u32>,

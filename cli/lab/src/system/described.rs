@@ -74,7 +74,7 @@ pub struct Description {
     pub text: String,
     /// Its settings and the directory in which its commands run. Equal for the same cluster.
     pub identity: serde_json::Value,
-    /// The cluster runs without the lab, so somebody may depend on it.
+    /// The cluster runs without the lab, so it may have other users.
     pub is_running: bool,
 }
 

@@ -90,7 +90,7 @@ pub trait System: Send + Sync {
         None
     }
 
-    /// The description, if the lab controls the cluster through somebody else's commands.
+    /// The description, if the lab controls the cluster through the user's commands.
     fn description(&self) -> Option<&Description> {
         None
     }

@@ -28,7 +28,7 @@ pub(super) async fn run(plan: &Plan, output: &Output) -> Result<Report> {
     lab::report::write(plan, &results)
 }
 
-/// What is under way stands in one line, what is over stays.
+/// Shows progress in one line, and prints each finished step above it.
 fn say(bar: &ProgressBar, output: &Output, count: usize, moment: &Moment<'_>) {
     let set_message = |line: String| bar.set_message(text::escape(&line).into_owned());
     match moment {
