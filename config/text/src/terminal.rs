@@ -1,4 +1,4 @@
-//! Keeps a terminal from interpreting text that somebody else chose.
+//! Keeps a terminal from interpreting control characters in untrusted text.
 
 use std::borrow::Cow;
 

@@ -65,7 +65,7 @@ pub fn write_suite(suite: &Suite) -> Result<()> {
     write_text(&suite.report, &suite.page())
 }
 
-/// Puts the report of a sweep and its plots into its folder.
+/// Writes a sweep's report and plots to its output directory.
 pub fn write_sweep(sweep: &SweepReport) -> Result<()> {
     write_json(&sweep.report.with_extension("json"), sweep)?;
     write_text(&sweep.report, &sweep.page())?;

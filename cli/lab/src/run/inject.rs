@@ -380,7 +380,7 @@ impl Injector<'_> {
         ways
     }
 
-    /// Sets the weather of some ways to what all disturbances together make of it that are not restored yet.
+    /// Applies the combined effect of all active network faults to these links.
     fn change_weather(&self, ways: &[(ServerId, ServerId)]) {
         let Some(network) = self.system.network() else { return };
         for way in ways {

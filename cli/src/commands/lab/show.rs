@@ -11,7 +11,7 @@ use crate::Unknown;
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
-/// Runs a plan and says what happens; Ctrl-C ends it in order.
+/// Runs a plan and prints its progress. Ctrl-C stops it gracefully.
 pub(super) async fn run(plan: &Plan, output: &Output) -> Result<Report> {
     let mut interrupts = Interrupts::new()?;
     let title = format!("{}: {}", plan.experiment.name, plan.experiment.about);
