@@ -19,6 +19,7 @@ use serde::Serialize;
 use crate::Usage;
 use crate::arguments::Common;
 use crate::commands::temporary_security::TemporarySecurity;
+use crate::commands::up::Interrupts;
 use crate::commands::up::explain_setting;
 use crate::output::{Output, Table, confirm};
 
@@ -295,7 +296,7 @@ impl Run {
         }
         let folder = self.folder(&format!("{}-{}", experiment.name, experiment.seed));
         let plan = self.plan(experiment, &source, self.mode.unwrap_or(Modes::Raft), &folder)?;
-        show::show(&show::run(&plan, &output).await?, &output)
+        show::show(&show::run(&plan, &mut Interrupts::new()?, &output).await?, &output)
     }
 
     /// The experiment with these overrides and the flags.

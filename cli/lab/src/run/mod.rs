@@ -148,11 +148,12 @@ pub async fn run(
         interrupted: false,
     };
     let mut ended = tokio::select! {
-        ended = all(plan, told, &topics, &mut results) => ended,
+        biased;
         () = stopped => {
             results.interrupted = true;
             Ok(())
         }
+        ended = all(plan, told, &topics, &mut results) => ended,
     };
     for system in &plan.systems {
         // Every cluster is stopped, whatever went wrong with another one.

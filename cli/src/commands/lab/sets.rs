@@ -7,6 +7,7 @@ use lab::run::Plan;
 
 use super::show::{conclude, run};
 use super::{Modes, Run, word};
+use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
 /// The experiment of the suite that is also run with the timeouts that each system is delivered with.
@@ -36,13 +37,14 @@ impl Run {
             (it, Experiment { timeouts, repeats, limits, ..experiment })
         });
         let (mut reports, mut others) = (Vec::new(), Vec::new());
+        let mut interrupts = Interrupts::new()?;
         for (part, (built_in, experiment)) in experiments.into_iter().chain(delivered).enumerate() {
             let last = part == SUITE.len();
             let name = if last { format!("{HANGS}-as-delivered") } else { built_in.name.into() };
             output.note(format!("{name}: {}", experiment.about));
             let mut plan = self.plan(experiment, &built_in.into(), modes, &folder.join(name))?;
             self.pin(&mut plan)?;
-            let report = run(&plan, output).await?;
+            let report = run(&plan, &mut interrupts, output).await?;
             let interrupted = report.interrupted;
             if last {
                 others.push(report)
@@ -98,6 +100,7 @@ impl Run {
         let folder = self.folder(&format!("campaigns-{}", campaigns[0].1.seed));
         let table = self.table.clone().unwrap_or_else(|| folder.join("campaigns.md"));
         let mut done: Vec<Campaign> = Vec::new();
+        let mut interrupts = Interrupts::new()?;
         'rounds: for round in 1..=ROUNDS {
             for (number, (built_in, experiment)) in campaigns.iter().enumerate() {
                 let planned = experiment.repeats;
@@ -111,7 +114,7 @@ impl Run {
                 let mut plan =
                     self.plan(experiment, &(*built_in).into(), modes, &folder.join(built_in.name))?;
                 self.pin(&mut plan)?;
-                let report = run(&plan, output).await?;
+                let report = run(&plan, &mut interrupts, output).await?;
                 let interrupted = report.interrupted;
                 let campaign = Campaign { report, planned };
                 match done.get_mut(number) {

@@ -11,9 +11,13 @@ use crate::Unknown;
 use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
-/// Runs a plan and prints its progress. Ctrl-C stops it gracefully.
-pub(super) async fn run(plan: &Plan, output: &Output) -> Result<Report> {
-    let mut interrupts = Interrupts::new()?;
+/// Runs a plan and prints its progress. Ctrl-C stops it gracefully. All runs of a command share `interrupts`, which keeps
+/// a signal that arrives between two of them.
+pub(super) async fn run(
+    plan: &Plan,
+    interrupts: &mut Interrupts,
+    output: &Output,
+) -> Result<Report> {
     let title = format!("{}: {}", plan.experiment.name, plan.experiment.about);
     let bar = output.progress(text::escape(&title));
     let count = plan.repeats.len();
@@ -23,7 +27,7 @@ pub(super) async fn run(plan: &Plan, output: &Output) -> Result<Report> {
     let results = results?;
     if results.interrupted {
         output
-            .note("interrupted; all servers were stopped, and the report contains partial results");
+            .note("interrupted; the servers that the lab started were stopped, and the report contains partial results");
     }
     lab::report::write(plan, &results)
 }

@@ -7,6 +7,7 @@ use lab::report::{Point, SweepReport, write_sweep};
 use super::show::{conclude, run};
 use super::{Modes, Run, Source};
 use crate::Usage;
+use crate::commands::up::Interrupts;
 use crate::output::{Output, Table};
 
 impl Run {
@@ -61,9 +62,10 @@ impl Run {
             invocation.options.extend(["--sweep".to_owned(), format!("{setting}={values}")]);
         }
         let (mut reports, mut ended) = (Vec::new(), Ok(()));
+        let mut interrupts = Interrupts::new()?;
         for (plan, value) in plans.iter().zip(&sweep.values) {
             output.note(format!("{setting}={value}"));
-            match run(plan, output).await {
+            match run(plan, &mut interrupts, output).await {
                 Ok(report) => reports.push(report),
                 Err(error) => ended = Err(error.context(format!("{setting}={value}"))),
             }
