@@ -70,8 +70,8 @@ impl Metadata {
             known.opened += 1;
             known.opened
         };
-        let store = WatchedStore { store: quorum.store(), known: self.clone(), name, number };
-        let store = Arc::new(store);
+        let (store, known, view) = (quorum.store(), self.clone(), Mutex::default());
+        let store = Arc::new(WatchedStore { store, known, name, number, view });
         Arc::new(WatchedQuorum { quorum, store })
     }
 
@@ -304,6 +304,14 @@ struct WatchedStore {
     known: Metadata,
     name: StoreName,
     number: u64,
+    /// What this controller has loaded and committed since.
+    view: Mutex<(Offset, ClusterImage)>,
+}
+
+impl WatchedStore {
+    fn view(&self) -> MutexGuard<'_, (Offset, ClusterImage)> {
+        self.view.lock().expect("nothing panics while it holds the lock")
+    }
 }
 
 #[async_trait]
@@ -323,6 +331,7 @@ impl MetadataStore for WatchedStore {
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
         let committed = self.known.lock().succession.offset(self.name);
         let (offset, image) = self.store.load().await?;
+        *self.view() = (offset, image.clone());
         let mut known = self.known.lock();
         if offset < committed && !known.succession.is_tampered() {
             known.object(format!(
@@ -349,6 +358,10 @@ impl MetadataStore for WatchedStore {
         {
             known.object(format!("two controllers have committed in epoch {epoch}"));
         }
+        let mut view = self.view();
+        known.succession.resumed(self.name, view.0, &view.1);
+        view.0 = offset;
+        records.iter().for_each(|record| view.1.apply(record));
         match known.succession.committed(self.name, epoch, offset, records) {
             Ok(Commit::Change) => known.apply(records),
             Ok(Commit::Succession) => {

@@ -115,6 +115,14 @@ impl Succession {
         self.succeed(store).map(drop)
     }
 
+    /// A leader commits on top of `image`. It may have outlasted a fault during which another one loaded older data.
+    pub fn resumed(&mut self, store: StoreName, offset: Offset, image: &ClusterImage) {
+        let contents = self.stores.entry(store).or_default();
+        if self.tampered && contents.offset < offset {
+            (contents.offset, contents.image) = (offset, image.clone());
+        }
+    }
+
     /// A store has accepted records.
     pub fn committed(
         &mut self,
