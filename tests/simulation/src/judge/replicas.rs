@@ -61,6 +61,9 @@ pub fn check_replicas(
             }
             false => *start,
         };
+        // A leader on a restored disk may have records that the others deleted on request.
+        let first =
+            if evidence.outdated_disk { first.max(evidence.trimmed_to(log)) } else { first };
         let shared = |batches: &Batches| -> Batches {
             batches.range(first..=*last).map(|(offset, batch)| (*offset, *batch)).collect()
         };
