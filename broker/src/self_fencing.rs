@@ -49,8 +49,9 @@ impl SelfFencing {
     ///
     /// A coordinator responds to heartbeats without a write that would expose its successor, so the ELR counts too.
     pub fn is_stale_coordinator(&self, partition: &Partition) -> bool {
-        self.may_have_been_replaced()
-            && is_deserted(partition, self.me, &partition.elr, |id| self.fetches(id))
+        let since_ms = monotonic_ms() - 2 * self.silence_max_ms;
+        let follows = |id| self.fetches(id) && self.contacts.keeps_fetching(id, since_ms);
+        self.may_have_been_replaced() && is_deserted(partition, self.me, &partition.elr, follows)
     }
 
     fn fetches(&self, broker: BrokerId) -> bool {

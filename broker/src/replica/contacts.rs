@@ -8,19 +8,42 @@ use metadata::BrokerId;
 
 /// Shared between the fetches of followers and the ISR task, which asks.
 #[derive(Debug, Default)]
-pub struct Contacts(Mutex<BTreeMap<BrokerId, i64>>);
+pub struct Contacts(Mutex<BTreeMap<BrokerId, Contact>>);
+
+#[derive(Debug, Clone, Copy)]
+struct Contact {
+    last_ms: i64,
+    /// The first fetch of the burst that `last_ms` belongs to, and that of the burst before.
+    burst_ms: i64,
+    previous_burst_ms: Option<i64>,
+}
+
+/// A broker that was paused reads its queued fetches within this time.
+const BURST_MS: i64 = 100;
 
 impl Contacts {
     pub fn fetched(&self, broker: BrokerId, now_ms: i64) {
-        self.lock().insert(broker, now_ms);
+        let first = Contact { last_ms: now_ms, burst_ms: now_ms, previous_burst_ms: None };
+        let mut contacts = self.lock();
+        let contact = contacts.entry(broker).or_insert(first);
+        contact.last_ms = now_ms;
+        if now_ms >= contact.burst_ms + BURST_MS {
+            (contact.previous_burst_ms, contact.burst_ms) = (Some(contact.burst_ms), now_ms);
+        }
+    }
+
+    /// Whether the broker has fetched repeatedly since then. One burst proves nothing: it may have waited in a socket.
+    pub fn keeps_fetching(&self, broker: BrokerId, since_ms: i64) -> bool {
+        let previous = self.lock().get(&broker).and_then(|it| it.previous_burst_ms);
+        previous.is_some_and(|at_ms| at_ms >= since_ms)
     }
 
     /// When the broker last began to fetch; `None`: never.
     pub fn last_ms(&self, broker: BrokerId) -> Option<i64> {
-        self.lock().get(&broker).copied()
+        self.lock().get(&broker).map(|it| it.last_ms)
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, i64>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<BrokerId, Contact>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
