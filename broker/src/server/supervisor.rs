@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use config::Listener;
+use metadata::ClusterImage;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::listener::{self, Bound};
 use super::quota::ConnectionQuota;
@@ -18,6 +19,8 @@ use crate::limits::Descriptors;
 use crate::network::Dynamic;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(30);
+/// A broker that stays fenced for longer serves anyway, so that tools can ask it why.
+const UNFENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Supervisor {
     broker: Arc<Broker>,
@@ -27,15 +30,15 @@ struct Supervisor {
     running: BTreeMap<String, (Listener, JoinHandle<()>)>,
 }
 
-/// Serves every listener once the first metadata has arrived.
+/// Serves every listener once the first metadata has arrived and this broker is unfenced.
 ///
 /// Until then clients wait in the kernel's queue, because librdkafka would believe a response without brokers
-/// and topics. If the metadata store is rejected, listeners open anyway so that `janus status` can report it.
+/// or a controller. If the metadata store is rejected, listeners open anyway so that `janus status` can report it.
 pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
     bound.iter().for_each(|it| tracing::info!("listening on {} ({})", it.address, it.name));
     tokio::select! {
         biased;
-        () = broker.membership.images.first() => {}
+        () = wait_until_unfenced(&broker) => {}
         () = broker.membership.rejection.halted() => {}
     }
     let quota = Arc::new(ConnectionQuota::new(
@@ -87,6 +90,17 @@ async fn fall_back(broker: Arc<Broker>, dynamic: Dynamic) -> BTreeSet<String> {
     let config = broker.network.config();
     let withheld = blocking::run(move || broker.network.fall_back(dynamic)).await;
     withheld.unwrap_or_else(|_| config.listeners.keys().cloned().collect())
+}
+
+async fn wait_until_unfenced(broker: &Broker) {
+    let membership = &broker.membership;
+    membership.images.first().await;
+    let is_unfenced = |image: &ClusterImage| {
+        let registration = image.brokers.get(&broker.options.id);
+        registration.is_some_and(|it| it.epoch == membership.epoch() && !it.fenced)
+    };
+    let mut changes = membership.images.changes();
+    timeout(UNFENCE_TIMEOUT, changes.wait_for(|_| is_unfenced(&broker.image()))).await.ok();
 }
 
 impl Supervisor {

@@ -5,7 +5,10 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use kafka::messages::MetadataRequest;
-use tests::{Cluster, FULL_ENSEMBLE, Mode, eventually, report, with_cluster, with_cluster_in};
+use tests::{
+    Cluster, FULL_ENSEMBLE, Mode, eventually, report, with_any_cluster, with_cluster,
+    with_cluster_in,
+};
 
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire;
@@ -93,5 +96,25 @@ fn a_broker_that_knows_nothing_yet_says_nothing() {
         let answer = wire::answer::<MetadataRequest>(&mut client, METADATA_VERSION);
         assert_eq!((answer.brokers.len(), answer.topics.len()), (3, 1), "{answer:?}");
         cluster.wait_until_in_sync();
+    });
+}
+
+#[test]
+fn a_starting_broker_responds_only_once_it_is_unfenced() {
+    with_any_cluster(&[], |cluster| {
+        cluster.create_topic("orders", 1, &[]);
+        for broker in 1..=3 {
+            cluster.json(&format!("stop broker {broker}"));
+        }
+        // The request is queued before the broker gets its first metadata.
+        let coordinators = coordinators(cluster);
+        coordinators.iter().for_each(|it| drop(cluster.json(&format!("pause {it}"))));
+        cluster.json("start --no-wait broker 1");
+        let first = cluster.bootstrap.split(',').next().unwrap();
+        let mut client = eventually("the broker listens", || TcpStream::connect(first).ok());
+        client.write_all(&wire::frame(&MetadataRequest::default(), METADATA_VERSION)).unwrap();
+        coordinators.iter().for_each(|it| drop(cluster.json(&format!("resume {it}"))));
+        let response = wire::answer::<MetadataRequest>(&mut client, METADATA_VERSION);
+        assert_eq!(response.controller_id, 1, "{response:?}");
     });
 }
