@@ -140,6 +140,11 @@ async fn create_topics(
         match result {
             Ok(_) | Err((_, RDKafkaErrorCode::TopicAlreadyExists)) => {}
             Err((_, RDKafkaErrorCode::NotController)) => return Ok(false),
+            Err((name, RDKafkaErrorCode::InvalidConfig)) => {
+                let config = topics.iter().filter(|it| it.name == name).flat_map(|it| &it.config);
+                let config: Vec<_> = config.map(|(key, value)| format!("{key}={value}")).collect();
+                bail!("cannot create the topic {name}: invalid setting in {}", config.join(", "))
+            }
             Err((name, error)) => bail!("cannot create the topic {name}: {error}"),
         }
     }

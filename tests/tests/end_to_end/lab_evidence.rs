@@ -184,7 +184,17 @@ fn soak_no_fault_that_misses_its_target_passes() {
     let both = format!("JANUS kill broker {{id}}; {kill}");
     let restart = "restart = 'broker 1'";
     type Commands<'a> = &'a [(&'a str, &'a str)];
-    let cases: [(&str, Commands<'_>, &str); 7] = [
+    let cases: [(&str, Commands<'_>, &str); 9] = [
+        (
+            "pause = 'leader 0'",
+            &[("pause", "JANUS kill broker {id}"), ("resume", "JANUS start broker {id}")],
+            "it was not paused",
+        ),
+        (
+            "kill = 'leader 0'",
+            &[("kill", "JANUS pause broker {id}"), ("start", "JANUS resume broker {id}")],
+            "it did not exit",
+        ),
         ("pause = 'leader 0'", &[("pause", "true"), ("resume", "true")], "still responded"),
         ("pause = 'leader 0'", &[("pause", &pause), ("resume", &resume)], "still responded"),
         ("kill = 'leader 0'", &[("kill", &kill), ("start", &start)], "still responded"),

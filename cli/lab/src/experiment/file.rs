@@ -5,6 +5,7 @@ use std::path::Path;
 use serde::{Deserialize, Deserializer, de};
 use toml::{Table, Value};
 
+use super::workload::is_secret;
 use super::{Experiment, Load, Properties};
 
 /// An experiment that cannot be read, with the place and what to do.
@@ -59,7 +60,7 @@ impl Experiment {
     ) -> Result<Self, FileError> {
         let malformed = |error| toml_error(name, text, &error);
         let mut experiment: Self = toml::from_str(text).map_err(malformed)?;
-        experiment.load.validate().map_err(|(key, reason)| FileError::Malformed {
+        experiment.validate().map_err(|(key, reason)| FileError::Malformed {
             name: name.to_owned(),
             line: line_of(text, &key),
             reason,
@@ -67,7 +68,10 @@ impl Experiment {
         if !overrides.is_empty() {
             let table = toml::from_str(text).map_err(malformed)?;
             experiment = overridden(table, overrides).map_err(|reason| {
-                let all = overrides.iter().map(|(key, value)| format!("{key}={value}"));
+                let all = overrides.iter().map(|(key, value)| match is_secret(key) {
+                    true => key.clone(),
+                    false => format!("{key}={value}"),
+                });
                 let overrides = all.collect::<Vec<_>>().join(", ");
                 FileError::Override { name: name.to_owned(), overrides, reason }
             })?;
@@ -97,15 +101,20 @@ fn overridden(mut table: Table, overrides: &[(String, String)]) -> Result<Experi
             set(&mut table, key, &typed(value))?;
         }
     }
-    let mut experiment: Experiment =
-        table.try_into().map_err(|error: toml::de::Error| with_suggestion(error.message()))?;
+    let mut experiment: Experiment = table.try_into().map_err(|error: toml::de::Error| {
+        // Only the full message names the key, in its last line.
+        let full = error.to_string();
+        let key = full.lines().last().and_then(|it| it.strip_prefix("in "));
+        let reason = with_suggestion(error.message());
+        key.map_or_else(|| reason.clone(), |key| format!("in {key}: {reason}"))
+    })?;
     for (key, value) in overrides {
         if let Some((properties, name)) = experiment.properties_of(key) {
             properties.0.insert(name.to_owned(), value.clone());
         }
         experiment.sweep.take_if(|sweep| sweep.setting == *key);
     }
-    experiment.load.validate().map_err(|(_, reason)| reason)?;
+    experiment.validate().map_err(|(_, reason)| reason)?;
     experiment.overrides = overrides.to_vec();
     Ok(experiment)
 }
@@ -144,7 +153,12 @@ pub fn line_of(text: &str, key: &str) -> usize {
 pub(crate) fn toml_error(name: &str, text: &str, error: &toml::de::Error) -> FileError {
     let at = error.span().map_or(0, |span| span.start.min(text.len()));
     let line = text.as_bytes()[..at].iter().filter(|byte| **byte == b'\n').count() + 1;
-    let reason = with_suggestion(error.message());
+    let mut reason = with_suggestion(error.message());
+    let mut characters = text.lines().nth(line - 1).unwrap_or_default().chars();
+    if let Some(space) = characters.find(|it| it.is_whitespace() && !it.is_ascii()) {
+        let code = u32::from(space);
+        reason = format!("{reason} (this line has U+{code:04X} in place of a plain space)");
+    }
     FileError::Malformed { name: name.to_owned(), line, reason }
 }
 

@@ -152,6 +152,22 @@ impl Default for Cluster {
 }
 
 impl Experiment {
+    /// Checks the settings that depend on each other. An error has the key that is wrong, and the reason.
+    fn validate(&mut self) -> Result<(), (String, String)> {
+        let Cluster { set, session_timeout_ms, .. } = &self.cluster;
+        for key in ["broker.session.timeout.ms", "zookeeper.session.timeout.ms"] {
+            if let (Some(value), Some(timeout_ms)) = (set.0.get(key), session_timeout_ms)
+                && *value != timeout_ms.to_string()
+            {
+                return Err((
+                    key.into(),
+                    format!("{key} contradicts session_timeout_ms; set only one"),
+                ));
+            }
+        }
+        self.load.validate()
+    }
+
     /// When the last fault is over, in seconds after the first moment of the timeline.
     pub fn seconds(&self, session_ms: u32) -> f64 {
         let end = |it: &Fault| it.at_s + it.spread_s + it.lasts.seconds(session_ms);

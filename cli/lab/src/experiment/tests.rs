@@ -91,3 +91,20 @@ fn a_file_from_a_windows_editor_is_read() {
         assert_eq!((experiment.name.as_str(), experiment.about.as_str()), ("my test", "caf\u{e9}"));
     }
 }
+
+#[test]
+fn settings_that_would_make_a_report_wrong_are_rejected_by_name() {
+    let prefixed = parse("", &[("load.client.topic.acks", "0")]).unwrap();
+    assert_eq!(prefixed.load.acks(), Acks::None);
+    let session = "[cluster]\nsession_timeout_ms = 2000";
+    for (file, setting, reason) in [
+        (session, ("cluster.set.broker.session.timeout.ms", "8000"), "contradicts"),
+        ("", ("load.client.sasl.password", "hunter2"), "--command-config"),
+        ("", ("load.producer.delivery.report.only.error", "true"), "every acknowledgement"),
+        ("", ("load.readers", "0"), "in `load.readers`: 0 is not between"),
+        ("[load]\nacks =\u{a0}1", ("load.rate", "1"), "U+00A0"),
+    ] {
+        let error = parse(file, &[setting]).unwrap_err();
+        assert!(error.contains(reason) && !error.contains("hunter2"), "{error}");
+    }
+}

@@ -7,12 +7,18 @@ use super::file::{some_within, within};
 use super::properties::{Acks, Properties};
 
 /// Client properties that the lab sets itself, and what to use instead.
-const RESERVED: [(&str, &str); 4] = [
+const RESERVED: [(&str, &str); 5] = [
+    ("delivery.report.only.error", "the checker needs every acknowledgement"),
     ("bootstrap.servers", "use --beside to test another cluster"),
     ("metadata.broker.list", "use --beside to test another cluster"),
     ("group.id", "each repeat has its own group"),
     ("transactional.id", "set load.transaction_ms instead"),
 ];
+
+/// Whether a client property holds a credential.
+pub(super) fn is_secret(key: &str) -> bool {
+    [".password", ".secret", ".key.pem", ".oauthbearer.config"].iter().any(|it| key.ends_with(it))
+}
 
 /// What clients do. Producers send on a fixed schedule.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -103,7 +109,10 @@ impl Load {
     pub(super) fn validate(&mut self) -> Result<(), (String, String)> {
         let wrong = |key: &str, reason: &str| (key.to_owned(), reason.to_owned());
         for Properties(properties) in [&mut self.client, &mut self.producer] {
-            for key in ["acks", "request.required.acks"] {
+            // librdkafka accepts the prefix `topic.` on every property of a topic.
+            for key in
+                ["acks", "request.required.acks", "topic.acks", "topic.request.required.acks"]
+            {
                 let Some(text) = properties.remove(key) else { continue };
                 let acks = Acks::parse(&text).map_err(|reason| wrong(key, &reason))?;
                 if self.acks.replace(acks).is_some_and(|other| other != acks) {
@@ -130,6 +139,10 @@ impl Load {
         {
             if let Some((_, advice)) = RESERVED.iter().find(|(name, _)| name == key) {
                 return Err(wrong(key, &format!("the lab sets {key} itself; {advice}")));
+            }
+            if is_secret(key) {
+                let reason = format!("reports would show {key}; put it in --command-config");
+                return Err(wrong(key, &reason));
             }
             if let Err(error) = ClientConfig::new().set(key, value).create_native_config() {
                 let why = match error {

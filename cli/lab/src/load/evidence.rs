@@ -14,6 +14,8 @@ use super::reader::{ReadLog, Role};
 pub(super) struct SendLog {
     pub outcomes: Vec<SendOutcome>,
     pub acknowledged: u64,
+    /// Why the first record that failed did so.
+    pub first_error: Option<String>,
     pub acknowledgements: Vec<Acknowledgement>,
     /// The history of a transactional producer. It replaces the single sends.
     pub transactions: Vec<Operation>,

@@ -44,6 +44,8 @@ use producer::ProducerTask;
 use reader::{ReadLog, ReaderTask, Role};
 use transactional::TransactionalTask;
 
+/// A load fails after this time if records were rejected and none was acknowledged.
+const REJECTION_TIMEOUT_US: u64 = 10_000_000;
 /// The most records that one load sends: they take 500 MB.
 pub const RECORDS_MAX: u64 = 5_000_000;
 
@@ -248,6 +250,17 @@ impl Load {
         let answered = || lock(&self.run.write_gaps).all_answered();
         let limit_us = u64::from(self.options.delivery_timeout_ms) * 1000;
         while !answered() && self.run.clock.now_us() < limit_us {
+            if self.run.clock.now_us() > REJECTION_TIMEOUT_US
+                && self.acknowledged() == 0
+                && let Some(error) =
+                    self.run.sends.iter().find_map(|it| lock(it).first_error.clone())
+            {
+                bail!(
+                    "{} rejects the workload's records, which have no keys: {error}; check the \
+                     settings of the topic and the producers",
+                    self.options.topic
+                );
+            }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         if !answered() {

@@ -47,6 +47,9 @@ impl ProducerTask {
             move |ticket, fate| {
                 let (producer, sequence) = producer_of(ticket.tag);
                 let mut log = lock(&sends[producer]);
+                if let Delivered::Unknown(error) | Delivered::NotSent(error) = &fate {
+                    log.first_error.get_or_insert_with(|| error.to_string());
+                }
                 log.outcomes[sequence as usize] = match fate {
                     Delivered::Acknowledged(offset) => {
                         log.acknowledged += 1;

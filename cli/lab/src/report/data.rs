@@ -265,11 +265,7 @@ impl Report {
 
     /// When it was, and how long it took.
     pub(super) fn when(&self) -> String {
-        let took = match self.seconds {
-            ..120 => format!("{} s", self.seconds),
-            seconds => format!("{} min", (seconds + 30) / 60),
-        };
-        format!("{}, {took}", self.began)
+        super::page::when(&self.began, self.seconds)
     }
 
     /// Puts all results together.

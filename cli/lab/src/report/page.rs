@@ -160,7 +160,8 @@ impl Frame {
     /// The whole page.
     pub(super) fn around(&self, main: Markup) -> String {
         // A script element has no entities, and ends at markup even within a JSON string.
-        let data = self.data.as_ref().map(|it| PreEscaped(it.to_string().replace('<', "\\u003c")));
+        let data = self.data.as_ref().map(|it| text::escape_json(&it.to_string()));
+        let data = data.map(|it| PreEscaped(it.replace('<', "\\u003c")));
         let [what, when] = &self.top;
         let page = html! {
             (DOCTYPE)
@@ -184,13 +185,28 @@ impl Frame {
                 }
             }
         };
-        page.into_string()
+        text::escape_lines(&page.into_string()).into_owned()
+    }
+}
+
+/// When a run began, and how long it took.
+pub(super) fn when(began: &str, seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{began}, {seconds} s"),
+        _ => format!("{began}, {} min", (seconds + 30) / 60),
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn control_characters_are_shown() {
+        let frame = Frame { title: "a\u{202e}b".into(), top: Default::default(), data: None };
+        let page = frame.around(html! { "c\u{1b}d" });
+        assert!(!page.contains(['\u{202e}', '\u{1b}']), "{page}");
+    }
 
     #[test]
     fn a_flag_keeps_its_value() {

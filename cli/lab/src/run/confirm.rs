@@ -1,7 +1,8 @@
 //! Confirms over the network that a kill, a shutdown or a pause took effect.
 //!
 //! A successful command proves nothing: it may have hit a wrapper script or another container. So
-//! the target must stop responding, and the other brokers of a described cluster must not.
+//! the target must stop responding, and the other brokers of a described cluster must not. Whether a
+//! connection survives the fault tells a pause from an exit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use anyhow::{Context, Result, ensure};
 use client::{Client, ClientError, Connection};
 use cluster::{Role, ServerId};
 use futures::future::join_all;
+use kafka::messages::MetadataRequest;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -64,6 +66,16 @@ impl Endpoints {
         self.addresses.extend(servers.iter().filter_map(|id| Some((*id, system.endpoint(*id)?))));
     }
 
+    /// Connects to brokers of a described cluster that are about to be signalled.
+    pub(super) async fn connect(&self, servers: &[ServerId]) -> Connections {
+        let targets = self.addresses.iter();
+        let targets = targets.filter(|(id, _)| !self.own_processes && servers.contains(id));
+        let opened = targets.map(|(id, address)| async move {
+            Some((*id, Connection::open(address, RESPONSE_TIMEOUT).await.ok()?))
+        });
+        Connections(join_all(opened).await.into_iter().flatten().collect())
+    }
+
     /// Starts to probe servers that were just signalled.
     pub(super) fn watch(&self, servers: &[ServerId]) -> Watch {
         let (over, _) = watch::channel(false);
@@ -99,6 +111,29 @@ impl Endpoints {
             (!responds_in_time(*id, address).await).then_some(*id)
         });
         join_all(probes).await.into_iter().flatten().next()
+    }
+}
+
+/// Connections that were opened before a fault. They survive a pause, and nothing else.
+#[derive(Default)]
+pub(super) struct Connections(Vec<(ServerId, Connection)>);
+
+impl Connections {
+    /// Call this after the servers are restored. Returns why the fault was of another kind than intended.
+    pub(super) async fn check(self, is_pause: bool) -> Option<String> {
+        let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+        for (server, mut connection) in self.0 {
+            match (connection.call(&request).await.is_ok(), is_pause) {
+                (true, false) => {
+                    return Some(format!("{server} kept its connections, so it did not exit"));
+                }
+                (false, true) => {
+                    return Some(format!("{server} lost its connections, so it was not paused"));
+                }
+                _ => {}
+            }
+        }
+        None
     }
 }
 

@@ -35,6 +35,7 @@ pub(super) fn describe(fault: &Fault, servers: &[ServerId]) -> String {
         [all @ (Whom::All | Whom::Brokers | Whom::Controllers | Whom::ZooKeepers)] => {
             format!("{verb} {all}{from}")
         }
+        [Whom::Broker(_)] if !servers.is_empty() => format!("{verb} {}{from}", names(servers)),
         [Whom::Command] => format!("{verb} {}", Whom::Command),
         whom => format!("{verb} {} ({}){from}", names(servers), roles(whom)),
     };

@@ -17,7 +17,7 @@ use rand::seq::index;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 
-use super::confirm::{Endpoints, Watch};
+use super::confirm::{Connections, Endpoints, Watch};
 use super::describe::{describe, names};
 use super::switch::Switch;
 use super::targets::Targets;
@@ -119,14 +119,15 @@ impl Injector<'_> {
         let mut done: Vec<Injected> = Vec::new();
         // They end when this does.
         let mut beside: JoinSet<(usize, u64, Result<Completed>)> = JoinSet::new();
-        let mut watches = BTreeMap::new();
+        let (mut watches, mut connections) = (BTreeMap::new(), BTreeMap::new());
         while let Some(next) = (0..steps.len()).min_by_key(|index| steps[*index].0) {
             let (due_us, step) = steps.remove(next);
             self.clock.sleep_until(due_us).await;
             match step {
                 Step::Break(index) => {
                     let fault = &self.experiment.faults[index];
-                    let injected = self.inject(fault, &mut notify).await?;
+                    let (injected, opened) = self.inject(fault, &mut notify).await?;
+                    connections.insert(done.len(), opened);
                     if first_signal(fault.act).is_some() {
                         watches.insert(done.len(), self.endpoints.watch(&injected.servers));
                         if !fault.transient {
@@ -165,9 +166,15 @@ impl Injector<'_> {
                     } else if !fault.transient {
                         notify(Notice::Applied);
                     }
+                    let is_pause = fault.act == Act::Pause;
+                    // A later fault may have ended a paused process.
+                    let opened = connections.remove(&injected);
+                    let opened = opened.filter(|_| !is_pause || !is_hit_again(&done[injected..]));
                     let injected = &mut done[injected];
                     self.restore(fault, injected).await?;
                     injected.until_us = Some(self.clock.now_us());
+                    let other_kind = opened.unwrap_or_default().check(is_pause).await;
+                    injected.without_effect = injected.without_effect.take().or(other_kind);
                     if !injected.servers.is_empty() {
                         notify(Notice::Ended(&format!("{} restored", names(&injected.servers))));
                     }
@@ -194,7 +201,7 @@ impl Injector<'_> {
         &mut self,
         fault: &Fault,
         notify: &mut impl FnMut(Notice<'_>),
-    ) -> Result<Injected> {
+    ) -> Result<(Injected, Connections)> {
         let targets = Targets { system: self.system, topic: self.topic };
         let meant = targets.all(&fault.whom, &mut self.random).await?;
         let running = targets.running()?;
@@ -240,6 +247,8 @@ impl Injector<'_> {
             disturbance,
             servers,
         };
+        let signalled = first_signal(fault.act).map(|_| &*injected.servers).unwrap_or_default();
+        let connections = self.endpoints.connect(signalled).await;
         notify(Notice::Begins { what: &injected.what, transient: fault.transient });
         injected.at_us = self.clock.now_us();
         if let Some(signal) = first_signal(fault.act) {
@@ -259,7 +268,7 @@ impl Injector<'_> {
             Act::Unplug | Act::Flip => self.damage(fault, &mut injected)?,
             _ => {}
         }
-        Ok(injected)
+        Ok((injected, connections))
     }
 
     /// Checks that a fault has stopped its targets and no other broker.
@@ -446,9 +455,11 @@ async fn go_through(
     // One after the other, each when all others are well. Brokers first, so that the controllers lose none that
     // is known to be there.
     for server in servers.iter().rev() {
+        let connections = endpoints.connect(&[*server]).await;
         send(system, *server, Signal::Stop).await?;
         unconfirmed = unconfirmed.or(endpoints.exit_of(*server).await);
         system.start(*server).await?;
+        unconfirmed = unconfirmed.or(connections.check(false).await);
         wait_until_healthy(system, RESTART_TIMEOUT).await?;
     }
     Ok((format!("{} restored", names(servers)), unconfirmed))
@@ -484,6 +495,12 @@ pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> 
             Err(_) => tokio::time::sleep(asked.elapsed().clamp(PAUSE, PAUSE_MAX)).await,
         }
     }
+}
+
+/// Whether a server of the first fault is also a target of a later one.
+fn is_hit_again(faults: &[Injected]) -> bool {
+    let Some((first, later)) = faults.split_first() else { return false };
+    later.iter().flat_map(|it| &it.servers).any(|id| first.servers.contains(id))
 }
 
 #[cfg(test)]

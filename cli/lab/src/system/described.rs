@@ -23,10 +23,12 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use async_trait::async_trait;
+use client::Client;
 use cluster::{Mode, Network, ServerId, Status};
 use serde::{Deserialize, Serialize};
 use tempfile::NamedTempFile;
@@ -40,6 +42,8 @@ use crate::publisher::lock;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a cluster may take to serve once its command is done.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
+/// How long a cluster that should already be running may take to list its brokers.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// How much of a command's output is read.
 const OUTPUT_BYTES_MAX: u64 = 16 << 10;
@@ -86,6 +90,7 @@ pub struct Described {
     folder: PathBuf,
     /// Of brokers that run, 0 where nobody says. `None` while the cluster is not ours to break.
     pids: Mutex<Option<BTreeMap<i32, i32>>>,
+    was_reached: AtomicBool,
 }
 
 impl Described {
@@ -110,7 +115,7 @@ impl Described {
             is_running: file.up.is_none(),
             identity: serde_json::json!({ "file": file, "directory": folder.to_string_lossy() }),
         };
-        Ok(Self { file, description, folder, pids: Mutex::default() })
+        Ok(Self { file, description, folder, pids: Mutex::default(), was_reached: false.into() })
     }
 
     async fn run(&self, command: &str, id: Option<i32>) -> Result<String> {
@@ -132,6 +137,32 @@ impl Described {
             bail!("`{command}` failed ({status}): {}", printed(&stderr)?);
         }
         printed(&stdout)
+    }
+
+    /// Fails soon if `bootstrap` or `brokers` does not describe a running cluster.
+    async fn check_description(&self) -> Result<()> {
+        let deadline = Instant::now() + CONTACT_TIMEOUT;
+        loop {
+            match self.check_brokers().await {
+                Err(_) if Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
+                checked => return checked,
+            }
+        }
+    }
+
+    async fn check_brokers(&self) -> Result<()> {
+        let File { bootstrap, brokers, .. } = &self.file;
+        let shown = self.description.path.display();
+        let listed = async { Client::connect(bootstrap).await?.metadata(Some(&[])).await };
+        let listed = tokio::time::timeout(CONTACT_TIMEOUT, listed).await;
+        let unreachable =
+            || format!("{shown}: no cluster responds at {bootstrap}; check `bootstrap`");
+        let listed = listed.with_context(unreachable)?.with_context(unreachable)?;
+        let ids: Vec<i32> = listed.brokers.iter().map(|it| it.node_id).collect();
+        if let Some(id) = brokers.iter().find(|id| !ids.contains(id)) {
+            bail!("{shown}: broker {id} is not among the running brokers {ids:?}; check `brokers`");
+        }
+        Ok(())
     }
 
     async fn find_pid(&self, id: i32) {
@@ -173,6 +204,8 @@ impl System for Described {
             // `down` has something to end from here on, even if this command is interrupted.
             lock(&self.pids).get_or_insert_default();
             self.run(up, None).await?;
+        } else if !self.was_reached.swap(true, Ordering::Relaxed) {
+            self.check_description().await?;
         }
         for id in &self.file.brokers {
             self.find_pid(*id).await;
@@ -210,7 +243,11 @@ impl System for Described {
 
     fn servers(&self) -> Result<Vec<(ServerId, Option<i32>)>> {
         let pids = lock(&self.pids);
-        let pid = |id: &i32| pids.as_ref()?.get(id).copied();
+        let pid = |id: &i32| {
+            let (all, pid) = (pids.as_ref()?.values(), *pids.as_ref()?.get(id)?);
+            // Two brokers cannot share a process, so the `pid` command is wrong.
+            Some(if all.filter(|it| **it == pid).count() > 1 { 0 } else { pid })
+        };
         let brokers = self.file.brokers.iter();
         Ok(brokers.map(|id| (ServerId::broker(*id), pid(id))).collect())
     }
@@ -309,6 +346,26 @@ mod tests {
         tokio::time::timeout(Duration::from_secs(30), started).await.unwrap().unwrap();
         let error = system.run("echo no such container >&2; false", None).await.unwrap_err();
         assert!(error.to_string().ends_with(": no such container"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn a_process_id_that_two_brokers_share_is_unknown() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut system = described(directory.path(), "Staging", "true");
+        system.file.brokers = vec![1, 2];
+        for (command, pids) in [("echo 7{id}", [71, 72]), ("echo 7", [0, 0])] {
+            system.file.pid = Some(command.into());
+            for id in [1, 2] {
+                system.find_pid(id).await;
+            }
+            let found: Vec<_> = system.servers().unwrap().into_iter().map(|it| it.1).collect();
+            assert_eq!(found, pids.map(Some));
+        }
+        let error = system.check_brokers().await.unwrap_err().to_string();
+        assert!(
+            error.ends_with("no cluster responds at 127.0.0.1:1; check `bootstrap`"),
+            "{error}"
+        );
     }
 
     #[test]

@@ -21,7 +21,7 @@ impl Suite {
         let began = self.reports.first().map(|report| report.began.clone()).unwrap_or_default();
         let frame = Frame {
             title: "ZooKeeper compared with raft. Janus failover suite".into(),
-            top: ["suite".into(), format!("{began}, {} min", (seconds + 30) / 60)],
+            top: ["suite".into(), crate::report::page::when(&began, seconds)],
             data: None,
         };
         frame.around(html! {

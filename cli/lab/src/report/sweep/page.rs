@@ -18,7 +18,7 @@ impl SweepReport {
         let began = first.map(|report| report.began.as_str()).unwrap_or_default();
         let frame = Frame {
             title: format!("{}: {}. Janus sweep", self.experiment, self.verdict),
-            top: [self.experiment.clone(), format!("{began}, {} min", seconds.div_ceil(60))],
+            top: [self.experiment.clone(), crate::report::page::when(began, seconds)],
             data: None,
         };
         let again = html! {
