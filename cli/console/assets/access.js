@@ -20,7 +20,7 @@ export const users = (find = '') => ({
       h('p', { class: 'note' }, 'The cluster stores only SCRAM users. Principals that authenticate with a certificate, PLAIN or OAuth are not listed.')),
     list(listing, { route: 'users', find, title: 'SCRAM users', noun: 'user', hint: 'Filter by name', empty: ['The cluster has no SCRAM users. Add one with ', h('code', null, 'janus users create'), '.'] },
       rows => table(['User', 'Mechanisms', '>Permissions'], rows.map(it => [
-        it.name, it.credentials.map(([mechanism, iterations]) => h('div', null, mechanism, ' ', h('span', { class: 'note wide' }, `${number(iterations)} iterations`))),
+        it.name, it.credentials.map(([mechanism, iterations]) => h('div', null, h('span', { class: 'mechanism' }, mechanism), ' ', h('span', { class: 'note wide' }, `${number(iterations)} iterations`))),
         h('a', { href: link('acls', `User:${it.name}`) }, 'ACLs'),
       ]), 'names')),
   ],

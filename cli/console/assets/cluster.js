@@ -23,7 +23,7 @@ function hero(view) {
       controller != null && fact('Controller ', h('a', { href: '#controllers' }, controller), epoch != null ? `, epoch ${number(epoch)}` : ''),
       fact('Brokers ', h('a', { href: '#brokers' }, running === all.length ? running : `${running} of ${all.length}`)),
       fact('Partitions ', number(view.partitions), view.offline ? ', offline ' : '', view.offline || '', view.short ? ', under-replicated ' : '', view.short ? number(view.short) : ''),
-      fact('Log growth ', bytes(view.bytes_per_s), '/s')));
+      running > 0 && fact('Log growth ', bytes(view.bytes_per_s), '/s')));
 }
 
 const failover = view => section('failover', 'Failover', h('ol', { class: 'steps' },
@@ -34,10 +34,12 @@ export function rates(view, title = 'Records per second') {
   const { at_ms, written, read } = view.rates, now = at_ms.at(-1) ?? view.at_ms;
   const marks = view.events.filter(it => /^Broker \d+ (lost|is back)/.test(it.text)).slice(0, 4)
     .map(it => ({ at: it.at_ms, text: it.text.match(/^Broker \d+ (lost|is back)/)[0] }));
-  const label = `${title} over two minutes: now ${number(written.at(-1) ?? 0)} written, ${number(read.at(-1) ?? 0)} read`;
+  const isObserved = view.brokers.some(it => it.state === 'running');
+  const latest = values => isObserved ? number(values.at(-1) ?? 0) : '–';
+  const label = `${title} over two minutes: now ${latest(written)} written, ${latest(read)} read`;
   const lines = [{ name: 'written', values: written, area: true }, { name: 'read', values: read }];
   return section('rates', title, h('div', null,
-    h('p', null, legend('written', h('b', null, number(written.at(-1) ?? 0)), ' written'), legend('read', h('b', null, number(read.at(-1) ?? 0)), ' read by groups')),
+    h('p', null, legend('written', h('b', null, latest(written)), ' written'), legend('read', h('b', null, latest(read)), ' read by groups')),
     overTime(at_ms, read.some(Boolean) ? lines : lines.slice(0, 1), marks, now, label)));
 }
 

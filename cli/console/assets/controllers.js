@@ -24,17 +24,24 @@ function faults(role, { id, pid, contact }) {
 /** @param {Controller | ZooKeeperServer} server */
 const commonCells = server => [String(server.id), badge(ROLES[server.role] ?? 'open', server.role), server.endpoint || '–', CONTACTS[server.contact]];
 
+/**
+ * Without the secret the mode is unknown, but only the members of a quorum have a log.
+ * @param {Pick<Status, 'controllers' | 'mode'>} status
+ */
+const hasQuorum = ({ controllers, mode }) => mode ? mode === 'raft' : controllers.some(it => it.log_end_offset != null);
+
 /** @param {Status} status */
-function controllerTable({ controllers, mode }) {
+function controllerTable({ controller, controllers, mode }) {
   const hasLog = controllers.some(it => it.log_end_offset != null);
+  const isQuorum = hasQuorum({ controllers, mode });
   const end = controllers.find(it => it.role === 'active')?.log_end_offset;
   /** @param {Controller} it */
-  const membership = it => mode === 'zookeeper' ? it.member : it.voter;
+  const membership = it => isQuorum ? it.voter : mode && controller ? it.member : null;
   /** @param {Controller} it */
   const log = ({ log_end_offset: offset }) => offset == null || offset < 0 ? ['–', '–'] : [number(offset), numberOrDash(end == null ? null : Math.max(0, end - offset))];
   // On a narrow screen, the buttons take the place of these columns.
   const optional = mayBreak ? '~' : '';
-  const columns = ['Controller', 'Role', '~Address', '~Connection', optional + (mode === 'zookeeper' ? 'Session' : 'Voter'), ...hasLog ? ['~>Log end offset', `${optional}>Lag`] : [], ...mayBreak ? ['Actions'] : []];
+  const columns = ['Controller', 'Role', '~Address', '~Connection', optional + (isQuorum ? 'Voter' : 'Session'), ...hasLog ? ['~>Log end offset', `${optional}>Lag`] : [], ...mayBreak ? ['Actions'] : []];
   return table(columns, controllers.map(it => ({
     class: it.role === 'down' ? 'bad' : null,
     cells: [...commonCells(it), membership(it) == null ? '–' : membership(it) ? 'yes' : 'no', ...hasLog ? log(it) : [], ...mayBreak ? [faults('controller', it)] : []],
@@ -63,10 +70,10 @@ export const controllers = () => ({
     return [
       heading('Controllers', [
         ['Active', status.controller?.id ?? (isChecked ? 'none' : 'unknown')], ['Epoch', status.quorum && number(status.quorum.epoch)],
-        ['Committed offset', status.quorum?.committed_offset != null && number(status.quorum.committed_offset)],
+        ['Committed offset', status.controller != null && status.quorum?.committed_offset != null && number(status.quorum.committed_offset)],
         ['Mode', mode && h('a', { href: '#mode' }, MODES[mode] ?? mode)], ['Generation', status.generation],
       ], healthNotices(status, ['cluster', 'store', 'controllers', 'zookeeper'])),
-      section('list', mode === 'zookeeper' ? 'All controllers' : 'Quorum',
+      section('list', hasQuorum(status) ? 'Quorum' : 'All controllers',
         status.controllers.length ? controllerTable(status) : h('p', { class: 'empty' }, 'No server has described the controllers.')),
       zookeeper && section('ensemble', 'ZooKeeper ensemble', ensembleTable(zookeeper.servers, zookeeper.servers.some(it => it.pid != null)),
         h('p', { class: 'note' }, `Connect string: ${zookeeper.connect}`)),

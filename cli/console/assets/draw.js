@@ -3,6 +3,10 @@
 const SVG = 'http://www.w3.org/2000/svg';
 const HANDLERS = ['onclick', 'onchange', 'oninput', 'onsubmit'];
 
+// Control characters, and those that reorder a line or are invisible in it.
+const UNSAFE = /[^\P{Cc}\t\n\r]|[\u200b\u202a-\u202e\u2066-\u2069\ufeff]/gu;
+const visible = it => typeof it === 'string' ? it.replace(UNSAFE, character => `\\u{${character.charCodeAt(0).toString(16)}}`) : it;
+
 function fill(element, properties, children) {
   for (const [name, value] of Object.entries(properties ?? {})) {
     if (value == null || value === false) continue;
@@ -10,7 +14,7 @@ function fill(element, properties, children) {
     else if (name === 'vars') for (const [key, it] of Object.entries(value)) element.style.setProperty('--' + key, it);
     else element.setAttribute(name, value === true ? '' : value);
   }
-  element.append(...children.flat(Infinity).filter(it => it != null && it !== false && it !== ''));
+  element.append(...children.flat(Infinity).filter(it => it != null && it !== false && it !== '').map(visible));
   return element;
 }
 export const h = (tag, properties, ...children) => fill(document.createElement(tag), properties, children);

@@ -11,7 +11,7 @@ const SIGNS = { healthy: 'open', degraded: 'warn', failing: 'no', denied: 'warn'
 export const numberOrDash = value => value == null ? '–' : number(value);
 
 /** @param {string} text */
-export const capitalize = text => text.charAt(0).toUpperCase() + text.slice(1);
+export const capitalize = text => (text.charAt(0).toUpperCase() + text.slice(1)).replace(/^Zookeeper/, 'ZooKeeper');
 
 /** @param {string} text A word of a shell command. */
 export const quote = text => /^[\w.:@/=+-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
@@ -80,7 +80,7 @@ export function filter(route, find, label) {
  * The size of a list for a heading. An incomplete list gives only a lower bound.
  * @param {Listing<unknown>} listing
  */
-export const total = listing => listing.total == null ? null : (listing.gaps.some(it => it.kind === 'failed') ? 'at least ' : '') + number(listing.total);
+export const total = listing => listing.total == null ? null : (listing.gaps.some(it => ['failed', 'filtered'].includes(it.kind)) ? 'at least ' : '') + number(listing.total);
 
 /**
  * A section with a filter and the matching rows. A list that could not be read shows only the reason.

@@ -55,7 +55,7 @@ pub(crate) fn headlines(watch: &Watch) -> Vec<Headline> {
         }];
     };
     let healthy = (status.health == Health::Healthy).then(|| healthy(status));
-    let reasons = status.reasons.iter().map(|it| of_reason(watch, it));
+    let reasons = status.reasons.iter().map(|it| of_reason(watch, status.health, it));
     let unchecked = status.unchecked.iter();
     let unchecked =
         unchecked.map(|it| headline(Sign::Open, sentence(&it.summary), full_sentence(&it.detail)));
@@ -76,7 +76,7 @@ fn healthy(status: &Status) -> Headline {
     headline(Sign::Yes, verdict.into(), sentence)
 }
 
-fn of_reason(watch: &Watch, reason: &Reason) -> Headline {
+fn of_reason(watch: &Watch, health: Health, reason: &Reason) -> Headline {
     let sign = match reason.severity {
         Health::Failing => Sign::No,
         Health::Degraded => Sign::Warn,
@@ -92,6 +92,9 @@ fn of_reason(watch: &Watch, reason: &Reason) -> Headline {
     let what = failover(watch, reason).unwrap_or_else(|| match reason.severity {
         _ if !parts.is_empty() => parts.join(" "),
         Health::Failing => "Requests of clients fail or wait.".into(),
+        Health::Degraded | Health::Healthy if health == Health::Failing => {
+            "This may contribute to the failure.".into()
+        }
         Health::Degraded => "Another failure could interrupt clients.".into(),
         Health::Healthy => "Clients are not affected yet.".into(),
     });

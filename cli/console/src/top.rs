@@ -114,7 +114,9 @@ fn facts(view: &View) -> String {
             let _ = write!(facts, ", {} {what}", thousands(count as u64));
         }
     }
-    let _ = write!(facts, "   log growth {}/s", bytes(view.bytes_per_s));
+    if running > 0 {
+        let _ = write!(facts, "   log growth {}/s", bytes(view.bytes_per_s));
+    }
     facts
 }
 

@@ -84,6 +84,10 @@ impl Rules<'_> {
         };
         let (all, up) = (voters.len(), voters.iter().filter(votes).count());
         let needed = if is_zookeeper { 1 } else { all / 2 + 1 };
+        let lacks_ensemble = self
+            .reasons
+            .iter()
+            .any(|it| it.subject == Subject::ZooKeeper && it.severity == Failing);
         let detail = match status.controller {
             Some(_) if up >= needed => return,
             _ if all == 0 && seen.controllers.is_empty() => {
@@ -93,6 +97,7 @@ impl Rules<'_> {
                 let addresses: Vec<&String> = seen.controllers.keys().collect();
                 format!("none responds at {}", some(&addresses))
             }
+            _ if up >= needed && lacks_ensemble => "an election needs the ensemble".to_owned(),
             _ if up >= needed => {
                 "an election is in progress, or the controllers are not responding".to_owned()
             }
