@@ -140,7 +140,7 @@ switches: build tools-test
 mutants: build build-test-programs tools-test
 	$(SIMULATION) mutants
 	cargo build --locked --release -p janus -p mutant-servers --features mutant-servers/servers --bin 'mutant-*'
-	$(NEXTEST_SOAK) --run-ignored only -E 'test(lab::a_cluster_that_is_wrong)'
+	$(NEXTEST_SOAK) --run-ignored only -E 'test(lab::a_cluster_that_is_wrong) | test(soak_each_mutant)'
 
 mistakes: mutants
 

@@ -22,7 +22,7 @@ use kafka::messages::{
 };
 use kafka::{Chunks, ErrorCode, Str};
 use records::{BatchBuilder, Codec};
-use tests::{Cluster, eventually, report, sized, with_cluster};
+use tests::{Cluster, eventually, report, sized, with_any_cluster, with_cluster};
 
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire::{self, ask};
@@ -524,7 +524,7 @@ fn requests_that_do_not_fit_together_are_served_one_after_another() {
 
 #[test]
 fn bad_input_is_refused_and_harms_nobody() {
-    with_cluster(&[], |cluster| {
+    with_any_cluster(&[], |cluster| {
         cluster.create_topic("plain", 1, &[]);
         cluster.create_topic("compacted", 1, &["cleanup.policy=compact"]);
         cluster.create_topic("honest", 1, &[]);

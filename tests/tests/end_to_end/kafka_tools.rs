@@ -28,7 +28,7 @@ fn has(text: &str, wanted: &[&str]) {
 
 #[test]
 fn kafka_topics_creates_describes_alters_and_deletes() {
-    with_cluster(&[], |cluster| {
+    with_any_cluster(&[], |cluster| {
         let topics = |words: &str| tool(cluster, "kafka-topics", words);
         has(
             &topics(
@@ -71,7 +71,7 @@ fn kafka_topics_creates_describes_alters_and_deletes() {
 
 #[test]
 fn kafka_configs_changes_topics_and_brokers_while_they_run() {
-    with_cluster(&[], |cluster| {
+    with_any_cluster(&[], |cluster| {
         cluster.create_topic("orders", 1, &[]);
         let configs = |words: &str| tool(cluster, "kafka-configs", words);
         let topic = "--entity-type topics --entity-name orders";

@@ -135,7 +135,8 @@ fn zookeeper_connect(cluster: &Cluster) -> String {
 }
 
 #[test]
-fn the_znodes_are_those_of_apache_kafka() {
+#[ignore = "make soak"]
+fn soak_the_znodes_are_those_of_apache_kafka() {
     with_cluster_in(Mode::ZooKeeper, &[], |cluster| {
         let (kafka, janus) = thread::scope(|scope| {
             let kafka = scope.spawn(trees_of_kafka);

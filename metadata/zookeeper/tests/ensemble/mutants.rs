@@ -20,7 +20,8 @@ fn found_by(mistake: Mutant) -> &'static str {
 }
 
 #[test]
-fn each_mistake_fails_a_test() {
+#[ignore = "make mutants"]
+fn soak_each_mutant_fails_a_test() {
     for (mistake, name, _) in ALL.iter().filter(|it| FOUND_WITH_ZOOKEEPER.contains(&it.0)) {
         let test = found_by(*mistake);
         let run = Command::new(std::env::current_exe().unwrap())
