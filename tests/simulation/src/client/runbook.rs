@@ -26,6 +26,8 @@ use crate::judge::{deficits, now};
 /// The pause before each round of checks and repairs.
 const INTERVAL: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How many rounds the operator waits for a store that looks intact.
+const ROUNDS_BEFORE_REPLACING: u32 = 3;
 const BROKERS: [i32; 3] = [1, 2, 3];
 
 /// What the operator knows about an incident. If nothing was lost, the cluster must recover without a command.
@@ -74,12 +76,32 @@ impl Client {
             }
             return;
         }
-        loop {
+        let may_be_undetected = runbook.metadata_lost && self.history.level == Some(1);
+        for round in 1.. {
             sleep(INTERVAL).await;
             match self.repair(&runbook, &cluster).await {
                 Ok(()) => return self.tell("the cluster is healthy"),
                 Err(problem) => self.tell(problem.to_string()),
             }
+            if may_be_undetected
+                && round >= ROUNDS_BEFORE_REPLACING
+                && self.metadata.awaits_recovery()
+                && let Err(problem) = self.replace_accepted_store(&cluster).await
+            {
+                self.tell(problem.to_string());
+            }
+        }
+    }
+
+    /// `janus mode recover --use controller-ID`, for a backup that a cluster at level 1 has accepted.
+    async fn replace_accepted_store(&self, cluster: &recovery::Cluster) -> Result<(), Problem> {
+        let mut confirmation = Confirmation { accepts_loss: false };
+        match recovery::recover(cluster, &Options::default(), &mut confirmation).await {
+            Err(recovery::Error::NothingLost { active, .. }) => {
+                let copy = Some(format!("controller-{active}"));
+                self.recover(cluster, &Options { copy, ..Options::default() }).await
+            }
+            other => Ok(other.map(drop)?),
         }
     }
 
