@@ -22,6 +22,7 @@ const CHANGE_DEADLINE: Duration = Duration::from_secs(12);
 const SLOW_TARGET_CHECKS: Time = 20 * SECOND;
 /// The pause between two looks.
 const PAUSE: Duration = Duration::from_millis(250);
+const TARGET_IN_USE: &str = "choose an empty chroot";
 
 impl Client {
     /// Returns when the cluster has the mode that it did not have before, whoever asked for that.
@@ -42,6 +43,9 @@ impl Client {
                             .tell(format!("the mode is {mode} now, in generation {generation}"));
                     }
                     match hint.target {
+                        Some(_) if self.evidence.borrow().store_tampered => {
+                            abort_if_blocked(client).await.unwrap_or("in progress".into())
+                        }
                         Some(_) => "in progress".to_owned(),
                         None => match ask(client, &hint.home, &ensemble).await {
                             Ok(()) => "requested".to_owned(),
@@ -50,7 +54,7 @@ impl Client {
                     }
                 }
             };
-            if self.evidence.borrow().store_tampered && problem.contains("choose an empty chroot") {
+            if self.evidence.borrow().store_tampered && problem.contains(TARGET_IN_USE) {
                 ensemble.push_str("-new");
             }
             if problem != told {
@@ -82,6 +86,20 @@ async fn describe(endpoint: &str) -> Option<(ControllerClient, DescribeModeReply
     request.set_timeout(DEADLINE);
     let reply = client.describe_mode(request).await.ok()?.into_inner();
     Some((client, reply))
+}
+
+/// `janus mode abort`, if another store has copied itself into the target. Returns what blocked the switch.
+async fn abort_if_blocked(mut client: ControllerClient) -> Option<String> {
+    let mut request = Request::new(DescribeModeRequest { cluster_id: CLUSTER_ID.into() });
+    request.set_timeout(DEADLINE);
+    let problem = client.describe_mode(request).await.ok()?.into_inner().problem;
+    if !problem.contains(TARGET_IN_USE) {
+        return None;
+    }
+    let abort = ChangeModeRequest { cluster_id: CLUSTER_ID.into(), ..Default::default() };
+    let mut request = Request::new(abort);
+    request.set_timeout(CHANGE_DEADLINE);
+    client.change_mode(request).await.ok().map(|_| problem)
 }
 
 /// Has the active controller begin. An error says why it cannot.

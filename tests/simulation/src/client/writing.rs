@@ -144,7 +144,14 @@ impl Client {
     /// A leader acknowledged alone (acks=1) what was sent at `sent`: it must not have been replaced long before.
     fn check_leads(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let Some((leader, since)) = self.metadata.leading(topic, to.index) else { return };
-        if leader != Some(broker) && sent > since + OLD_NEWS_MAX {
+        // A partition without a leader waits for this broker if no other replica is eligible.
+        let has_successor = self.metadata.with(|image| {
+            let partition =
+                image.topic_names.get(&topic).and_then(|it| image.partition(it, to.index));
+            leader.is_some()
+                || partition.is_none_or(|it| !it.isr.iter().chain(it.elr.iter()).eq([&broker]))
+        });
+        if leader != Some(broker) && has_successor && sent > since + OLD_NEWS_MAX {
             let what = format!(
                 "client {} got an acknowledgement for {to} from broker {broker}, which was replaced long ago",
                 self.number

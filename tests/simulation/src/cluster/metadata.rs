@@ -197,6 +197,13 @@ impl Known {
         }
     }
 
+    /// Takes the image of the store that serves. It may hold commits whose response was lost.
+    fn reload(&mut self) {
+        let image = self.succession.image();
+        self.image = image.clone();
+        image.partitions.values().for_each(|partition| self.note_since(partition));
+    }
+
     fn check_level(&mut self, before: Level, records: &[Record]) {
         if let Err(what) = self.levels.check(before, records, &self.image) {
             self.object(what);
@@ -341,7 +348,7 @@ impl MetadataStore for WatchedStore {
         let judged = known.succession.loaded(self.name, offset, &image);
         judged.unwrap_or_else(|what| known.object(what));
         if !known.succession.is_tampered() {
-            known.image = known.succession.image();
+            known.reload();
         }
         Ok((offset, image))
     }
@@ -366,7 +373,7 @@ impl MetadataStore for WatchedStore {
             Ok(Commit::Change) => known.apply(records),
             Ok(Commit::Succession) => {
                 let before = known.image.level();
-                known.image = known.succession.image();
+                known.reload();
                 known.check_level(before, records);
                 known.switched_at = now();
             }
