@@ -12,7 +12,7 @@ use crate::output::{Output, Table};
 
 /// The experiment of the suite that is also run with the timeouts that each system is delivered with.
 const HANGS: &str = "leader-pause";
-const DELIVERED_REPEATS: u32 = 2;
+const DELIVERED_REPEATS: u32 = 1;
 /// Each campaign gets such a part of its repeats at a time: one that is cut off has seen something of everything.
 const ROUNDS: u32 = 10;
 
