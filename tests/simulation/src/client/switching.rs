@@ -82,17 +82,19 @@ pub(super) async fn find_active(controllers: &[String]) -> Option<(ControllerCli
 
 async fn describe(endpoint: &str) -> Option<(ControllerClient, DescribeModeReply)> {
     let mut client = connect(endpoint, DEADLINE, tool_credentials()).await.ok()?;
+    let reply = describe_mode(&mut client).await?;
+    Some((client, reply))
+}
+
+async fn describe_mode(client: &mut ControllerClient) -> Option<DescribeModeReply> {
     let mut request = Request::new(DescribeModeRequest { cluster_id: CLUSTER_ID.into() });
     request.set_timeout(DEADLINE);
-    let reply = client.describe_mode(request).await.ok()?.into_inner();
-    Some((client, reply))
+    Some(client.describe_mode(request).await.ok()?.into_inner())
 }
 
 /// `janus mode abort`, if another store has copied itself into the target. Returns what blocked the switch.
 async fn abort_if_blocked(mut client: ControllerClient) -> Option<String> {
-    let mut request = Request::new(DescribeModeRequest { cluster_id: CLUSTER_ID.into() });
-    request.set_timeout(DEADLINE);
-    let problem = client.describe_mode(request).await.ok()?.into_inner().problem;
+    let problem = describe_mode(&mut client).await?.problem;
     if !problem.contains(TARGET_IN_USE) {
         return None;
     }
