@@ -13,12 +13,13 @@ pub struct Contacts(Mutex<BTreeMap<BrokerId, Contact>>);
 #[derive(Debug, Clone, Copy)]
 struct Contact {
     last_ms: i64,
-    /// The first fetch of the burst that `last_ms` belongs to, and that of the burst before.
+    /// When the follower's latest burst of Fetch requests began.
     burst_ms: i64,
+    /// When its previous burst began.
     previous_burst_ms: Option<i64>,
 }
 
-/// A broker that was paused reads its queued fetches within this time.
+/// Fetch requests within this window are one burst. A leader that resumes from a pause reads its backlog in one.
 const BURST_MS: i64 = 100;
 
 impl Contacts {
@@ -32,7 +33,7 @@ impl Contacts {
         }
     }
 
-    /// Whether the broker has fetched repeatedly since then. One burst proves nothing: it may have waited in a socket.
+    /// Whether the follower sent two bursts of Fetch requests since `since_ms`. One may be stale, from a socket buffer.
     pub fn keeps_fetching(&self, broker: BrokerId, since_ms: i64) -> bool {
         let previous = self.lock().get(&broker).and_then(|it| it.previous_burst_ms);
         previous.is_some_and(|at_ms| at_ms >= since_ms)

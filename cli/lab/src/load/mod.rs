@@ -44,7 +44,7 @@ use producer::ProducerTask;
 use reader::{ReadLog, ReaderTask, Role};
 use transactional::TransactionalTask;
 
-/// A load fails after this time if records were rejected and none was acknowledged.
+/// The warm-up fails after this timeout if the producers got errors and no acknowledgement.
 const REJECTION_TIMEOUT_US: u64 = 10_000_000;
 /// The most records that one load sends: they take 500 MB.
 pub const RECORDS_MAX: u64 = 5_000_000;

@@ -119,7 +119,8 @@ impl Endpoints {
 pub(super) struct Connections(Vec<(ServerId, Connection)>);
 
 impl Connections {
-    /// Call this after the servers are restored. Returns why the fault was of another kind than intended.
+    /// Call this after the brokers are restarted or resumed. Returns a message if a pause closed a connection, or a
+    /// kill or shutdown left one open.
     pub(super) async fn check(self, is_pause: bool) -> Option<String> {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         for (server, mut connection) in self.0 {

@@ -167,7 +167,7 @@ impl Injector<'_> {
                         notify(Notice::Applied);
                     }
                     let is_pause = fault.act == Act::Pause;
-                    // A later fault may have ended a paused process.
+                    // Skip the connection check if a later fault may have killed the paused broker.
                     let opened = connections.remove(&injected);
                     let opened = opened.filter(|_| !is_pause || !is_hit_again(&done[injected..]));
                     let injected = &mut done[injected];
@@ -497,7 +497,7 @@ pub(super) async fn wait_until_healthy(system: &dyn System, limit: Duration) -> 
     }
 }
 
-/// Whether a server of the first fault is also a target of a later one.
+/// Whether a later fault targets any of the servers that `faults[0]` targets.
 fn is_hit_again(faults: &[Injected]) -> bool {
     let Some((first, later)) = faults.split_first() else { return false };
     later.iter().flat_map(|it| &it.servers).any(|id| first.servers.contains(id))

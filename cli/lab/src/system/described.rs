@@ -42,7 +42,7 @@ use crate::publisher::lock;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(300);
 /// How long a cluster may take to serve once its command is done.
 const READY_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long a cluster that should already be running may take to list its brokers.
+/// Timeout for the first Metadata request to an external cluster that the lab does not start.
 const CONTACT_TIMEOUT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(100);
 /// How much of a command's output is read.

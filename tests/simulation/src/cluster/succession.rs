@@ -115,7 +115,8 @@ impl Succession {
         self.succeed(store).map(drop)
     }
 
-    /// A leader commits on top of `image`. It may have outlasted a fault during which another one loaded older data.
+    /// Resets the checker's copy of `store` to the active controller's `image` if, during an operator fault, another
+    /// controller has loaded older metadata.
     pub fn resumed(&mut self, store: StoreName, offset: Offset, image: &ClusterImage) {
         let contents = self.stores.entry(store).or_default();
         if self.tampered && contents.offset < offset {

@@ -61,7 +61,7 @@ pub fn check_replicas(
             }
             false => *start,
         };
-        // A leader on a restored disk may have records that the others deleted on request.
+        // A leader restored from a backup may have records that DeleteRecords removed from its followers.
         let first =
             if evidence.outdated_disk { first.max(evidence.trimmed_to(log)) } else { first };
         let shared = |batches: &Batches| -> Batches {
