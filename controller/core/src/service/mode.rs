@@ -36,8 +36,9 @@ impl ControllerService {
         let state = self.coordination.progress().subscribe().borrow().clone();
         let mut report = self.coordination.progress().report().clone();
         if report.problem.is_empty() {
-            let waits =
-                published.as_ref().and_then(|it| absent_brokers(&it.image, &state.prepared));
+            let waits = published.as_ref().and_then(|it| {
+                self.leaderless_target().or_else(|| absent_brokers(&it.image, &state.prepared))
+            });
             report.problem = waits.unwrap_or_default();
         }
         DescribeModeReply {
@@ -58,6 +59,16 @@ impl ControllerService {
                 .map_or(-1, |it| i64::try_from(it.image.leaderless.len()).unwrap_or(i64::MAX)),
             fingerprint: published.map_or(0, |it| it.image.fingerprint.value()),
         }
+    }
+
+    /// The target elects no leader if it is unreachable, has lost its majority, or has lost its data.
+    fn leaderless_target(&self) -> Option<String> {
+        let leader = self.coordination.target()?.quorum.store().leadership().borrow().leader;
+        leader.is_none().then(|| {
+            "the target store has no leader; if its servers have lost their data or will not \
+             return, run `janus mode abort` and switch again"
+                .to_owned()
+        })
     }
 
     /// Checks whether the cluster can move, and has it begin unless it was only asked to check.

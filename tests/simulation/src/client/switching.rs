@@ -23,6 +23,9 @@ const SLOW_TARGET_CHECKS: Time = 20 * SECOND;
 /// The pause between two looks.
 const PAUSE: Duration = Duration::from_millis(250);
 const TARGET_IN_USE: &str = "choose an empty chroot";
+const TARGET_LEADERLESS: &str = "the target store has no leader";
+/// How long the operator waits for the target to elect a leader.
+const TARGET_ELECTION_MAX: Time = 4 * SECOND;
 
 impl Client {
     /// Returns when the cluster has the mode that it did not have before, whoever asked for that.
@@ -32,6 +35,7 @@ impl Client {
         };
         let (since, mut left, mut told) = (now(), None, String::new());
         let extra_time = if has_slow_ensemble(self.history.seed) { SLOW_TARGET_CHECKS } else { 0 };
+        let mut leaderless_since = None;
         loop {
             let problem = match find_active(&controllers).await {
                 None => "no controller is active".to_owned(),
@@ -44,7 +48,8 @@ impl Client {
                     }
                     match hint.target {
                         Some(_) if self.evidence.borrow().store_tampered => {
-                            abort_if_blocked(client).await.unwrap_or("in progress".into())
+                            let blocked = abort_if_blocked(client, &mut leaderless_since).await;
+                            blocked.unwrap_or("in progress".into())
                         }
                         Some(_) => "in progress".to_owned(),
                         None => match ask(client, &hint.home, &ensemble).await {
@@ -92,10 +97,16 @@ async fn describe_mode(client: &mut ControllerClient) -> Option<DescribeModeRepl
     Some(client.describe_mode(request).await.ok()?.into_inner())
 }
 
-/// `janus mode abort`, if another store has copied itself into the target. Returns what blocked the switch.
-async fn abort_if_blocked(mut client: ControllerClient) -> Option<String> {
+/// `janus mode abort`, if the target is lost or another store has copied itself into it. Returns what blocked the switch.
+async fn abort_if_blocked(
+    mut client: ControllerClient,
+    leaderless_since: &mut Option<Time>,
+) -> Option<String> {
     let problem = describe_mode(&mut client).await?.problem;
-    if !problem.contains(TARGET_IN_USE) {
+    *leaderless_since =
+        problem.contains(TARGET_LEADERLESS).then(|| leaderless_since.unwrap_or_else(now));
+    let is_lost = leaderless_since.take_if(|since| now() > *since + TARGET_ELECTION_MAX).is_some();
+    if !is_lost && !problem.contains(TARGET_IN_USE) {
         return None;
     }
     let abort = ChangeModeRequest { cluster_id: CLUSTER_ID.into(), ..Default::default() };
