@@ -171,6 +171,9 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
             "topic {topic} will be restored with {partitions} partitions and {configuration}"
         ));
     }
+    if !plan.restored_topics.is_empty() {
+        lines.push("restored topics may have missed transaction markers; afterwards, run `janus transactions list --hanging`".into());
+    }
     for it in &plan.omitted_configs {
         let (topic, copy, values) = (&it.topic, &it.copy, &it.values);
         lines.push(format!("topic {topic} has another configuration in copy {copy}, of which only a longer retention is applied: {values:?}"));

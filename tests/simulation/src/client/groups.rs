@@ -4,9 +4,14 @@ use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitR
 use kafka::messages::offset_fetch::OffsetFetchRequestTopic;
 use kafka::messages::{OffsetCommitRequest, OffsetFetchRequest};
 
-use super::Client;
 use super::wire::{Failure, accept};
+use super::{Client, is_cut_off};
 use crate::history::Partition;
+use crate::judge::now;
+use crate::kernel::{MILLISECOND, Time};
+
+/// How long a replaced coordinator responds: until its followers' last fetch is a second old, and their failover.
+const REPLACED_MAX: Time = 1_500 * MILLISECOND;
 
 impl Client {
     pub(super) async fn commit(&mut self, group: &str, of: &Partition) {
@@ -74,7 +79,9 @@ impl Client {
             };
             accept(found.error_code)?;
             let number = found.metadata.as_deref().and_then(|it| it.parse().ok());
-            if let (Some(number), Some(topic)) = (number, before) {
+            if let (Some(number), Some(topic)) = (number, before)
+                && !it.may_miss_deletions(coordinator)
+            {
                 it.evidence.borrow_mut().saw_committed(number, topic, group, of);
             }
             Ok(found.committed_offset)
@@ -84,7 +91,19 @@ impl Client {
         }
     }
 
-    /// Returns the answer. After an error the coordinator is looked up anew: it may be another broker now.
+    /// Whether a network partition keeps metadata from a broker that may still act as a coordinator.
+    fn may_miss_deletions(&self, broker: i32) -> bool {
+        let image = self.metadata.image();
+        let Some(topic) = image.topics.get("__consumer_offsets") else { return false };
+        let mut leaders =
+            (0..topic.partitions).filter_map(|it| self.metadata.leading(topic.id, it));
+        is_cut_off(broker)
+            && leaders.any(|(leader, since)| {
+                leader.is_none_or(|it| it == broker) || now() < since + REPLACED_MAX
+            })
+    }
+
+    /// Returns the response. After an error the coordinator is looked up again, because it may have moved.
     fn heed_coordinator<T>(
         &mut self,
         group: &str,

@@ -29,10 +29,11 @@ use tokio::time::sleep;
 use self::wire::{Failure, Wire};
 use self::writing::Session;
 pub use self::{reading::BATCH_BYTES_MAX, runbook::Runbook, writing::decode};
-use crate::cluster::Metadata;
+use crate::cluster::{Metadata, id_of};
 use crate::history::{History, Operation, Producer, Step};
 use crate::judge::{Access, Evidence, LAST_READER, OPERATOR, now};
 use crate::kernel::{MILLISECOND, Time};
+use crate::system_calls::kernel;
 
 /// The pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -211,4 +212,10 @@ fn is_final(failure: &Failure) -> bool {
                 | ErrorCode::RecordListTooLarge
         )
     })
+}
+
+/// Whether a network partition drops packets on their way to a broker.
+fn is_cut_off(broker: i32) -> bool {
+    let cuts = kernel(|it| it.network.cuts.iter().any(|(_, to)| id_of(*to) == broker));
+    cuts == Some(true)
 }

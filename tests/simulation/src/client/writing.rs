@@ -12,8 +12,7 @@ use metadata::Uuid;
 use records::BatchBuilder;
 
 use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
-use super::{Client, did_nothing};
-use crate::cluster::id_of;
+use super::{Client, did_nothing, is_cut_off};
 use crate::history::{Partition, Producer};
 use crate::judge::{Record, now};
 use crate::kernel::{MILLISECOND, SECOND, Time};
@@ -128,9 +127,7 @@ impl Client {
         let wanted = self.history.topic(&to.topic).and_then(|it| it.setting("min.insync.replicas"));
         // A leader that is cut off from the controllers may go on with the ISR that it knows, while that follows it.
         // It also stays active for a session after each controller election.
-        let is_cut_off = kernel(|it| it.network.cuts.iter().any(|(_, to)| id_of(*to) == broker));
-        let in_touch =
-            self.metadata.with(|image| image.is_active(broker)) && is_cut_off != Some(true);
+        let in_touch = self.metadata.with(|image| image.is_active(broker)) && !is_cut_off(broker);
         let alone_since = self.metadata.alone_since(topic, to.index).filter(|_| in_touch);
         if wanted != Some("1") && alone_since.is_some_and(|since| sent > since + OLD_NEWS_MAX) {
             let what = format!(
@@ -144,12 +141,12 @@ impl Client {
     /// A leader acknowledged alone (acks=1) what was sent at `sent`: it must not have been replaced long before.
     fn check_leads(&self, broker: i32, topic: Uuid, to: &Partition, sent: Time) {
         let Some((leader, since)) = self.metadata.leading(topic, to.index) else { return };
-        // A partition without a leader waits for this broker if no other replica is eligible.
+        // A partition without a leader waits for this broker if no other replica is eligible, or until it is deleted.
         let has_successor = self.metadata.with(|image| {
             let partition =
                 image.topic_names.get(&topic).and_then(|it| image.partition(it, to.index));
             leader.is_some()
-                || partition.is_none_or(|it| !it.isr.iter().chain(it.elr.iter()).eq([&broker]))
+                || partition.is_some_and(|it| !it.isr.iter().chain(it.elr.iter()).eq([&broker]))
         });
         if leader != Some(broker) && has_successor && sent > since + OLD_NEWS_MAX {
             let what = format!(

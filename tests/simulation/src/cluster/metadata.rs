@@ -50,6 +50,8 @@ struct Known {
     switched_at: Time,
     levels: Levels,
     deleted_topics: BTreeSet<Uuid>,
+    /// Topics that a serving store has lacked although they were not deleted.
+    forgotten_topics: BTreeSet<Uuid>,
     /// Of each controller's current disk.
     directory_ids: BTreeMap<ControllerId, Uuid>,
 }
@@ -131,6 +133,11 @@ impl Metadata {
     /// Whether any store has committed the deletion of this topic.
     pub fn was_deleted(&self, topic: Uuid) -> bool {
         self.lock().deleted_topics.contains(&topic)
+    }
+
+    /// The topics that a store has served without, after an operator fault.
+    pub fn forgotten_topics(&self) -> BTreeSet<Uuid> {
+        self.lock().forgotten_topics.clone()
     }
 
     /// What `janus metadata export` would save.
@@ -219,6 +226,13 @@ impl Known {
                 *self.deletions.entry(name.clone()).or_default() += 1;
             }
         }
+    }
+
+    fn note_forgotten_topics(&mut self, before: &ClusterImage) {
+        let missing = before.topic_names.keys().filter(|id| {
+            !self.image.topic_names.contains_key(*id) && !self.deleted_topics.contains(*id)
+        });
+        self.forgotten_topics.extend(missing);
     }
 
     fn note_since(&mut self, partition: &Partition) {
@@ -381,6 +395,7 @@ impl MetadataStore for WatchedStore {
                 let before = known.image.clone();
                 known.image = known.succession.image();
                 known.count_deletions(&before, records);
+                known.note_forgotten_topics(&before);
                 // A recovered store must not reuse a leader epoch of the lost one.
                 if known.succession.recovered_generation() > 0 {
                     known.check_leaders(records);

@@ -29,7 +29,12 @@ pub(super) fn check_decisions(history: &History, cluster: &Cluster, evidence: &m
             decisions.entry(decision).or_insert(header.partition_leader_epoch);
         }
     }
+    let image = cluster.metadata.image();
     for topic in &history.topics {
+        let id = image.topics.get(&*topic.name).map(|it| it.id);
+        if id.is_some_and(|id| evidence.transactions.may_lack_markers(id)) {
+            continue;
+        }
         for (header, record) in
             records_of(cluster, &topic.name).into_iter().filter(|it| it.0.is_control())
         {

@@ -40,8 +40,10 @@ pub struct Transactions {
     pub producer_ids: BTreeMap<i64, String>,
     /// The first topic id of each internal topic that a transaction depended on.
     pub state_topics: BTreeMap<&'static str, Uuid>,
-    /// One of `state_topics` was created anew after the metadata was lost, so a coordinator started without its state.
+    /// After a loss of metadata, one of `state_topics` was created again, or the offsets topic missed markers.
     pub state_lost: bool,
+    /// Topics that were missing from the metadata for a while. Coordinators wrote no markers to them then.
+    pub forgotten_topics: BTreeSet<Uuid>,
 }
 
 #[derive(Default)]
@@ -106,6 +108,11 @@ impl Transactions {
         self.all.iter().flat_map(|it| &it.writes).map(|it| it.log).collect()
     }
 
+    /// Whether the operator may have to abort transactions in a topic, whatever their outcome elsewhere.
+    pub fn may_lack_markers(&self, topic: Uuid) -> bool {
+        self.state_lost || self.forgotten_topics.contains(&topic)
+    }
+
     /// The highest offset that a transaction is known to have committed for `group`.
     pub fn committed_offset(&self, group: &str) -> Option<i64> {
         let committed = self
@@ -130,7 +137,7 @@ impl Transactions {
                 .max_by_key(|it| it.offset)
                 .filter(|it| !it.tombstone && it.offset < tombstone.offset)
         });
-        value.filter(|_| !self.state_lost).map(|it| it.number)
+        value.filter(|_| !self.may_lack_markers(log.0)).map(|it| it.number)
     }
 
     fn committed_reads(&self) -> impl Iterator<Item = &Read> {
@@ -149,7 +156,7 @@ impl Transactions {
         let is_required =
             |number: u64| match self.writes_to(read.log).find(|(_, it)| it.number == number) {
                 Some((transaction, write)) => {
-                    let is_atomic = !transaction.may_tear && !self.state_lost;
+                    let is_atomic = !transaction.may_tear && !self.may_lack_markers(read.log.0);
                     transaction.committed && is_atomic && !(compacts && self.is_removable(write))
                 }
                 None => !compacts,

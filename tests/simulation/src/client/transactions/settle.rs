@@ -64,9 +64,14 @@ impl Client {
 
     pub(super) fn check_state_topics(&self) {
         let mut evidence = self.evidence.borrow_mut();
+        let forgotten = self.metadata.forgotten_topics();
         let mut topics = evidence.transactions.state_topics.iter();
-        let is_replaced = topics.any(|(name, id)| self.topic_id(name).is_some_and(|it| it != *id));
-        evidence.transactions.state_lost |= is_replaced && evidence.metadata_lost;
+        let is_lost = topics.any(|(name, id)| {
+            self.topic_id(name).is_some_and(|it| it != *id)
+                || *name == OFFSETS_TOPIC && forgotten.contains(id)
+        });
+        evidence.transactions.state_lost |= is_lost && evidence.metadata_lost;
+        evidence.transactions.forgotten_topics = forgotten;
     }
 
     async fn check_coordinators(&mut self) -> Result<(), Failure> {
@@ -95,7 +100,8 @@ impl Client {
             if stable >= end {
                 return Ok(end);
             }
-            if it.evidence.borrow().transactions.state_lost {
+            let topic = it.topic_id(&partition.topic).unwrap_or_default();
+            if it.evidence.borrow().transactions.may_lack_markers(topic) {
                 it.abort_open_transactions(partition).await?;
             }
             Err(Failure::Silence(format!(
