@@ -35,6 +35,7 @@ const BROKERS: [i32; 3] = [1, 2, 3];
 pub struct Runbook {
     pub metadata_lost: bool,
     pub broker_disk_lost: bool,
+    pub directory_was_missing: bool,
     /// Runs `janus mode recover` once and does not verify the result.
     pub recover_only: bool,
     /// For `janus mode recover --from`.
@@ -131,11 +132,22 @@ impl Client {
             self.elect_halted_followers(&reports).await?;
         }
         let is_offline = reports.values().any(|it| !it.offline.is_empty());
-        if is_offline && (runbook.metadata_lost || runbook.broker_disk_lost) {
+        let never_had_log =
+            runbook.directory_was_missing && self.are_offline_replicas_unused(&reports);
+        if is_offline && (runbook.metadata_lost || runbook.broker_disk_lost || never_had_log) {
             self.recover(cluster, &Options { accept_data_loss: true, ..Options::default() })
                 .await?;
         }
         Ok(self.verify_replicas()?)
+    }
+
+    /// A broker cannot tell whether a directory that was missing had a partition that it learned of only then.
+    fn are_offline_replicas_unused(&self, reports: &BTreeMap<i32, Report>) -> bool {
+        let logs = &self.evidence.borrow().logs;
+        let mut offline = reports.values().flat_map(|it| &it.offline);
+        offline.all(|it| {
+            logs.get(&(it.topic_id, it.partition)).is_none_or(|it| it.committed.is_empty())
+        })
     }
 
     /// `janus mode recover`.

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use tonic::Request;
 
 use super::Client;
-use crate::cluster::{CLUSTER_ID, has_slow_ensemble, tool_credentials};
+use crate::cluster::{CLUSTER_ID, NEW_CHROOT, has_slow_ensemble, tool_credentials};
 use crate::judge::now;
 use crate::kernel::{SECOND, Time};
 
@@ -60,7 +60,7 @@ impl Client {
                 }
             };
             if self.evidence.borrow().store_tampered && problem.contains(TARGET_IN_USE) {
-                ensemble.push_str("-new");
+                ensemble.push_str(NEW_CHROOT);
             }
             if problem != told {
                 self.tell(format!("mode switch: {problem}"));

@@ -70,7 +70,7 @@ impl ControllerProcess {
 
     /// Serves until `stop` resolves, with one store for life.
     pub async fn run(self, quorum: Arc<dyn Quorum>, stop: Stop) {
-        let quorum = self.metadata.watch(Some(Uuid::nil()), quorum);
+        let quorum = self.metadata.watch(super::succession::StoreName::Quorum(Uuid::nil()), quorum);
         let coordination = Coordination::fixed(self.me.id, quorum);
         self.run_in(coordination, stop).await;
     }

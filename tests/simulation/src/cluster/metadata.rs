@@ -160,6 +160,10 @@ impl Metadata {
             known.controllers.clear();
             known.alone_since.clear();
             known.leading.clear();
+            if !tampered {
+                // The image lacks the commits whose response was lost during the incident.
+                known.image = known.succession.image();
+            }
         }
     }
 
@@ -207,6 +211,9 @@ impl Known {
     /// Takes the image of the store that serves. It may hold commits whose response was lost.
     fn reload(&mut self) {
         let image = self.succession.image();
+        let deleted =
+            self.image.topic_names.keys().filter(|id| !image.topic_names.contains_key(*id));
+        self.deleted_topics.extend(deleted);
         self.image = image.clone();
         image.partitions.values().for_each(|partition| self.note_since(partition));
     }

@@ -26,6 +26,7 @@ use crate::history::{History, OperatorFault};
 use crate::kernel::{NodeId, address_of};
 use crate::world::World;
 
+pub use self::succession::NEW_CHROOT;
 pub use controller::ControllerProcess;
 pub use disks::Backup;
 pub use metadata::{Leaver, Metadata};

@@ -7,8 +7,16 @@ use std::collections::BTreeMap;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{ClusterImage, ControllerEpoch, Mode, Offset, Position, Record, Store, Uuid};
 
-/// Tells stores apart: a quorum by its group, and the ensemble, of which there is one, by nothing.
-pub type StoreName = Option<Uuid>;
+/// Tells stores apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum StoreName {
+    /// By the number of chroots that the operator has abandoned before it.
+    Chroot(usize),
+    Quorum(Uuid),
+}
+
+/// The operator appends this to a chroot that is in use.
+pub const NEW_CHROOT: &str = "-new";
 
 /// A difference between two stores is told up to this length.
 const DIFFERENCE_CHARS_MAX: usize = 300;
@@ -51,8 +59,8 @@ pub enum Commit {
 
 pub fn name_of(store: &Store) -> StoreName {
     match store {
-        Store::Raft { group, .. } => Some(*group),
-        Store::ZooKeeper { .. } => None,
+        Store::Raft { group, .. } => StoreName::Quorum(*group),
+        Store::ZooKeeper { connect } => StoreName::Chroot(connect.matches(NEW_CHROOT).count()),
     }
 }
 
@@ -234,8 +242,8 @@ impl Succession {
 
 fn describe(store: StoreName) -> String {
     match store {
-        None => "the ensemble".to_owned(),
-        Some(group) if group.is_nil() => "the first quorum".to_owned(),
-        Some(group) => format!("quorum {group}"),
+        StoreName::Chroot(number) => format!("chroot {number} of the ensemble"),
+        StoreName::Quorum(group) if group.is_nil() => "the first quorum".to_owned(),
+        StoreName::Quorum(group) => format!("quorum {group}"),
     }
 }

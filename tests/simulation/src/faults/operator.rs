@@ -161,6 +161,8 @@ impl Faults {
                     OperatorFault::Replace { with: Contents::Backup, .. }
                         | OperatorFault::Exchange { .. }
                 );
+                runbook.directory_was_missing |=
+                    matches!(fault, OperatorFault::MissingDirectory { .. });
                 self.lossy = true;
                 self.bad_disks.insert(broker);
                 runbook.broker_disk_lost |= is_permanent || evidence.unverified_disk;
