@@ -113,7 +113,8 @@ impl Listener {
     /// before IPv6 where a name stands for both: most clients ask for that first. An error when the
     /// name is not known.
     pub fn bind_addresses(&self) -> io::Result<Vec<SocketAddr>> {
-        if self.host.is_empty() {
+        // The JVM binds both families for 0.0.0.0, too.
+        if self.host.is_empty() || self.host == "0.0.0.0" {
             let every: [IpAddr; 2] = [Ipv6Addr::UNSPECIFIED.into(), Ipv4Addr::UNSPECIFIED.into()];
             return Ok(every.map(|address| SocketAddr::new(address, self.port)).to_vec());
         }
