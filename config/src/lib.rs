@@ -24,6 +24,7 @@ mod keys;
 mod listener_keys;
 mod listeners;
 mod loader;
+mod overridden;
 pub mod pinned_features;
 pub mod private_file;
 mod properties;

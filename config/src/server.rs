@@ -42,7 +42,13 @@ impl Server {
         if let Some(listeners) = &listeners {
             loader.check_listener_keys(listeners);
         }
-        let settings = loader.finish()?;
+        let mut settings = loader.finish()?;
+        let mut ineffective = settings.shadowed();
+        // A file for both roles already has a warning.
+        if settings.list("process.roles").len() < 2 {
+            ineffective.extend(settings.misplaced(role));
+        }
+        settings.warnings.extend(ineffective);
         let listeners = listeners.expect("what is wrong with them is an error");
         Ok(Self { settings, listeners })
     }

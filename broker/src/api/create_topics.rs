@@ -46,6 +46,9 @@ pub(super) async fn create_topics(
     let image = context.broker.image();
     let settings = dynamic_settings(&context.broker.settings, &image, context.broker.options.id);
     for (command, outcome) in asked.iter().zip(outcomes) {
+        if let Ok(records) = &outcome {
+            warn_of_other_defaults(command, records, &settings);
+        }
         topics.push(match outcome {
             Ok(records) => created(command, &records, &settings, context.version),
             Err(refusal) => refused(&Str::from(&*command.name), &refusal),
@@ -154,6 +157,28 @@ fn counted(records: &[Record]) -> Option<(i32, i16)> {
         _ => None,
     })?;
     Some((partitions, factor))
+}
+
+/// CreateTopics takes its defaults from the controller, as in KRaft.
+fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &Settings) {
+    let Some((partitions, factor)) = counted(records).filter(|_| command.assignments.is_empty())
+    else {
+        return;
+    };
+    for (key, requested, in_force) in [
+        ("num.partitions", command.partitions, partitions),
+        ("default.replication.factor", command.replication_factor.into(), factor.into()),
+    ] {
+        if requested == -1 && settings.is_set(key) && settings.i32(key) != in_force {
+            tracing::warn!(
+                "{}: {key}={} had no effect on topic {}: the controller's {in_force} is in force; \
+                 set it on the controllers, too",
+                settings.place(key),
+                settings.i32(key),
+                command.name
+            );
+        }
+    }
 }
 
 /// What the controller would have made, had it not been asked to check only.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use metadata::{ClusterImage, Record};
 use tokio::sync::mpsc;
 
+use super::config_warnings::ConfigWarnings;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::Update;
@@ -17,7 +18,7 @@ pub(super) struct Applier {
 
 impl Applier {
     pub(super) async fn run(self, mut updates: mpsc::Receiver<Update>) {
-        let mut first = true;
+        let (mut first, mut warnings) = (true, ConfigWarnings::default());
         loop {
             let update = tokio::select! {
                 update = updates.recv() => update,
@@ -32,6 +33,10 @@ impl Applier {
             let directories = self.broker.replicas.directories();
             if first && let Err(error) = directories.iter().try_for_each(|it| it.begin()) {
                 return tracing::error!("cannot remove the clean shutdown marker: {error}");
+            }
+            let (settings, image) = (&self.broker.settings, &update.published.image);
+            for warning in warnings.update(settings, image, &update.records) {
+                tracing::warn!("{warning}");
             }
             self.apply(update).await;
             if std::mem::take(&mut first) {

@@ -2,6 +2,7 @@
 
 mod applier;
 mod assembly;
+mod config_warnings;
 mod coordinators;
 mod message_format;
 mod ports;

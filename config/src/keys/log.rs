@@ -76,7 +76,7 @@ table! {
     /// Whether to preallocate disk space for new segments.
     "log.preallocate": boolean = "false", broker, cluster_wide, unused;
     /// Delay after startup before background log tasks first run.
-    "log.initial.task.delay.ms": long = "30000", at_least(0), broker, internal;
+    "log.initial.task.delay.ms": long = "30000", at_least(0), broker, internal, unused;
     /// Maximum size of a partition on local disk when tiered storage is enabled.
     "log.local.retention.bytes": long = "-2", at_least(-2), broker, cluster_wide, unused;
     /// Retention time on local disk when tiered storage is enabled.
@@ -96,5 +96,5 @@ table! {
     /// Time after which a partition leader expires the state of an idle producer.
     "producer.id.expiration.ms": int = "86400000", at_least(1), broker, cluster_wide;
     /// Interval between checks for expired producer IDs.
-    "producer.id.expiration.check.interval.ms": int = "600000", at_least(1), broker, internal;
+    "producer.id.expiration.check.interval.ms": int = "600000", at_least(1), broker, internal, unused;
 }

@@ -14,7 +14,7 @@ table! {
         "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
         both, per_broker;
     /// Name of the listener for inter-broker traffic.
-    "inter.broker.listener.name": string, broker;
+    "inter.broker.listener.name": string, both;
     /// Security protocol for inter-broker traffic. Used if inter.broker.listener.name is not set.
     "security.inter.broker.protocol": string = "PLAINTEXT",
         one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), broker;

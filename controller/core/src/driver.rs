@@ -241,6 +241,7 @@ impl Driver {
             image.brokers.len(),
             started.elapsed().as_millis()
         );
+        warn_of_overridden_min_isr(&self.options.defaults, &image);
         events::note(Milestone::Loaded, format_args!("offset {offset}"));
         let Options { build, pinned_features, .. } = &self.options;
         let features = match image.cluster_id {
@@ -289,4 +290,17 @@ impl Driver {
 /// The store that should serve after a mode switch or a recovery has no record of it.
 fn lacks_generation(epoch: ControllerEpoch) -> Conflict {
     ConflictKind::Empty.because(format!("it has no metadata of generation {}", epoch.generation))
+}
+
+/// The controller's file sets `min.insync.replicas` only at the first start of a cluster.
+fn warn_of_overridden_min_isr(defaults: &Defaults, image: &ClusterImage) {
+    let (own, config) =
+        (defaults.min_insync_replicas, image.configs.get(&metadata::ConfigResource::BrokerDefault));
+    let in_force = config.and_then(|it| it.get("min.insync.replicas"));
+    if let Some(in_force) = in_force.filter(|it| own > 1 && it.parse() != Ok(own)) {
+        tracing::warn!(
+            "min.insync.replicas={own} has no effect: the dynamic min.insync.replicas={in_force} is in \
+             force; change it with `janus config set broker default min.insync.replicas={own}`"
+        );
+    }
 }

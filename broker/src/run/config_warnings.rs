@@ -1,0 +1,89 @@
+//! Logs the settings that have no effect because of the dynamic configuration, each once.
+
+use std::collections::BTreeSet;
+
+use config::{Settings, Usage};
+use metadata::{ClusterImage, ConfigResource, Record};
+
+use crate::replica::dynamic_settings;
+
+#[derive(Default)]
+pub(super) struct ConfigWarnings {
+    /// The warnings about the broker's own settings that currently apply.
+    own: BTreeSet<String>,
+    /// The unused keys of topics and groups that were reported.
+    unused_keys: BTreeSet<&'static str>,
+}
+
+impl ConfigWarnings {
+    /// Returns the warnings that an update adds.
+    pub(super) fn update(
+        &mut self,
+        settings: &Settings,
+        image: &ClusterImage,
+        records: &[Record],
+    ) -> Vec<String> {
+        let (mut warnings, mut affects_brokers) = (Vec::new(), false);
+        for record in records {
+            let Record::Config(config) = record else { continue };
+            let (subject, keys): (_, Vec<_>) = match &config.resource {
+                ConfigResource::Topic(name) => (("topic", &**name), config::topic_keys().collect()),
+                ConfigResource::Group(name) => (("group", &**name), config::group_keys().collect()),
+                ConfigResource::ClientMetrics(name) => {
+                    (("subscription", &**name), config::client_metrics_keys().collect())
+                }
+                ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
+                    affects_brokers = true;
+                    continue;
+                }
+            };
+            for key in keys {
+                let is_set = config.values.contains_key(key.name);
+                if is_set && key.usage == Usage::Unused && self.unused_keys.insert(key.name) {
+                    let (kind, name) = subject;
+                    warnings
+                        .push(format!("{kind} {name:?}: '{}' has no effect in Janus", key.name));
+                }
+            }
+        }
+        if affects_brokers {
+            let current = dynamic_settings(settings, image, settings.node_id()).dynamic_warnings();
+            warnings.extend(current.difference(&self.own).cloned());
+            self.own = current;
+        }
+        warnings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::Config;
+
+    use super::*;
+
+    #[test]
+    fn each_ineffective_setting_is_reported_once() {
+        let settings =
+            Settings::from_text("node.id=1\nmin.insync.replicas=2", "file", &[]).unwrap();
+        let (mut image, mut warnings) = (ClusterImage::default(), ConfigWarnings::default());
+        let mut set = |resource, key: &str, value: &str| {
+            let values = [(key.to_owned(), value.to_owned())].into();
+            let record = Record::Config(Config { resource, values });
+            image.apply(&record);
+            warnings.update(&settings, &image, &[record]).join("\n")
+        };
+        let overridden = set(ConfigResource::BrokerDefault, "min.insync.replicas", "1");
+        assert!(
+            overridden.starts_with("file:2: min.insync.replicas=2 has no effect"),
+            "{overridden}"
+        );
+        assert_eq!(
+            set(ConfigResource::Broker(1), "num.io.threads", "4"),
+            "dynamic configuration: 'num.io.threads' has no effect in Janus"
+        );
+        assert_eq!(set(ConfigResource::Broker(2), "background.threads", "4"), "");
+        let topic = |name: &str| ConfigResource::Topic(name.into());
+        assert!(set(topic("a"), "preallocate", "true").contains("topic \"a\": 'preallocate'"));
+        assert_eq!(set(topic("b"), "preallocate", "true"), "");
+    }
+}

@@ -1,0 +1,170 @@
+//! Warnings about settings that are valid but not in force.
+
+use std::collections::BTreeSet;
+
+use crate::topic::{Synonym, synonyms};
+use crate::{Key, Role, Scope, Settings, Source, Usage, server_keys, topic_keys};
+
+/// Kafka accepts dynamic values for these, and Janus reads them only at startup.
+const STATIC_IN_JANUS: [&str; 1] = ["group.consumer.assignment.interval.ms"];
+
+/// Both roles read these, but `janus up --set` gives them to one.
+const READ_BY_BOTH: [&str; 5] = [
+    "advertised.listeners",
+    "log.dir",
+    "log.dirs",
+    "metadata.log.dir",
+    "security.inter.broker.protocol",
+];
+
+impl Settings {
+    /// What the dynamic configuration overrides, and which of its keys have no effect.
+    pub fn dynamic_warnings(&self) -> BTreeSet<String> {
+        let mut warnings: BTreeSet<String> = self.overridden(true).into_iter().collect();
+        for key in server_keys().filter(|it| is_dynamic(self.source(it.name))) {
+            let name = key.name;
+            if key.usage == Usage::Unused {
+                warnings.insert(format!("dynamic configuration: '{name}' has no effect in Janus"));
+            } else if STATIC_IN_JANUS.contains(&name) {
+                let fixed = self.layers(key).into_iter().find(|it| !is_dynamic(it.1));
+                warnings.insert(format!(
+                    "dynamic configuration: '{name}' has no effect, and {} is in force; set it in the \
+                     broker's file",
+                    fixed.map_or("no value", |it| it.0)
+                ));
+            }
+        }
+        warnings
+    }
+
+    /// What another key of the same file overrides, such as `log.retention.hours` next to `log.retention.ms`.
+    pub(crate) fn shadowed(&self) -> Vec<String> {
+        let mut warnings = self.overridden(false);
+        if self.is_set("log.dir") && self.is_set("log.dirs") {
+            let (place, dirs) = (self.place("log.dir"), self.str("log.dirs"));
+            warnings.push(format!("{place}: log.dir has no effect: log.dirs={dirs} is in force"));
+        }
+        warnings
+    }
+
+    /// The keys that only the other role reads. Variables are exempt, because both servers of a container share them.
+    pub(crate) fn misplaced(&self, role: Role) -> Vec<String> {
+        let (scope, readers) = match role {
+            Role::Broker => (Scope::Controller, "controllers"),
+            Role::Controller => (Scope::Broker, "brokers"),
+        };
+        let is_own =
+            |key: &Key| matches!(self.source(key.name), Source::File { .. } | Source::Override);
+        let keys =
+            server_keys().filter(|it| it.scope == scope && it.usage == Usage::Used && is_own(it));
+        let keys = keys.filter(|it| !READ_BY_BOTH.contains(&it.name));
+        keys.map(|key| {
+            let default = key.default.map(|it| format!(", or {it} if they do not set it"));
+            format!(
+                "{}: '{}' has no effect here: the value of the {readers} is in force{}",
+                self.place(key.name),
+                key.name,
+                default.unwrap_or_default()
+            )
+        })
+        .collect()
+    }
+
+    /// The static settings that lose to a dynamic one, or else to a static one.
+    fn overridden(&self, by_dynamic: bool) -> Vec<String> {
+        let own_layers = |key: &'static Key| -> Vec<Synonym> {
+            let layers = self.layers(key).into_iter();
+            layers
+                .map(|(value, source)| Synonym { name: key.name, value: value.into(), source })
+                .collect()
+        };
+        let keys = server_keys().filter(|it| it.usage == Usage::Used && !it.is_sensitive());
+        let keys = keys.filter(|it| !STATIC_IN_JANUS.contains(&it.name));
+        let rankings = topic_keys().map(|it| synonyms(self, it)).chain(keys.map(own_layers));
+        let (mut warnings, mut reported) = (Vec::new(), BTreeSet::new());
+        for ranking in rankings {
+            let Some((winner, others)) = ranking.split_first() else { continue };
+            let losers = others.iter().filter(|it| {
+                !is_dynamic(it.source)
+                    && it.source != Source::Default
+                    && (it.name, &it.value) != (winner.name, &winner.value)
+                    && is_dynamic(winner.source) == by_dynamic
+            });
+            for loser in losers.filter(|it| reported.insert(it.name)) {
+                let (place, name, value) = (self.place(loser.name), loser.name, &loser.value);
+                let in_force = self.describe_winner(winner);
+                warnings.push(format!("{place}: {name}={value} has no effect: {in_force}"));
+            }
+        }
+        warnings
+    }
+
+    fn describe_winner(&self, Synonym { name, value, source }: &Synonym) -> String {
+        let entity = match source {
+            Source::DynamicDefault => "default".to_owned(),
+            Source::DynamicBroker => self.node_id().to_string(),
+            _ => return format!("{name}={value} is in force"),
+        };
+        format!(
+            "the dynamic {name}={value} is in force; change it with `janus config set broker {entity} \
+             {name}=VALUE`"
+        )
+    }
+}
+
+fn is_dynamic(source: Source) -> bool {
+    matches!(source, Source::DynamicBroker | Source::DynamicDefault)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::*;
+
+    fn settings(text: &str) -> Settings {
+        Settings::from_text(&format!("node.id=1\n{text}"), "file", &[]).unwrap()
+    }
+
+    #[test]
+    fn a_coarser_unit_is_shadowed() {
+        assert_eq!(
+            settings("log.retention.hours=720\nlog.retention.ms=5").shadowed(),
+            ["file:2: log.retention.hours=720 has no effect: log.retention.ms=5 is in force"]
+        );
+        assert_eq!(settings("log.retention.hours=720").shadowed(), [""; 0]);
+    }
+
+    #[test]
+    fn a_dynamic_value_is_named_with_the_command_that_changes_it() {
+        let warnings = |text: &str, key: &str| {
+            let default = BTreeMap::from([(key.to_owned(), "1".to_owned())]);
+            Vec::from_iter(
+                settings(text).with_dynamic(&default, &BTreeMap::new()).dynamic_warnings(),
+            )
+        };
+        assert_eq!(
+            warnings("min.insync.replicas=2", "min.insync.replicas"),
+            [
+                "file:2: min.insync.replicas=2 has no effect: the dynamic min.insync.replicas=1 is in force; \
+              change it with `janus config set broker default min.insync.replicas=VALUE`"
+            ]
+        );
+        assert_eq!(warnings("min.insync.replicas=1", "min.insync.replicas"), [""; 0]);
+        assert_eq!(warnings("log.retention.hours=9", "log.retention.ms").len(), 1);
+        assert!(warnings("", STATIC_IN_JANUS[0])[0].contains("1000 is in force"));
+    }
+
+    #[test]
+    fn a_key_of_the_other_role_is_reported() {
+        let both = settings("auto.leader.rebalance.enable=false\nlog.retention.hours=9");
+        assert_eq!(
+            both.misplaced(Role::Broker),
+            [
+                "file:2: 'auto.leader.rebalance.enable' has no effect here: the value of the controllers is \
+              in force, or true if they do not set it"
+            ]
+        );
+        assert!(both.misplaced(Role::Controller)[0].starts_with("file:3: 'log.retention.hours'"));
+    }
+}
