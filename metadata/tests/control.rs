@@ -399,3 +399,29 @@ fn values(values: &BTreeMap<String, String>) -> String {
     }
     values.iter().map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
 }
+
+#[test]
+fn a_broker_with_the_addresses_of_a_running_one_is_rejected() {
+    let register = |id| {
+        let (name, host) = ("PLAINTEXT".to_owned(), "kafka1".to_owned());
+        Command::RegisterBroker(RegisterBroker {
+            id,
+            incarnation: Uuid::from_u128(id as u128),
+            listeners: vec![Listener { security_protocol: name.clone(), name, host, port: 9092 }],
+            rack: None,
+            log_dirs: Vec::new(),
+            previous_epoch: None,
+        })
+    };
+    let (defaults, mut image) = (Defaults::default(), ClusterImage::default());
+    let mut run = |command| {
+        let records = decide(&defaults, &image, &command)?;
+        records.iter().for_each(|record| image.apply(record));
+        Ok::<_, metadata::ControlError>(())
+    };
+    run(register(1)).unwrap();
+    run(Command::UnfenceBroker { id: 1, epoch: 1 }).unwrap();
+    assert!(run(register(4)).unwrap_err().to_string().contains("addresses of broker 1"));
+    run(Command::FenceBroker { id: 1, epoch: 1 }).unwrap();
+    run(register(4)).unwrap();
+}

@@ -8,6 +8,8 @@
 //! For compacted topics, two tagged fields that Kafka uses only in its metadata quorum carry the progress of compaction:
 //! `HighWatermark` in the request is the follower's, and `SnapshotId.EndOffset` in the response that of all other replicas.
 
+mod throttling;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -21,7 +23,9 @@ use metadata::{BrokerId, Uuid};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use self::throttling::is_throttled;
 use super::halted::Halts;
+use super::throttles::{ThrottleQueue, Throttles};
 use super::{Partition, ReplicaError};
 use crate::clock::now_ms;
 use crate::control::Images;
@@ -72,6 +76,7 @@ pub struct Assignment {
 /// All fetchers of this broker, one for each leader.
 pub struct Fetchers {
     pub(super) halts: Arc<Halts>,
+    pub(super) throttles: Arc<Throttles>,
     options: FetcherOptions,
     running: Mutex<BTreeMap<BrokerId, mpsc::Sender<Vec<Change>>>>,
     /// Which leader each partition is followed from.
@@ -82,6 +87,7 @@ impl Fetchers {
     pub fn new(options: FetcherOptions) -> Self {
         Self {
             halts: Arc::default(),
+            throttles: Arc::default(),
             options,
             running: Mutex::default(),
             assigned: Mutex::default(),
@@ -123,9 +129,7 @@ impl Fetchers {
                 .entry(leader)
                 .or_insert_with(|| {
                     let (sender, changes) = mpsc::channel(FETCHER_QUEUE);
-                    let fetcher =
-                        Fetcher::new(self.options.clone(), leader, self.halts.clone(), changes);
-                    tokio::spawn(fetcher.run());
+                    tokio::spawn(Fetcher::new(self, leader, changes).run());
                     sender
                 })
                 .clone()
@@ -154,6 +158,7 @@ struct Following {
 
 struct Fetcher {
     halts: Arc<Halts>,
+    throttles: Arc<Throttles>,
     options: FetcherOptions,
     leader: BrokerId,
     changes: mpsc::Receiver<Vec<Change>>,
@@ -164,6 +169,9 @@ struct Fetcher {
     forgotten: BTreeSet<ReplicaKey>,
     /// Partitions whose last fetch failed, and when to try again.
     retries: BTreeSet<(Instant, ReplicaKey)>,
+    /// Partitions that are kept out of the session by the throttle, and when to check it again.
+    throttled: ThrottleQueue,
+    throttled_until: Option<Instant>,
     session_id: i32,
     session_epoch: i32,
     /// The leader had no room for a session. Every request asks for one again.
@@ -222,16 +230,14 @@ enum Event {
 }
 
 impl Fetcher {
-    fn new(
-        options: FetcherOptions,
-        leader: BrokerId,
-        halts: Arc<Halts>,
-        changes: mpsc::Receiver<Vec<Change>>,
-    ) -> Self {
+    fn new(all: &Fetchers, leader: BrokerId, changes: mpsc::Receiver<Vec<Change>>) -> Self {
         Self {
-            options,
+            options: all.options.clone(),
             leader,
-            halts,
+            halts: all.halts.clone(),
+            throttles: all.throttles.clone(),
+            throttled: ThrottleQueue::default(),
+            throttled_until: None,
             changes,
             following: BTreeMap::new(),
             stale: BTreeSet::new(),
@@ -330,6 +336,7 @@ impl Fetcher {
                 self.send_fetch(connection).await?;
             }
             let retry_due = self.retries.first().map(|(due, _)| *due);
+            let retry_due = retry_due.into_iter().chain(self.throttled_until).min();
             let waits = !self.in_flight.is_empty();
             let event = tokio::select! {
                 changes = self.changes.recv() => Event::Changes(changes),
@@ -394,6 +401,9 @@ impl Fetcher {
 
     fn retry_due(&mut self) {
         let now = Instant::now();
+        if self.throttled_until.take_if(|until| *until <= now).is_some() {
+            self.stale.extend(self.throttled.first());
+        }
         while let Some((due, key)) = self.retries.first().copied() {
             if due > now {
                 return;
@@ -410,6 +420,7 @@ impl Fetcher {
 
     async fn send_fetch(&mut self, connection: &mut PeerConnection) -> Result<(), PeerError> {
         let number = self.requests_sent + 1;
+        let (admitted, throttled_bytes_max) = self.apply_throttle();
         let mut topics: Vec<FetchTopic> = Vec::new();
         for key in std::mem::take(&mut self.stale) {
             let Some(following) = self.following.get_mut(&key) else { continue };
@@ -438,9 +449,16 @@ impl Fetcher {
                 last_fetched_epoch,
                 log_start_offset: position.log_start_offset,
                 high_watermark: position.compacted_offset.unwrap_or(i64::MAX),
-                partition_max_bytes: self.options.partition_bytes_max,
+                partition_max_bytes: match admitted.contains(&key) {
+                    true => throttled_bytes_max,
+                    false => self.options.partition_bytes_max,
+                },
                 ..Default::default()
             });
+        }
+        if topics.is_empty() && self.session_epoch == 0 && self.throttled_until.is_some() {
+            // The leader would respond at once, without a session.
+            return Ok(());
         }
         let forgotten = std::mem::take(&mut self.forgotten)
             .into_iter()
@@ -509,6 +527,9 @@ impl Fetcher {
                         continue;
                     }
                     data.records = None;
+                }
+                if is_throttled(&self.throttles, &self.options, following) {
+                    self.throttles.follower.record(data.records.as_ref().map_or(0, |it| it.len()));
                 }
                 match take_data(following, data, &self.halts) {
                     Taken::Nothing => following.retry = RETRY_MIN,

@@ -8,6 +8,7 @@
 //!                       | stray_store, restoring, halted: strays, and followers that must not truncate
 //!                                    |  waiting: producers and fetches that wait for the partition
 //!                      fetcher ------+  follower side: one task per leader broker
+//!                      throttles ----+  rate limits for replicas that are out of sync
 //!                      isr ----------+  proposes ISR changes to the controller
 //!                      maintenance --+  syncs, retention, checkpoints
 //!                      cleaner ------+  compaction
@@ -34,6 +35,7 @@ mod restoring;
 mod stray_store;
 #[cfg(test)]
 mod tests;
+mod throttles;
 mod topic_config;
 mod waiting;
 
@@ -52,5 +54,6 @@ pub use partition::{Fetch, Fetched, Measured, Partition, Reader};
 pub(crate) use replicas::is_internal;
 pub use replicas::{LeadershipChange, Replicas, ReplicasOptions};
 pub use stray_store::StrayError;
+pub use throttles::Throttles;
 pub(crate) use topic_config::dynamic_settings;
 pub use waiting::{Completion, Signal};

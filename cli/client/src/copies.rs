@@ -29,10 +29,15 @@ impl Copies {
         Self { wait: patience.wait(), fewest: usize::MAX, bytes: 0 }
     }
 
+    /// The size of the replicas that are behind, as last measured.
+    pub fn bytes(&self) -> u64 {
+        self.bytes
+    }
+
     /// These are still behind. An error once nothing has changed for too long.
     pub async fn go_on(&mut self, client: &mut Client, behind: &Behind) -> Result<()> {
         if behind.len() < self.fewest {
-            self.fewest = behind.len();
+            (self.fewest, self.bytes) = (behind.len(), 0);
             self.wait.moved();
         } else if self.wait.waited() >= SIZES_INTERVAL {
             let bytes = size(client, behind).await;

@@ -1,9 +1,9 @@
 //! Moves of partitions between brokers, elections of preferred leaders, and brokers that leave for good.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use kafka::ErrorCode;
 use kafka::messages::alter_partition_reassignments::{ReassignablePartition, ReassignableTopic};
 use kafka::messages::elect_leaders::TopicPartitions;
@@ -16,12 +16,14 @@ use kafka::messages::{
 };
 
 use crate::copies::Copies;
-use crate::placement::{self, Placement, Racks};
+use crate::placement::{self, Placement, Racks, Sizes};
 use crate::{ADMIN_TIMEOUT_MS, Client, PartitionName, check};
 
 /// So many partitions move at once: followers that copy everything would slow down those that keep up.
 const MOVES_AT_ONCE: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long a broker may take to learn of a completed reassignment.
+const PROPAGATION_MAX: Duration = Duration::from_secs(5);
 
 /// Where partitions are, and which brokers could hold them.
 #[derive(Clone, Debug, Default)]
@@ -32,6 +34,18 @@ pub struct Layout {
     pub racks: Racks,
     /// Partitions that move, with the brokers that they leave. These are not among their replicas here.
     pub leaving: BTreeMap<PartitionName, Vec<i32>>,
+    /// The same partitions, with the brokers that copy them.
+    pub adding: BTreeMap<PartitionName, Vec<i32>>,
+    /// Filled by [`Client::inspect_brokers`].
+    pub sizes: Sizes,
+}
+
+/// How far a reassignment is.
+#[derive(Clone, Copy, Debug)]
+pub struct MoveProgress {
+    pub partitions_left: usize,
+    /// What the new replicas of the partitions in flight have copied.
+    pub bytes_in_flight: u64,
 }
 
 /// What came of elections.
@@ -57,7 +71,7 @@ impl Layout {
         partitions.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         let rack = |rack: &kafka::Str| rack.to_string();
         let racks = metadata.brokers.iter().map(|it| (it.node_id, it.rack.as_ref().map(rack)));
-        Self { partitions, racks: racks.collect(), leaving: BTreeMap::new() }
+        Self { partitions, racks: racks.collect(), ..Self::default() }
     }
 
     /// Metadata counts the brokers that a partition leaves among its replicas. A plan that took them over would give it
@@ -69,6 +83,15 @@ impl Layout {
             }
         }
         self.leaving = leaving;
+    }
+
+    /// The bytes that the brokers copy for a move.
+    pub fn bytes_to_copy(&self, planned: &Placement) -> u64 {
+        let key = (&planned.topic, planned.partition);
+        let found = self.partitions.binary_search_by(|it| (&it.topic, it.partition).cmp(&key));
+        let current = found.map_or(&[][..], |at| &self.partitions[at].replicas);
+        let added = planned.replicas.iter().filter(|id| !current.contains(id)).count();
+        self.sizes.get(&planned.name()).map_or(0, |size| size * added as u64)
     }
 
     /// Partitions that are on their way away from a broker.
@@ -85,50 +108,124 @@ impl Client {
     pub async fn layout(&mut self, topics: Option<&[String]>) -> Result<Layout> {
         // First: what has arrived in between has left these brokers in the metadata, too.
         let moving = self.reassignments(None).await?;
-        let leaving = moving.map(|(name, it)| (name, it.removing_replicas)).collect();
+        let (leaving, adding) = moving
+            .map(|(name, it)| ((name.clone(), it.removing_replicas), (name, it.adding_replicas)))
+            .unzip();
         let metadata = self.metadata(topics).await?;
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
             check(format!("cannot find topic '{name}'"), topic.error_code, None)?;
         }
-        let mut layout = Layout::of(&metadata);
+        let mut layout = Layout { adding, ..Layout::of(&metadata) };
         layout.take_away(leaving);
         Ok(layout)
     }
 
-    /// Moves partitions and returns when all of them have arrived. `progress` hears how many are left.
+    /// Adds the partition sizes to a layout, and takes the cordoned brokers out of `racks`. Returns the brokers that
+    /// did not report their sizes.
+    pub async fn inspect_brokers(&mut self, layout: &mut Layout) -> Vec<i32> {
+        let mut unknown = Vec::new();
+        for id in Vec::from_iter(layout.racks.keys().copied()) {
+            let Ok(disks) = self.disks(id).await else {
+                unknown.push(id);
+                continue;
+            };
+            for (name, bytes) in disks.replicas {
+                let size = layout.sizes.entry(name).or_default();
+                *size = bytes.max(*size);
+            }
+            // If this is not readable, the controller still rejects a move to a cordoned broker.
+            if self.is_cordoned(id).await.unwrap_or(false) {
+                layout.racks.remove(&id);
+            }
+        }
+        unknown
+    }
+
+    /// Moves partitions and returns when all of them have arrived. `throttle` is in bytes per second and broker. After
+    /// an error, the moves in flight continue and stay throttled.
     pub async fn move_partitions(
         &mut self,
         moves: &[Placement],
-        mut progress: impl FnMut(usize),
+        throttle: Option<u64>,
+        mut progress: impl FnMut(MoveProgress),
     ) -> Result<()> {
-        let mut left = moves.len();
+        let (mut left, mut was_throttled) = (moves.len(), false);
         for some in moves.chunks(MOVES_AT_ONCE) {
-            self.begin_to_move(some).await?;
-            let mut copies = Copies::new(&self.patience);
-            let mut moving = some.len();
-            while moving > 0 {
-                let ongoing = self.moving(some).await?;
-                if ongoing.len() < moving {
-                    left -= moving - ongoing.len();
-                    moving = ongoing.len();
-                    progress(left);
-                }
-                if moving > 0 {
-                    copies.go_on(self, &ongoing).await?;
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
+            if let Some(rate) = throttle {
+                self.throttle(some, rate).await?;
             }
+            let names: Vec<PartitionName> = some.iter().map(Placement::name).collect();
+            self.reassign(some.iter().map(|it| (it.name(), Some(it.replicas.clone())))).await?;
+            left -= some.len();
+            let mut copies = Copies::new(&self.patience);
+            loop {
+                let ongoing = self.moving(some).await?;
+                let partitions_left = left + ongoing.len();
+                progress(MoveProgress { partitions_left, bytes_in_flight: copies.bytes() });
+                if ongoing.is_empty() {
+                    break;
+                }
+                copies.go_on(self, &ongoing).await?;
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            self.verify_arrival(some).await?;
+            // Also after an interrupted command. A user who may not read configurations has set no throttle.
+            was_throttled |= match self.unthrottle(&names).await {
+                Err(_) if throttle.is_none() => false,
+                listed => listed? || throttle.is_some(),
+            };
+        }
+        if was_throttled {
+            self.remove_throttled_rates().await?;
         }
         Ok(())
     }
 
-    async fn begin_to_move(&mut self, moves: &[Placement]) -> Result<()> {
-        let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
-        for it in moves {
-            let (partition_index, replicas) = (it.partition, Some(it.replicas.clone()));
-            let partition = ReassignablePartition { partition_index, replicas };
-            topics.entry(&it.topic).or_default().push(partition);
+    /// A reassignment also ends when another client cancels or replaces it.
+    async fn verify_arrival(&mut self, moves: &[Placement]) -> Result<()> {
+        let topics = Vec::from_iter(BTreeSet::from_iter(moves.iter().map(|it| it.topic.clone())));
+        let deadline = Instant::now() + PROPAGATION_MAX;
+        loop {
+            let current = Layout::of(&self.metadata(Some(&topics)).await?).partitions;
+            let elsewhere = moves.iter().find(|wanted| {
+                let same = |it: &&Placement| {
+                    (&it.topic, it.partition) == (&wanted.topic, wanted.partition)
+                };
+                current.iter().find(same).is_some_and(|it| it.replicas != wanted.replicas)
+            });
+            match elsewhere {
+                None => return Ok(()),
+                Some(Placement { topic, partition, .. }) if Instant::now() > deadline => {
+                    bail!("the reassignment of {topic}-{partition} was cancelled or replaced")
+                }
+                Some(_) => tokio::time::sleep(POLL_INTERVAL).await,
+            }
+        }
+    }
+
+    /// Cancels reassignments, and removes their throttles.
+    pub async fn cancel_moves(&mut self, partitions: &[PartitionName]) -> Result<()> {
+        if !partitions.is_empty() {
+            self.reassign(partitions.iter().map(|name| (name.clone(), None))).await?;
+        }
+        if self.unthrottle(partitions).await? {
+            self.remove_throttled_rates().await?;
+        }
+        Ok(())
+    }
+
+    /// `None` cancels.
+    async fn reassign(
+        &mut self,
+        changes: impl Iterator<Item = (PartitionName, Option<Vec<i32>>)>,
+    ) -> Result<()> {
+        let mut topics: BTreeMap<String, Vec<ReassignablePartition>> = BTreeMap::new();
+        for ((topic, partition_index), replicas) in changes {
+            topics
+                .entry(topic)
+                .or_default()
+                .push(ReassignablePartition { partition_index, replicas });
         }
         let topics = topics
             .into_iter()
@@ -145,7 +242,9 @@ impl Client {
             response.error_message.as_deref(),
         )?;
         for topic in &response.responses {
-            for it in &topic.partitions {
+            // It has completed since it was listed.
+            let completed = ErrorCode::NoReassignmentInProgress.code();
+            for it in topic.partitions.iter().filter(|it| it.error_code != completed) {
                 let what = format!("cannot move {}-{}", topic.name, it.partition_index);
                 check(what, it.error_code, it.error_message.as_deref())?;
             }
@@ -167,10 +266,10 @@ impl Client {
     }
 
     /// What moves of these partitions, or of all.
-    async fn reassignments(
+    pub(crate) async fn reassignments(
         &mut self,
         topics: Option<Vec<ListPartitionReassignmentsTopics>>,
-    ) -> Result<impl Iterator<Item = (PartitionName, OngoingPartitionReassignment)>> {
+    ) -> Result<impl Iterator<Item = (PartitionName, OngoingPartitionReassignment)> + use<>> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: ADMIN_TIMEOUT_MS, topics };
         let response = self.administer(&request, |response| response.error_code).await?;
         let what = "cannot list partition reassignments";
@@ -185,7 +284,8 @@ impl Client {
     pub async fn drain_broker(
         &mut self,
         id: i32,
-        mut progress: impl FnMut(usize),
+        throttle: Option<u64>,
+        mut progress: impl FnMut(MoveProgress),
     ) -> Result<usize> {
         let mut moved = BTreeSet::new();
         let mut wait = self.patience.wait();
@@ -197,7 +297,8 @@ impl Client {
             }
             // Brokers hear late of what has moved. Topics that were created meanwhile may have replicas there.
             layout.partitions.retain(|it| !moved.contains(&(it.topic.clone(), it.partition)));
-            let mut moves = placement::drain(&layout.partitions, &layout.racks, id)?;
+            self.inspect_brokers(&mut layout).await;
+            let mut moves = placement::drain(&layout.partitions, &layout.racks, &layout.sizes, id)?;
             // An earlier command was cut off: to ask again for the same changes nothing, and tells when it is done.
             moves.extend(layout.leave(id).cloned());
             if moves.is_empty() {
@@ -205,8 +306,7 @@ impl Client {
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
-            progress(moves.len());
-            self.move_partitions(&moves, &mut progress).await?;
+            self.move_partitions(&moves, throttle, &mut progress).await?;
             moved.extend(moves.into_iter().map(|it| (it.topic, it.partition)));
             wait.moved();
         }

@@ -67,7 +67,7 @@ impl LocalCluster {
     pub async fn replace_broker(&self, id: i32) -> Result<ServerId> {
         let old = ServerId::broker(id);
         let new = self.add_broker(&[]).await?.id;
-        Client::connect(&self.bootstrap()?).await?.drain_broker(id, |_| {}).await?;
+        Client::connect(&self.bootstrap()?).await?.drain_broker(id, None, |_| {}).await?;
         self.stop(old).await?;
         let state = self.state()?;
         let others = state.of_role(Role::Broker).filter(|server| server.id != old);

@@ -168,14 +168,15 @@ async fn administer(client: &mut Client, change: Change) -> Result<String> {
                 bail!("broker {missing} is not running");
             }
             let moves = place(&layout.partitions, &to);
-            client.move_partitions(&moves, quiet).await?;
+            client.move_partitions(&moves, None, quiet).await?;
             client.elect_preferred_leaders(Some(&[topic])).await?;
             format!("reassigned {}", count(moves.len(), "partition"))
         }
         Change::Balance => {
-            let layout = client.layout(None).await?;
-            let moves = balance(&layout.partitions, &layout.racks);
-            client.move_partitions(&moves, quiet).await?;
+            let mut layout = client.layout(None).await?;
+            client.inspect_brokers(&mut layout).await;
+            let moves = balance(&layout.partitions, &layout.racks, &layout.sizes);
+            client.move_partitions(&moves, None, quiet).await?;
             client.elect_preferred_leaders(None).await?;
             format!("reassigned {}", count(moves.len(), "partition"))
         }
@@ -191,7 +192,7 @@ async fn administer(client: &mut Client, change: Change) -> Result<String> {
             format!("elected the preferred leader for {}", count(elections.elected, "partition"))
         }
         Change::Drain { broker } => {
-            let moved = client.drain_broker(broker, quiet).await?;
+            let moved = client.drain_broker(broker, None, quiet).await?;
             format!("drained broker {broker}; reassigned {}", count(moved, "partition"))
         }
         Change::ResetOffsets { group, topic, partition, to } => {

@@ -6,16 +6,19 @@ use client::words::plural;
 use indicatif::HumanBytes;
 use serde_json::json;
 
+use super::reassigning::{Throttle, show_progress};
 use super::status;
 use crate::arguments::Common;
 use crate::output::Table;
 use cluster::{BrokerState, ServerId};
 
-/// List, add, drain and remove brokers
+/// List, add, cordon, drain and remove brokers
 #[derive(Debug, Subcommand)]
 pub(crate) enum Brokers {
     List(List),
     Add(Add),
+    Cordon(Cordon),
+    Uncordon(Uncordon),
     Drain(Drain),
     Remove(Remove),
 }
@@ -31,12 +34,30 @@ pub(crate) struct List {}
                   --balance`.\n\nExample:\n  janus brokers add")]
 pub(crate) struct Add {}
 
+/// Keep new replicas away from a running broker; its current ones stay
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  janus brokers cordon 1 && janus brokers drain 1")]
+pub(crate) struct Cordon {
+    /// Node ID of the broker
+    id: i32,
+}
+
+/// Allow new replicas on a cordoned broker again
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  janus brokers uncordon 1")]
+pub(crate) struct Uncordon {
+    /// Node ID of the broker
+    id: i32,
+}
+
 /// Reassign all replicas of a broker to other brokers and wait for completion
 #[derive(Debug, Args)]
 #[command(after_help = "Example:\n  janus brokers drain 1")]
 pub(crate) struct Drain {
     /// Node ID of the broker
     id: i32,
+    #[command(flatten)]
+    throttle: Throttle,
 }
 
 /// Unregister a drained broker; in a local cluster, also stop it and delete its directory
@@ -55,6 +76,8 @@ impl Brokers {
         match self {
             Self::List(it) => it.run(common).await,
             Self::Add(it) => it.run(common).await,
+            Self::Cordon(it) => cordon(common, it.id, true).await,
+            Self::Uncordon(it) => cordon(common, it.id, false).await,
             Self::Drain(it) => it.run(common).await,
             Self::Remove(it) => it.run(common).await,
         }
@@ -105,16 +128,29 @@ impl Add {
     }
 }
 
+async fn cordon(common: &Common, id: i32, cordoned: bool) -> Result<()> {
+    common.client().await?.set_cordoned(id, cordoned).await?;
+    let verb = if cordoned { "cordoned" } else { "uncordoned" };
+    Ok(common
+        .output()
+        .say(&json!({ "id": id, "cordoned": cordoned }), || format!("{verb} broker {id}"))?)
+}
+
 impl Drain {
     async fn run(self, common: &Common) -> Result<()> {
         let output = common.output();
         let mut client = common.client().await?;
         let progress = output.progress(format!("draining broker {}", self.id));
         client.patience = common.patience(&progress);
-        let tell =
-            |left| progress.set_message(format!("reassigning {}", plural(left, "partition")));
-        let moved = client.drain_broker(self.id, tell).await?;
+        let show = |it| show_progress(&progress, it);
+        let moved = client.drain_broker(self.id, self.throttle.throttle, show).await?;
         progress.finish_and_clear();
+        if matches!(client.is_cordoned(self.id).await, Ok(false)) {
+            let id = self.id;
+            output.note(format!(
+                "new topics can still use broker {id}; `janus brokers cordon {id}` prevents that"
+            ));
+        }
         let document = json!({ "id": self.id, "moved": moved });
         Ok(output.say(&document, || {
             format!("drained broker {}; moved {}", self.id, plural(moved, "partition"))

@@ -19,6 +19,7 @@ pub(crate) mod mode;
 pub(crate) mod produce;
 pub(crate) mod quorum;
 pub(crate) mod quotas;
+mod reassigning;
 mod recover;
 pub(crate) mod security;
 pub(crate) mod servers;

@@ -37,10 +37,10 @@ table! {
     "follower.fetch.last.tiered.offset.enable": boolean = "false", broker, cluster_wide, unused;
     /// Maximum rate at which a leader sends data for throttled replicas, in bytes per second.
     "leader.replication.throttled.rate": long = "9223372036854775807",
-        at_least(0), broker, cluster_wide, unused;
+        at_least(0), broker, cluster_wide;
     /// Maximum rate at which a follower fetches data for throttled replicas, in bytes per second.
     "follower.replication.throttled.rate": long = "9223372036854775807",
-        at_least(0), broker, cluster_wide, unused;
+        at_least(0), broker, cluster_wide;
     /// Maximum rate of replica moves between log directories, in bytes per second.
     "replica.alter.log.dirs.io.max.bytes.per.second": long = "9223372036854775807",
         at_least(0), broker, cluster_wide, unused;

@@ -16,8 +16,8 @@ table! {
     "log.dir": list = "/tmp/kafka-logs", broker;
     /// Comma-separated directories that store partition data.
     "log.dirs": list, broker;
-    /// Log directories that are excluded from new partition assignments.
-    "cordoned.log.dirs": list = "", broker, per_broker, unused;
+    /// Log directories that get no new replicas. A dynamic value of * cordons the whole broker.
+    "cordoned.log.dirs": list = "", broker, per_broker;
     /// Time after which a broker shuts down if it still leads partitions in a failed log directory.
     "log.dir.failure.timeout.ms": long = "30000", at_least(1), broker, unused;
     /// Interval at which a broker sends heartbeats to the active controller.

@@ -31,14 +31,14 @@ table! {
         at_least(0), synonyms(&["log.flush.interval.ms", "log.flush.scheduler.interval.ms"]);
     /// Replicas to throttle on the follower, as comma-separated partition:broker entries, or * for
     /// all.
-    "follower.replication.throttled.replicas": list = "", throttled_replicas, unused;
+    "follower.replication.throttled.replicas": list = "", throttled_replicas;
     /// Number of bytes appended to the log between offset index entries.
     "index.interval.bytes": int = "4096", at_least(0), synonyms(&["log.index.interval.bytes"]);
     /// Overrides segment.bytes without enforcing its minimum. For testing only.
     "internal.segment.bytes": int, internal;
     /// Replicas to throttle on the leader, as comma-separated partition:broker entries, or * for
     /// all.
-    "leader.replication.throttled.replicas": list = "", throttled_replicas, unused;
+    "leader.replication.throttled.replicas": list = "", throttled_replicas;
     /// Maximum size of a partition on local disk when tiered storage is enabled.
     "local.retention.bytes": long = "-2",
         at_least(-2), synonyms(&["log.local.retention.bytes"]), unused;

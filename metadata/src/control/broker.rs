@@ -3,10 +3,14 @@
 use std::sync::Arc;
 
 use super::election::{Rules, change};
+use super::placement::CORDONED_LOG_DIRS;
 use super::state::State;
 use super::{Outcome, RegisterBroker};
 use crate::recovery::last_broker_epoch;
-use crate::{Broker, BrokerId, ControlError, Controller, ControllerId, Partition, Record, codec};
+use crate::{
+    Broker, BrokerId, Config, ConfigResource, ControlError, Controller, ControllerId, Partition,
+    Record, codec,
+};
 
 /// The largest registration, encoded. Listeners and directories are few.
 const REGISTRATION_BYTES_MAX: usize = 64 * 1024;
@@ -15,6 +19,7 @@ const REGISTRATION_BYTES_MAX: usize = 64 * 1024;
 pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
     let before = state.image.brokers.get(&request.id);
     check(request)?;
+    check_addresses(state, request)?;
     let registration = Broker {
         id: request.id,
         epoch: last_broker_epoch(state.image) + 1,
@@ -57,6 +62,19 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
             records.push(Record::Broker(registration));
             Ok(records)
         }
+    }
+}
+
+/// Rejects a copy of a running broker's configuration. Brokers may share some addresses, such as `localhost:9092`.
+fn check_addresses(state: State<'_>, request: &RegisterBroker) -> Result<(), ControlError> {
+    let mut running = state.image.brokers.values().filter(|it| it.id != request.id && !it.fenced);
+    match running.find(|it| it.listeners == request.listeners) {
+        Some(other) => Err(ControlError::InvalidRequest(format!(
+            "broker {} advertises the addresses of broker {}, which is running; correct \
+             advertised.listeners",
+            request.id, other.id
+        ))),
+        None => Ok(()),
     }
 }
 
@@ -106,6 +124,13 @@ pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
     let mut records = without(state, id, Rules::new(state).stopped_uncleanly(id));
     records.push(Record::LastBrokerEpoch(last_broker_epoch(state.image)));
     records.push(Record::BrokerRemoved(id));
+    // A later broker with this id starts uncordoned.
+    let resource = ConfigResource::Broker(id);
+    let mut values =
+        state.image.configs.get(&resource).map(|it| (**it).clone()).unwrap_or_default();
+    if values.remove(CORDONED_LOG_DIRS).is_some() {
+        records.push(Record::Config(Config { resource, values }));
+    }
     Ok(records)
 }
 

@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 
 use uuid::Uuid;
 
-use crate::{BrokerId, ClusterImage, ControlError};
+use crate::{BrokerId, ClusterImage, ConfigResource, ControlError};
+
+pub(super) const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
 /// The replicas of partitions `first..count` of a topic. They continue the pattern of those before.
 pub(super) fn place(
@@ -27,6 +29,14 @@ pub(super) fn place(
             "Unable to replicate the partition {replication_factor} time(s): {why}"
         )))
     };
+    let cordoned = image.brokers.keys().filter(|id| is_cordoned(image, **id)).count();
+    if replication_factor > racks.total && cordoned > 0 {
+        return invalid(format!(
+            "The target replication factor of {replication_factor} cannot be reached because only \
+             {} broker(s) are available and {cordoned} are cordoned.",
+            racks.total
+        ));
+    }
     if replication_factor > racks.total {
         return invalid(format!(
             "The target replication factor of {replication_factor} cannot be reached because only \
@@ -39,6 +49,26 @@ pub(super) fn place(
     }
     let placements = (0..count).map(|_| racks.place(replication_factor));
     Ok(placements.skip(first).collect())
+}
+
+/// Whether a broker must get no new replicas. The controller does not know the paths of its directories.
+fn is_cordoned(image: &ClusterImage, broker: BrokerId) -> bool {
+    let config = image.configs.get(&ConfigResource::Broker(broker));
+    config.and_then(|it| it.get(CORDONED_LOG_DIRS)).is_some_and(|it| it == "*")
+}
+
+/// Rejects new replicas on cordoned brokers.
+pub(super) fn check_uncordoned(
+    image: &ClusterImage,
+    added: &[BrokerId],
+) -> Result<(), ControlError> {
+    match added.iter().find(|id| is_cordoned(image, **id)) {
+        Some(id) => Err(ControlError::InvalidReplicaAssignment(format!(
+            "The manual partition assignment includes broker {id}, but all its log directories \
+             are cordoned."
+        ))),
+        None => Ok(()),
+    }
 }
 
 struct Racks {
@@ -73,7 +103,7 @@ impl Racks {
         let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
         let (mut total, mut unfenced) = (0, 0);
         for broker in image.brokers.values() {
-            if broker.in_controlled_shutdown && !broker.fenced {
+            if broker.in_controlled_shutdown && !broker.fenced || is_cordoned(image, broker.id) {
                 continue;
             }
             total += 1;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::election::{Rules, change};
 use super::state::State;
-use super::{Outcome, topic};
+use super::{Outcome, placement, topic};
 use crate::{BrokerId, BrokerIds, ControlError, Partition, Record, TopicPartition, Uuid};
 
 /// Begins or changes a reassignment; with `None` takes back the one that is under way. No records:
@@ -64,6 +64,7 @@ fn begin(
     wanted: &[BrokerId],
 ) -> Result<Option<Partition>, ControlError> {
     topic::check_assignment(state, wanted, None)?;
+    placement::check_uncordoned(state.image, &without(wanted, &partition.replicas))?;
     let original = without(&partition.replicas, &partition.adding_replicas);
     let adding = without(wanted, &original);
     let removing = without(&original, wanted);

@@ -112,6 +112,7 @@ pub(super) fn create_partitions(
         Some(assignments) => {
             for (offset, replicas) in assignments.iter().enumerate() {
                 check_assignment(state, replicas, Some(replication_factor))?;
+                placement::check_uncordoned(state.image, replicas)?;
                 check_active(state, current + offset, replicas)?;
             }
             assignments.to_vec()
@@ -149,6 +150,7 @@ fn assign(state: State<'_>, request: &CreateTopic) -> Result<Vec<Vec<BrokerId>>,
         let replication_factor = request.assignments[0].len();
         for (number, replicas) in request.assignments.iter().enumerate() {
             check_assignment(state, replicas, Some(replication_factor))?;
+            placement::check_uncordoned(state.image, replicas)?;
             check_active(state, number, replicas)?;
         }
         return Ok(request.assignments.clone());

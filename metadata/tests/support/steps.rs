@@ -95,7 +95,7 @@ impl Script {
                     incarnation,
                     listeners: vec![Listener {
                         name: "PLAINTEXT".into(),
-                        host: "h".into(),
+                        host: format!("broker{id}"),
                         port: 1,
                         security_protocol: "PLAINTEXT".into(),
                     }],

@@ -36,6 +36,7 @@ mod metadata;
 mod metrics;
 mod outages;
 mod proxies;
+mod reassignments;
 mod recovery;
 mod restarts;
 mod rolling_upgrade;

@@ -9,26 +9,33 @@ use serde_json::json;
 
 use crate::Usage;
 use crate::arguments::Common;
-use client::Elections;
+use crate::commands::reassigning::{Throttle, show_progress};
 use client::placement::{self, Placement};
-use client::words::plural;
+use client::words::{bytes, plural};
+use client::{Client, Elections, Layout};
 
 /// Reassign partitions to other brokers and wait for completion
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus topics move orders --to 2,3,4\n  \
-    janus topics move orders:0,5 --to 4,2\n  janus topics move --balance")]
+    janus topics move orders:0,5 --to 4,2\n  janus topics move --balance --throttle 50MB\n  \
+    janus topics move --cancel")]
 #[group(skip)]
 pub(crate) struct Move {
-    /// Topic or partitions to reassign [default with --balance: all topics]
-    #[arg(value_name = "TOPIC[:P,...]", required_unless_present = "balance")]
+    /// Topic or partitions to reassign [default with --balance and --cancel: all topics]
+    #[arg(value_name = "TOPIC[:P,...]", required_unless_present_any = ["balance", "cancel"])]
     what: Option<Selection>,
     /// Brokers to place the replicas on. The first is the preferred leader; the order rotates
     /// across multiple partitions
-    #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present = "balance")]
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', required_unless_present_any = ["balance", "cancel"])]
     to: Vec<i32>,
-    /// Distribute replicas evenly across brokers with as few moves as possible
+    /// Even out racks, the replicas of each topic, bytes and preferred leaders
     #[arg(long, conflicts_with = "to")]
     balance: bool,
+    #[command(flatten)]
+    throttle: Throttle,
+    /// Cancel the reassignments in progress, and remove their throttles
+    #[arg(long, conflicts_with_all = ["to", "balance", "throttle"])]
+    cancel: bool,
     /// Show the reassignment plan without executing it
     #[arg(long)]
     dry_run: bool,
@@ -82,38 +89,76 @@ impl Move {
                 bail!("topic '{}' has no such partition", selection.topic);
             }
         }
+        if self.cancel {
+            return self.cancel(common, &mut client, &layout).await;
+        }
         if let Some(missing) = self.to.iter().find(|id| !layout.racks.contains_key(id)) {
             bail!("broker {missing} is not running; run `janus brokers list` to list brokers");
         }
-        let moves = match self.balance {
-            true => placement::balance(&layout.partitions, &layout.racks),
+        let unknown = client.inspect_brokers(&mut layout).await;
+        if !unknown.is_empty() {
+            output.warn(format!(
+                "cannot read the partition sizes on {}",
+                client::words::brokers(&unknown)
+            ));
+        }
+        let mut moves = match self.balance {
+            true => placement::balance(&layout.partitions, &layout.racks, &layout.sizes),
             false => placement::place(&layout.partitions, &self.to),
         };
+        // An interrupted command has left these in progress.
+        let planned: BTreeSet<_> = moves.iter().map(Placement::name).collect();
+        moves.splice(..0, in_progress(&layout).filter(|it| !planned.contains(&it.name())).cloned());
         if !self.dry_run {
-            let progress =
-                output.progress(format!("reassigning {}", plural(moves.len(), "partition")));
+            let progress = output.progress("reassigning");
             client.patience = common.patience(&progress);
-            let tell =
-                |left| progress.set_message(format!("reassigning {}", plural(left, "partition")));
-            client.move_partitions(&moves, tell).await?;
+            client
+                .move_partitions(&moves, self.throttle.throttle, |it| show_progress(&progress, it))
+                .await?;
             // The order of replicas has changed, and with it who should lead.
             client.elect_preferred_leaders(topics.as_deref()).await?;
             progress.finish_and_clear();
         }
+        let total: u64 = moves.iter().map(|it| layout.bytes_to_copy(it)).sum();
         let document = moves.iter().map(
             |it| json!({ "topic": it.topic, "partition": it.partition, "replicas": it.replicas }),
         );
-        let document = json!({ "moved": document.collect::<Vec<_>>(), "done": !self.dry_run });
-        Ok(output.say(&document, || {
+        let document =
+            json!({ "moved": document.collect::<Vec<_>>(), "bytes": total, "done": !self.dry_run });
+        output.say(&document, || {
             let moved = if self.dry_run { "would move" } else { "moved" };
-            let list = |it: &Placement| {
-                let replicas: Vec<String> = it.replicas.iter().map(i32::to_string).collect();
-                format!("\n  {}-{} to {}", it.topic, it.partition, replicas.join(","))
-            };
-            let shown = if self.dry_run { moves.iter().map(list).collect() } else { String::new() };
+            let shown = if self.dry_run { moves.iter().map(line).collect() } else { String::new() };
             format!("{moved} {}{shown}", plural(moves.len(), "partition"))
+        })?;
+        if self.dry_run && total > 0 {
+            output.note(format!("the brokers would copy {}", bytes(total)));
+        }
+        Ok(())
+    }
+
+    async fn cancel(&self, common: &Common, client: &mut Client, layout: &Layout) -> Result<()> {
+        let moves: Vec<&Placement> = in_progress(layout).collect();
+        if !self.dry_run {
+            client.cancel_moves(&Vec::from_iter(moves.iter().map(|it| it.name()))).await?;
+        }
+        let document =
+            moves.iter().map(|it| json!({ "topic": it.topic, "partition": it.partition }));
+        let document = json!({ "cancelled": document.collect::<Vec<_>>(), "done": !self.dry_run });
+        Ok(common.output().say(&document, || {
+            let cancelled = if self.dry_run { "would cancel" } else { "cancelled" };
+            let lines: String = moves.iter().copied().map(line).collect();
+            format!("{cancelled} {}{lines}", plural(moves.len(), "reassignment"))
         })?)
     }
+}
+
+fn in_progress(layout: &Layout) -> impl Iterator<Item = &Placement> {
+    layout.partitions.iter().filter(|it| layout.leaving.contains_key(&it.name()))
+}
+
+fn line(placement: &Placement) -> String {
+    let replicas: Vec<String> = placement.replicas.iter().map(i32::to_string).collect();
+    format!("\n  {}-{} to {}", placement.topic, placement.partition, replicas.join(","))
 }
 
 impl Elect {

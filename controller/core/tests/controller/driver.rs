@@ -87,7 +87,7 @@ impl Running {
 
     /// Registers a broker and unfences it. Returns its epoch.
     async fn serve(&self, id: BrokerId) -> i64 {
-        let listeners = vec![listener("PLAINTEXT", "localhost", 9092)];
+        let listeners = vec![listener("PLAINTEXT", "localhost", 9091 + id as u16)];
         let registration = registration(id, Uuid::from_u128(id as u128), listeners);
         let records = self.submit(Command::RegisterBroker(registration)).await.unwrap();
         let Some(Record::Broker(broker)) = records.last() else { panic!("{records:?}") };

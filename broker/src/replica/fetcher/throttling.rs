@@ -1,0 +1,61 @@
+//! Keeps throttled partitions out of the fetch session until the rate allows their next read.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{Fetcher, FetcherOptions, Following, ReplicaKey, Throttles};
+
+/// How soon the next partition gets its turn if the previous one has nothing to fetch.
+const TURN_INTERVAL: Duration = Duration::from_millis(50);
+
+pub(super) fn is_throttled(
+    throttles: &Throttles,
+    options: &FetcherOptions,
+    following: &Following,
+) -> bool {
+    throttles.follower.is_set()
+        && throttles.follower.applies(&options.images.load(), &following.partition.id, options.me)
+}
+
+impl Fetcher {
+    /// Queues the throttled partitions of the next request, and adds those whose turn it is. Returns them, and how
+    /// many bytes each may fetch.
+    pub(super) fn apply_throttle(&mut self) -> (BTreeSet<ReplicaKey>, i32) {
+        let (mut admitted, mut bytes_max) = (BTreeSet::new(), self.options.partition_bytes_max);
+        self.throttled_until = None;
+        if !self.throttles.follower.is_set() && self.throttled.first().is_none() {
+            return (admitted, bytes_max);
+        }
+        let applies = |key: &ReplicaKey| {
+            self.following
+                .get(key)
+                .is_some_and(|it| is_throttled(&self.throttles, &self.options, it))
+        };
+        let queued: Vec<ReplicaKey> = self.stale.extract_if(.., applies).collect();
+        queued.iter().for_each(|key| self.throttled.push(*key));
+        let allowance = self.throttles.follower.allowance();
+        let mut room = allowance.unwrap_or(0);
+        bytes_max = bytes_max.min(i32::try_from(room).unwrap_or(i32::MAX)).max(1);
+        while room > 0
+            && let Some(key) = self.throttled.pop()
+        {
+            if applies(&key) {
+                room = room.saturating_sub(bytes_max as usize);
+                admitted.insert(key);
+            }
+            self.stale.insert(key);
+        }
+        for key in queued.into_iter().filter(|key| self.throttled.contains(key)) {
+            if let Some(following) = self.following.get_mut(&key).filter(|it| it.in_session) {
+                following.in_session = false;
+                following.since_request = self.requests_sent + 1;
+                self.forgotten.insert(key);
+            }
+        }
+        let delay = allowance.err().unwrap_or(TURN_INTERVAL);
+        self.throttled_until = self.throttled.first().map(|_| Instant::now() + delay);
+        (admitted, bytes_max)
+    }
+}

@@ -1,0 +1,186 @@
+//! Replication throttles (KIP-73): rate limits for the listed replicas while they are out of the ISR.
+//!
+//! Unlike in Kafka, replicas in the ISR do not use up the rate, so producers cannot starve a reassignment.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwapOption;
+use config::Settings;
+use metadata::{BrokerId, ClusterImage, ConfigResource, TopicPartition};
+use security::{Limit, TokenBuckets};
+
+use super::ReplicaKey;
+use crate::clock::monotonic_ms;
+
+/// One read may take this much of the rate, or one batch.
+const BURST: Duration = Duration::from_millis(100);
+/// Bounds the time until a changed rate takes effect.
+const DELAY_MAX: Duration = Duration::from_millis(500);
+
+/// The limits on what this broker sends as a leader and receives as a follower.
+#[derive(Default)]
+pub struct Throttles {
+    pub leader: ReplicationThrottle,
+    pub follower: ReplicationThrottle,
+}
+
+#[derive(Default)]
+pub struct ReplicationThrottle {
+    /// `None` while no replica is throttled.
+    scope: ArcSwapOption<Scope>,
+    used: TokenBuckets<()>,
+}
+
+struct Scope {
+    limit: Limit,
+    /// The listed partitions of each topic; `None` stands for all.
+    topics: BTreeMap<Arc<str>, Option<BTreeSet<i32>>>,
+}
+
+impl Throttles {
+    /// `settings` include the dynamic configuration.
+    pub(super) fn configure(&self, settings: &Settings, image: &ClusterImage) {
+        for (throttle, side) in [(&self.leader, "leader"), (&self.follower, "follower")] {
+            throttle.scope.store(Scope::of(settings, image, side).map(Arc::new));
+        }
+    }
+}
+
+impl Scope {
+    fn of(settings: &Settings, image: &ClusterImage, side: &str) -> Option<Self> {
+        let rate = settings.i64(&format!("{side}.replication.throttled.rate"));
+        if rate == i64::MAX {
+            return None;
+        }
+        let key = format!("{side}.replication.throttled.replicas");
+        let topics = image.configs.iter().filter_map(|(resource, values)| {
+            let ConfigResource::Topic(topic) = resource else { return None };
+            Some((topic.clone(), listed_partitions(values.get(&key)?, settings.node_id())))
+        });
+        Some(Self { limit: Limit::new(rate as f64, BURST), topics: topics.collect() })
+    }
+}
+
+/// The partitions that a list of `PARTITION:BROKER` names for `me`; `None` for `*`.
+fn listed_partitions(list: &str, me: BrokerId) -> Option<BTreeSet<i32>> {
+    let own = list.split(',').filter_map(|entry| {
+        let (partition, broker) = entry.trim().split_once(':')?;
+        partition.parse().ok().filter(|_| broker.parse() == Ok(me))
+    });
+    (list.trim() != "*").then(|| own.collect())
+}
+
+impl ReplicationThrottle {
+    /// Whether any replica may be throttled.
+    pub fn is_set(&self) -> bool {
+        self.scope.load().is_some()
+    }
+
+    /// Whether the transfer of a partition to `follower` is throttled.
+    pub fn applies(&self, image: &ClusterImage, id: &TopicPartition, follower: BrokerId) -> bool {
+        let scope = self.scope.load();
+        let listed = scope.as_ref().and_then(|it| it.topics.get(&id.topic));
+        listed.is_some_and(|it| it.as_ref().is_none_or(|it| it.contains(&id.partition)))
+            && image.partitions.get(id).is_some_and(|it| !it.isr.contains(&follower))
+    }
+
+    /// How many bytes may be read now, or how long to wait.
+    pub fn allowance(&self) -> Result<usize, Duration> {
+        let Some(limit) = self.limit() else { return Ok(usize::MAX) };
+        match self.used.charge(&(), limit, 0.0, now()) {
+            Duration::ZERO => Ok((limit.capacity() as usize).max(1)),
+            delay => Err(delay.min(DELAY_MAX)),
+        }
+    }
+
+    pub fn record(&self, bytes: usize) {
+        if let Some(limit) = self.limit() {
+            self.used.charge(&(), limit, bytes as f64, now());
+        }
+    }
+
+    fn limit(&self) -> Option<Limit> {
+        self.scope.load().as_ref().map(|it| it.limit)
+    }
+}
+
+fn now() -> Duration {
+    Duration::from_millis(monotonic_ms().unsigned_abs())
+}
+
+/// The followed partitions that wait for the throttle, each once, in the order of their turns.
+#[derive(Default)]
+pub(super) struct ThrottleQueue {
+    order: VecDeque<ReplicaKey>,
+    members: BTreeSet<ReplicaKey>,
+}
+
+impl ThrottleQueue {
+    pub(super) fn push(&mut self, key: ReplicaKey) {
+        if self.members.insert(key) {
+            self.order.push_back(key);
+        }
+    }
+
+    pub(super) fn pop(&mut self) -> Option<ReplicaKey> {
+        let key = self.order.pop_front()?;
+        self.members.remove(&key);
+        Some(key)
+    }
+
+    pub(super) fn contains(&self, key: &ReplicaKey) -> bool {
+        self.members.contains(key)
+    }
+
+    pub(super) fn first(&self) -> Option<ReplicaKey> {
+        self.order.front().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::{Config, Partition, Record, contract};
+
+    use super::*;
+
+    fn configured(rate: &str, replicas: &str) -> (Throttles, ClusterImage) {
+        let text = format!("node.id=1\nleader.replication.throttled.rate={rate}");
+        let settings = Settings::from_text(&text, "test", &[]).unwrap();
+        let mut image = ClusterImage::default();
+        for index in 0..2 {
+            let partition = contract::partition("orders", index, &[1, 2, 3]);
+            image.apply(&Record::from(Partition { isr: vec![1, 2].into(), ..partition }));
+        }
+        let values = [("leader.replication.throttled.replicas".into(), replicas.into())].into();
+        let resource = ConfigResource::Topic("orders".into());
+        image.apply(&Record::Config(Config { resource, values }));
+        let throttles = Throttles::default();
+        throttles.configure(&settings, &image);
+        (throttles, image)
+    }
+
+    #[test]
+    fn only_listed_replicas_outside_the_isr_are_throttled() {
+        let throttled = |rate, replicas, follower| {
+            let (throttles, image) = configured(rate, replicas);
+            assert!(!throttles.follower.is_set());
+            let id = |index| TopicPartition::new("orders", index);
+            [0, 1].map(|index| throttles.leader.applies(&image, &id(index), follower))
+        };
+        assert_eq!(throttled("1000", "*", 3), [true, true]);
+        assert_eq!(throttled("1000", "*", 2), [false, false]);
+        assert_eq!(throttled("1000", "0:2, 1:1", 3), [false, true]);
+        assert_eq!(throttled("1000", "", 3), [false, false]);
+        assert_eq!(throttled("9223372036854775807", "*", 3), [false, false]);
+    }
+
+    #[test]
+    fn a_read_beyond_the_rate_delays_the_next_one() {
+        let (throttles, _) = configured("1000", "*");
+        assert_eq!(throttles.leader.allowance(), Ok(100));
+        throttles.leader.record(1_000_000);
+        assert_eq!(throttles.leader.allowance(), Err(DELAY_MAX));
+    }
+}

@@ -1,0 +1,164 @@
+//! Balances a cluster by these goals, each without harming the earlier ones: racks, replicas of each topic, bytes,
+//! all replicas, preferred leaders. Every step reduces the variance of its goal, so each loop ends.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
+
+use super::load::Load;
+use super::{Placement, Racks, Sizes, changed};
+
+/// Brokers within 1/25 of the mean are less than 10 % apart.
+const TOLERANCE_DIVISOR: u64 = 25;
+const TOLERANCE_BYTES_MIN: u64 = 64 << 10;
+/// Each search for a swap reads the whole assignment.
+const SWAP_SEARCHES_MAX: usize = 500;
+
+/// Replicas on brokers that are missing from `racks` stay where they are.
+pub fn balance(partitions: &[Placement], racks: &Racks, sizes: &Sizes) -> Vec<Placement> {
+    let mut load = Load::of(partitions, racks, sizes);
+    move_replicas(&mut load, spread_topic);
+    let bytes: u64 = racks.keys().map(|id| load.total(*id).bytes).sum();
+    let mean = bytes / racks.len().max(1) as u64;
+    let tolerance = (mean / TOLERANCE_DIVISOR).max(TOLERANCE_BYTES_MIN);
+    let even = mean.saturating_sub(tolerance)..=mean + tolerance;
+    let mut searches = SWAP_SEARCHES_MAX;
+    loop {
+        // First without overshooting, so that few bytes are copied.
+        for divisor in [2, 1] {
+            move_replicas(&mut load, |load, index, source| {
+                level_bytes(load, index, source, &even, divisor)
+            });
+        }
+        if !swap_replicas(&mut load, &even, &mut searches) {
+            break;
+        }
+    }
+    move_replicas(&mut load, |load, index, source| level_counts(load, index, source, &even));
+    level_leaders(&mut load);
+    changed(partitions, load.finish())
+}
+
+/// Moves replicas to the brokers that `choose` names, until it names none.
+fn move_replicas(load: &mut Load<'_>, choose: impl Fn(&Load<'_>, usize, i32) -> Option<i32>) {
+    let (indexes, mut moved) = (load.largest_first(), true);
+    while std::mem::take(&mut moved) {
+        for &index in &indexes {
+            let mut sources = load.replicas(index).to_vec();
+            sources.retain(|id| load.racks.contains_key(id));
+            sources.sort_by_key(|id| std::cmp::Reverse(load.total(*id).bytes));
+            for source in sources {
+                if let Some(target) = choose(load, index, source) {
+                    load.replace(index, source, target);
+                    moved = true;
+                }
+            }
+        }
+    }
+}
+
+fn spread_topic(load: &Load<'_>, index: usize, source: i32) -> Option<i32> {
+    let replicas = |id| load.in_topic(index, id).replicas;
+    load.best_target(index, source).filter(|target| {
+        let gains_rack =
+            load.shares_rack(index, source, source) && !load.shares_rack(index, source, *target);
+        gains_rack || replicas(source) > replicas(*target) + 1
+    })
+}
+
+/// The brokers that can take a replica without making its topic less even.
+fn neutral_targets(load: &Load<'_>, index: usize, source: i32) -> impl Iterator<Item = i32> {
+    let replicas = move |id| load.in_topic(index, id).replicas;
+    load.targets(index, source).filter(move |id| replicas(*id) < replicas(source))
+}
+
+/// How many more bytes `source` has than `target`, if either is out of range.
+fn excess(load: &Load<'_>, source: i32, target: i32, even: &RangeInclusive<u64>) -> Option<u64> {
+    let (more, fewer) = (load.total(source).bytes, load.total(target).bytes);
+    more.checked_sub(fewer).filter(|_| more > *even.end() || fewer < *even.start())
+}
+
+fn level_bytes(
+    load: &Load<'_>,
+    index: usize,
+    source: i32,
+    even: &RangeInclusive<u64>,
+    divisor: u64,
+) -> Option<i32> {
+    let target = neutral_targets(load, index, source).min_by_key(|id| load.total(*id).bytes)?;
+    (1..excess(load, source, target, even)? / divisor).contains(&load.size(index)).then_some(target)
+}
+
+fn level_counts(
+    load: &Load<'_>,
+    index: usize,
+    source: i32,
+    even: &RangeInclusive<u64>,
+) -> Option<i32> {
+    let (size, from) = (load.size(index), load.total(source));
+    let targets = neutral_targets(load, index, source).filter(|id| {
+        let to = load.total(*id);
+        let stays_even = [from.bytes - size, to.bytes + size].iter().all(|it| even.contains(it));
+        from.replicas > to.replicas + 1 && (size == 0 || stays_even)
+    });
+    targets.min_by_key(|id| load.total(*id).replicas)
+}
+
+/// Exchanges two replicas of one topic between the most uneven brokers that allow it.
+fn swap_replicas(load: &mut Load<'_>, even: &RangeInclusive<u64>, searches: &mut usize) -> bool {
+    let ids = || load.racks.keys().copied();
+    let pairs = ids().flat_map(|source| ids().map(move |target| (source, target)));
+    let pairs: BTreeSet<(u64, i32, i32)> = pairs
+        .filter_map(|(source, target)| Some((excess(load, source, target, even)?, source, target)))
+        .collect();
+    for (excess, source, target) in pairs.into_iter().rev().take(*searches) {
+        *searches -= 1;
+        if let Some((larger, smaller)) = find_swap(load, source, target, excess) {
+            load.replace(larger, source, target);
+            load.replace(smaller, target, source);
+            return true;
+        }
+    }
+    false
+}
+
+/// The partitions on `source` and on `target` whose sizes differ by closest to half of `excess`.
+fn find_swap(load: &Load<'_>, source: i32, target: i32, excess: u64) -> Option<(usize, usize)> {
+    let indexes = load.largest_first();
+    let movable = |from: i32, to: i32| {
+        let held = indexes.iter().copied().filter(move |it| load.replicas(*it).contains(&from));
+        held.filter(move |it| load.can_move(*it, from, to))
+    };
+    let offered: BTreeMap<(&str, u64), usize> =
+        movable(target, source).map(|it| ((load.topic(it), load.size(it)), it)).collect();
+    let swaps = movable(source, target).flat_map(|larger| {
+        let ideal = (load.topic(larger), load.size(larger).saturating_sub(excess / 2));
+        let nearest = [offered.range(..ideal).next_back(), offered.range(ideal..).next()];
+        nearest.into_iter().flatten().filter_map(move |((topic, size), smaller)| {
+            let difference = load.size(larger).checked_sub(*size)?;
+            let helps = *topic == load.topic(larger) && (1..excess).contains(&difference);
+            helps.then_some((difference.abs_diff(excess / 2), larger, *smaller))
+        })
+    });
+    swaps.min().map(|(_, larger, smaller)| (larger, smaller))
+}
+
+fn level_leaders(load: &mut Load<'_>) {
+    let (indexes, mut moved) = (load.largest_first(), true);
+    while std::mem::take(&mut moved) {
+        for &index in &indexes {
+            let replicas = load.replicas(index);
+            let leaders = |at: usize| {
+                (load.in_topic(index, replicas[at]).leaders, load.total(replicas[at]).leaders)
+            };
+            let others = (1..replicas.len()).filter(|at| load.racks.contains_key(&replicas[*at]));
+            let Some(position) = others.min_by_key(|at| leaders(*at)) else { continue };
+            let ((in_topic, total), (other_in_topic, other_total)) =
+                (leaders(0), leaders(position));
+            if in_topic > other_in_topic + 1 || in_topic > other_in_topic && total > other_total + 1
+            {
+                load.prefer_leader(index, position);
+                moved = true;
+            }
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! An assignment that is being planned, with the replicas, leaders and bytes of each broker.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::{Placement, Racks, Sizes};
+
+#[derive(Clone, Copy, Default)]
+pub(super) struct Share {
+    pub(super) replicas: usize,
+    pub(super) leaders: usize,
+    pub(super) bytes: u64,
+}
+
+/// Partitions are identified by their index in the list that it was made from.
+pub(super) struct Load<'a> {
+    pub(super) racks: &'a Racks,
+    before: &'a [Placement],
+    after: Vec<Placement>,
+    sizes: Vec<u64>,
+    totals: BTreeMap<i32, Share>,
+    topics: BTreeMap<(&'a str, i32), Share>,
+}
+
+impl<'a> Load<'a> {
+    pub(super) fn of(partitions: &'a [Placement], racks: &'a Racks, sizes: &Sizes) -> Self {
+        let mut load = Self {
+            racks,
+            before: partitions,
+            after: partitions.to_vec(),
+            sizes: partitions
+                .iter()
+                .map(|it| sizes.get(&it.name()).copied().unwrap_or(0))
+                .collect(),
+            totals: BTreeMap::new(),
+            topics: BTreeMap::new(),
+        };
+        (0..partitions.len()).for_each(|index| load.count(index, true));
+        load
+    }
+
+    pub(super) fn finish(self) -> Vec<Placement> {
+        self.after
+    }
+
+    pub(super) fn largest_first(&self) -> Vec<usize> {
+        let mut indexes: Vec<usize> = (0..self.after.len()).collect();
+        indexes.sort_by_key(|index| Reverse(self.sizes[*index]));
+        indexes
+    }
+
+    pub(super) fn replicas(&self, index: usize) -> &[i32] {
+        &self.after[index].replicas
+    }
+
+    pub(super) fn topic(&self, index: usize) -> &'a str {
+        &self.before[index].topic
+    }
+
+    pub(super) fn size(&self, index: usize) -> u64 {
+        self.sizes[index]
+    }
+
+    pub(super) fn total(&self, broker: i32) -> Share {
+        self.totals.get(&broker).copied().unwrap_or_default()
+    }
+
+    /// A broker's share of the topic that a partition belongs to.
+    pub(super) fn in_topic(&self, index: usize, broker: i32) -> Share {
+        self.topics.get(&(self.topic(index), broker)).copied().unwrap_or_default()
+    }
+
+    /// Whether `broker` is in the rack of a replica other than the one on `source`.
+    pub(super) fn shares_rack(&self, index: usize, source: i32, broker: i32) -> bool {
+        let rack = |id: &i32| self.racks.get(id).and_then(Option::as_ref);
+        let mut others = self.replicas(index).iter().filter(|id| **id != source);
+        rack(&broker).is_some() && others.any(|id| rack(id) == rack(&broker))
+    }
+
+    /// Whether `target` can take the replica on `source` without making the partition span fewer racks.
+    pub(super) fn can_move(&self, index: usize, source: i32, target: i32) -> bool {
+        let may_share =
+            || !self.racks.contains_key(&source) || self.shares_rack(index, source, source);
+        !self.replicas(index).contains(&target)
+            && (!self.shares_rack(index, source, target) || may_share())
+    }
+
+    pub(super) fn targets(&self, index: usize, source: i32) -> impl Iterator<Item = i32> {
+        self.racks.keys().copied().filter(move |id| self.can_move(index, source, *id))
+    }
+
+    /// Prefers an unused rack, then few replicas of the topic, then few bytes.
+    pub(super) fn best_target(&self, index: usize, source: i32) -> Option<i32> {
+        self.targets(index, source).min_by_key(|id| {
+            let total = self.total(*id);
+            let bytes = if self.size(index) > 0 { total.bytes } else { 0 };
+            let in_topic = self.in_topic(index, *id).replicas;
+            (self.shares_rack(index, source, *id), in_topic, bytes, total.replicas)
+        })
+    }
+
+    pub(super) fn replace(&mut self, index: usize, source: i32, target: i32) {
+        self.change(index, |replicas| {
+            replicas.iter_mut().filter(|id| **id == source).for_each(|id| *id = target);
+        });
+    }
+
+    pub(super) fn prefer_leader(&mut self, index: usize, position: usize) {
+        self.change(index, |replicas| replicas.swap(0, position));
+    }
+
+    fn change(&mut self, index: usize, change: impl FnOnce(&mut [i32])) {
+        self.count(index, false);
+        change(&mut self.after[index].replicas);
+        self.count(index, true);
+    }
+
+    /// Adds a partition to the shares of its brokers, or subtracts it.
+    fn count(&mut self, index: usize, adds: bool) {
+        let (topic, size) = (self.topic(index), self.sizes[index]);
+        for (position, id) in self.after[index].replicas.iter().enumerate() {
+            let leaders = usize::from(position == 0);
+            let total = self.totals.entry(*id).or_default();
+            for share in [total, self.topics.entry((topic, *id)).or_default()] {
+                *share = match adds {
+                    true => Share {
+                        replicas: share.replicas + 1,
+                        leaders: share.leaders + leaders,
+                        bytes: share.bytes + size,
+                    },
+                    false => Share {
+                        replicas: share.replicas - 1,
+                        leaders: share.leaders - leaders,
+                        bytes: share.bytes - size,
+                    },
+                };
+            }
+        }
+    }
+}

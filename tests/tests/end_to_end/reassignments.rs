@@ -1,0 +1,131 @@
+//! Moving data: throttles, cancelling, balancing and cordoning.
+
+use std::time::Instant;
+
+use serde_json::json;
+use tests::{Cluster, eventually, report, with_any_cluster, with_cluster};
+
+fn fill(cluster: &Cluster, topic: &str, partition: usize, kilobytes: usize) {
+    let mut state = partition as u64 + 1;
+    let mut letter = || {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
+        b'!' + (state >> 58) as u8
+    };
+    let lines = (0..kilobytes * 1000).map(|at| if at % 1000 == 999 { b'\n' } else { letter() });
+    let produce = cluster.janus(&format!("produce {topic} --partition {partition}"));
+    produce.input(lines.collect::<Vec<u8>>()).success();
+}
+
+fn replicas(cluster: &Cluster, topic: &str) -> Vec<Vec<i64>> {
+    let described = cluster.json(&format!("topics describe {topic}"));
+    let partitions = described[0]["partitions"].as_array().unwrap().iter();
+    partitions.map(|it| serde_json::from_value(it["replicas"].clone()).unwrap()).collect()
+}
+
+fn bytes(cluster: &Cluster) -> Vec<u64> {
+    let status = cluster.status();
+    status["brokers"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["size_bytes"].as_u64().unwrap())
+        .collect()
+}
+
+fn has_throttles(cluster: &Cluster) -> bool {
+    cluster.wait_for_metadata();
+    ["topic orders", "broker 1", "broker 2"].iter().any(|entity| {
+        let settings = cluster.json(&format!("config get {entity}")).to_string();
+        let settings: Vec<serde_json::Value> = serde_json::from_str(&settings).unwrap();
+        settings.iter().any(|it| {
+            it["key"].as_str().unwrap().contains("throttled") && it["source"] != "default"
+        })
+    })
+}
+
+#[test]
+fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
+    with_any_cluster(&[], |cluster| {
+        cluster.json("topics create orders --partitions 2 --replication-factor 1");
+        cluster.json("topics move orders --to 1");
+        (0..2).for_each(|partition| fill(cluster, "orders", partition, 3000));
+        let start_slow_move = || {
+            let command = cluster.janus("topics move orders --to 2 --throttle 1kB").start();
+            eventually("the move starts", || {
+                (replicas(cluster, "orders") == [[2, 1]; 2]).then_some(())
+            });
+            eventually("the first batch arrives", || (bytes(cluster)[1] > 0).then_some(()));
+            command
+        };
+        start_slow_move().kill();
+        assert!(has_throttles(cluster) && bytes(cluster)[1] < 3_000_000);
+        assert_eq!(cluster.json("topics move --cancel")["cancelled"].as_array().unwrap().len(), 2);
+        assert!(!has_throttles(cluster));
+        assert_eq!(replicas(cluster, "orders"), [[1]; 2]);
+
+        cluster.json("topics move orders --to 2 --throttle 1kB --timeout 1 --dry-run");
+        assert!(!has_throttles(cluster), "a dry run changes nothing");
+        cluster.janus("topics move orders --to 2 --throttle 1kB --timeout 1").run().failure(1);
+        assert_eq!(
+            cluster.json("topics move orders --to 2 --throttle 1GB")["moved"]
+                .as_array()
+                .unwrap()
+                .len(),
+            2
+        );
+        assert!(!has_throttles(cluster));
+        assert_eq!(replicas(cluster, "orders"), [[2]; 2]);
+    });
+}
+
+#[test]
+fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
+    with_any_cluster(&[], |cluster| {
+        cluster.create_topic("orders", 12, &[]);
+        (0..12).for_each(|partition| fill(cluster, "orders", partition, 50 * (partition + 1)));
+        cluster.json("brokers add");
+        cluster.json("brokers cordon 4");
+        cluster.create_topic("empty", 24, &[]);
+        assert!(replicas(cluster, "empty").iter().all(|it| !it.contains(&4)));
+        let rejected = cluster.janus("topics move orders --to 4,1,2").run().failure(1);
+        assert!(rejected.contains("cordoned"), "{rejected}");
+        cluster.json("topics move --balance");
+        assert_eq!(bytes(cluster)[3], 0);
+
+        cluster.json("brokers uncordon 4");
+        cluster.json("topics move --balance");
+        cluster.wait_for_metadata();
+        let sizes = bytes(cluster);
+        assert!(sizes.iter().max().unwrap() * 10 <= sizes.iter().min().unwrap() * 11, "{sizes:?}");
+        assert_eq!(replicas(cluster, "orders").iter().filter(|it| it.contains(&4)).count(), 9);
+        assert_eq!(cluster.json("topics move --balance --dry-run")["moved"], json!([]));
+    });
+}
+
+#[test]
+#[ignore = "measures a rate"]
+fn soak_each_throttle_keeps_a_move_within_15_percent_of_its_rate() {
+    const RATE: f64 = 8e6;
+    with_cluster(&[], |cluster| {
+        cluster.json("topics create orders --partitions 8 --replication-factor 1");
+        cluster.json("topics move orders --to 1");
+        (0..8).for_each(|partition| fill(cluster, "orders", partition, 8000));
+        let size = bytes(cluster)[0] as f64;
+        let measure = |name: &str, command: &str| {
+            let start = Instant::now();
+            cluster.json(command);
+            let ratio = size / start.elapsed().as_secs_f64() / RATE;
+            report(format!("  {name}: {ratio:.3} of the rate"));
+            assert!((0.85..=1.15).contains(&ratio), "{name}: {ratio}");
+        };
+        measure("--throttle", &format!("topics move orders --to 2 --throttle {RATE}"));
+        for (side, target) in [("leader", 3), ("follower", 1)] {
+            let rate = format!("{side}.replication.throttled.rate");
+            cluster.json(&format!("config set broker default {rate}={RATE}"));
+            cluster
+                .json(&format!("config set topic orders {side}.replication.throttled.replicas=*"));
+            measure(side, &format!("topics move orders --to {target}"));
+            cluster.json(&format!("config unset broker default {rate}"));
+        }
+    });
+}
