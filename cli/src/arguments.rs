@@ -11,9 +11,9 @@ use indicatif::ProgressBar;
 
 use crate::Usage;
 use crate::commands::{
-    acls, bench, brokers, completions, config, console, consume, context, demo, features, format,
-    groups, lab, metadata, mode, produce, quorum, quotas, security, servers, status, strays,
-    topics, transactions, up, users,
+    acls, bench, brokers, can_stop, completions, config, console, consume, context, demo,
+    features, format, groups, lab, metadata, mode, produce, quorum, quotas, roll, security,
+    servers, status, strays, topics, transactions, up, users,
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, confirm, is_person_there};
@@ -95,6 +95,8 @@ enum Command {
     Start(servers::Start),
     Restart(servers::Restart),
     Logs(servers::Logs),
+    CanStop(can_stop::CanStop),
+    Roll(roll::Roll),
     #[command(subcommand)]
     Brokers(brokers::Brokers),
     #[command(subcommand)]
@@ -167,6 +169,8 @@ impl Arguments {
             Command::Start(it) => it.run(common).await,
             Command::Restart(it) => it.run(common).await,
             Command::Logs(it) => it.run(common).await,
+            Command::CanStop(it) => it.run(common).await,
+            Command::Roll(it) => it.run(common).await,
             Command::Brokers(it) => it.run(common).await,
             Command::Topics(it) => it.run(common).await,
             Command::Produce(it) => it.run(common).await,

@@ -10,6 +10,7 @@
 //! cluster may use. `memory` is the store of tests, and `contract` the test of every store. Nothing here names a
 //! clock, a socket or a random number (`clippy.toml` sees to that).
 
+pub mod can_stop;
 pub mod codec;
 mod commit;
 #[cfg(feature = "contract")]

@@ -1,15 +1,16 @@
-//! Serves `/metrics`, `/events`, `/healthz` and `/readyz` over HTTP/1.1.
+//! Serves `/metrics`, `/events`, `/healthz`, `/readyz` and `/can-stop` over HTTP/1.1.
 //!
 //! The number of connections, the request size and the duration of an exchange are bounded. A connection is
 //! closed after one response.
 
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
 use axum::extract::State;
-use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
+use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use hyper::server::conn::http1;
@@ -35,9 +36,15 @@ pub trait Observed: Send + Sync + 'static {
     /// Whether it should be given work, or why not.
     fn ready(&self) -> Result<(), String>;
 
+    /// Whether it can stop without an outage, or why not. `allow_downtime` exempts what has no redundancy.
+    fn can_stop(&self, allow_downtime: bool) -> Check;
+
     /// Writes all metrics. Runs on a thread that may block, once at a time.
     fn measure(&self, page: &mut Page);
 }
+
+/// A check that may ask other servers. The error is the reason for the user.
+pub type Check = Pin<Box<dyn Future<Output = Result<(), String>> + Send>>;
 
 type Measure = Arc<dyn Fn(&mut Page) + Send + Sync>;
 
@@ -100,7 +107,7 @@ struct Site {
 }
 
 fn router(observed: Arc<dyn Observed>, extra_metrics: Measure) -> Router {
-    let not_found = "not found; available paths: /metrics, /events, /healthz, /readyz\n";
+    let not_found = "not found; available paths: /metrics, /events, /healthz, /readyz, /can-stop\n";
     Router::new()
         .route("/metrics", get(metrics))
         .route(
@@ -109,6 +116,7 @@ fn router(observed: Arc<dyn Observed>, extra_metrics: Measure) -> Router {
         )
         .route("/healthz", get("ok\n"))
         .route("/readyz", get(readiness))
+        .route("/can-stop", get(can_stop))
         .fallback((StatusCode::NOT_FOUND, not_found))
         .with_state(Site { observed, extra_metrics, scraping: Arc::default() })
 }
@@ -137,6 +145,20 @@ async fn readiness(State(site): State<Site>) -> (StatusCode, String) {
     }
 }
 
+async fn can_stop(State(site): State<Site>, uri: Uri) -> (StatusCode, String) {
+    let allow_downtime = match uri.query() {
+        None => false,
+        Some("allow-downtime") => true,
+        Some(_) => {
+            return (StatusCode::BAD_REQUEST, "the only parameter is allow-downtime\n".into());
+        }
+    };
+    match site.observed.can_stop(allow_downtime).await {
+        Ok(()) => (StatusCode::OK, "can stop\n".into()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -149,6 +171,10 @@ mod tests {
     impl Observed for Sick {
         fn ready(&self) -> Result<(), String> {
             Err("not well".into())
+        }
+
+        fn can_stop(&self, allow_downtime: bool) -> Check {
+            Box::pin(async move { allow_downtime.then_some(()).ok_or("needed".into()) })
         }
 
         fn measure(&self, page: &mut Page) {
@@ -165,7 +191,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn four_pages_and_nothing_else() {
+    async fn five_pages_and_nothing_else() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let endpoint = Endpoint { listener, tls: None, extra_metrics: Arc::new(|_| {}) };
@@ -182,6 +208,10 @@ mod tests {
             sick.starts_with("HTTP/1.1 503 ") && sick.ends_with("\r\n\r\nnot well\n"),
             "{sick}"
         );
+        for (query, status) in [("", 503), ("?allow-downtime", 200), ("?allow", 400)] {
+            let response = get(&format!("/can-stop{query}")).await;
+            assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
+        }
         assert!(get("/").await.starts_with("HTTP/1.1 404 "));
         let head = ask(address, "HEAD /healthz HTTP/1.1\r\n\r\n").await;
         assert!(head.ends_with("\r\n\r\n"), "{head}");

@@ -24,7 +24,7 @@ mod rotation;
 
 pub use build::write_build;
 pub use histogram::{Counter, Durations, Histogram};
-pub use http::{Endpoint, Observed, serve};
+pub use http::{Check, Endpoint, Observed, serve};
 pub use log_limit::LogLimit;
 pub use logging::{LogFormat, Logging, init_logging};
 pub use page::{Family, Kind, Page};

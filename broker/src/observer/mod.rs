@@ -1,6 +1,7 @@
 //! Answers scrapes and probes: reads what the broker is made of at this moment, and what `metrics` has
 //! counted.
 
+mod can_stop;
 mod connections;
 mod disks;
 mod partitions;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 use group::request::{FetchOffsets, ListGroups};
 use group::{Name, Reply, Request, State};
-use telemetry::{Kind, Observed, Page, Process};
+use telemetry::{Check, Kind, Observed, Page, Process};
 use tokio::time::timeout;
 
 use crate::broker::Broker;
@@ -68,6 +69,10 @@ impl Observed for Observer {
             return Err("the lease has expired: the broker session was not renewed in time".into());
         }
         Ok(())
+    }
+
+    fn can_stop(&self, allow_downtime: bool) -> Check {
+        Box::pin(std::future::ready(can_stop::check(&self.broker, allow_downtime)))
     }
 
     fn measure(&self, page: &mut Page) {

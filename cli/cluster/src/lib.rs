@@ -56,12 +56,13 @@ pub use apache_kafka::{KafkaCluster, KafkaOptions, KafkaRelease};
 pub use controllers::{Quorum, describe_quorum, tool_credentials};
 pub use disk::{BadDisk, find_disk_faults};
 pub use features::{Features, ServerBuild};
-pub use health::{Contact, Health, Probe, Reason, Subject, Unchecked};
+pub use health::{Contact, Health, Probe, Reason, StopCheck, Subject, Unchecked};
 pub use network::{Network, Weather};
 pub use ports::BASE_MAX;
 pub use process::{Process, ProcessState, cpu_ticks};
 pub use properties::set_in_text;
 pub use rejected_store::RejectedStore;
+pub use restart::wait_until_in_sync;
 pub use start::{Started, UpOptions};
 pub use state::{ClusterState, Mode, Role, Server, ServerId};
 pub use status::{

@@ -57,19 +57,24 @@ impl LocalCluster {
 
     /// Returns once every replica of every partition is in sync.
     pub async fn wait_until_in_sync(&self, patience: &Patience) -> Result<()> {
-        let mut client = Client::connect(&self.bootstrap()?).await?;
-        let mut copies = Copies::new(patience);
-        loop {
-            let view = View::fetch(&mut client).await?;
-            let behind = view.partitions.iter().filter(|it| it.misses_replicas());
-            let name = |it: &PartitionView| (it.topic.to_string(), it.partition);
-            let behind: BTreeMap<_, _> = behind.map(|it| (name(it), it.missing())).collect();
-            if behind.is_empty() {
-                return Ok(());
-            }
-            copies.go_on(&mut client, &behind).await?;
-            tokio::time::sleep(POLL_INTERVAL * 10).await;
+        wait_until_in_sync(&self.bootstrap()?, patience).await
+    }
+}
+
+/// Waits until every replica of any cluster is in sync, for as long as replicas grow.
+pub async fn wait_until_in_sync(bootstrap: &str, patience: &Patience) -> Result<()> {
+    let mut client = Client::connect(bootstrap).await?;
+    let mut copies = Copies::new(patience);
+    loop {
+        let view = View::fetch(&mut client).await?;
+        let behind = view.partitions.iter().filter(|it| it.misses_replicas());
+        let name = |it: &PartitionView| (it.topic.to_string(), it.partition);
+        let behind: BTreeMap<_, _> = behind.map(|it| (name(it), it.missing())).collect();
+        if behind.is_empty() {
+            return Ok(());
         }
+        copies.go_on(&mut client, &behind).await?;
+        tokio::time::sleep(POLL_INTERVAL * 10).await;
     }
 }
 

@@ -153,6 +153,9 @@ pub struct ControllerStatus {
     pub log_end_offset: Option<i64>,
     pub last_fetch_timestamp_ms: Option<i64>,
     pub last_caught_up_timestamp_ms: Option<i64>,
+    /// Changes at every restart. `None` unless the active controller reports it.
+    #[serde(skip)]
+    pub incarnation: Option<metadata::Uuid>,
     /// `HOST:PORT` of its gRPC services.
     pub endpoint: String,
     /// `None` for a controller that is not local or does not run.

@@ -16,7 +16,7 @@ use kafka::messages::{
     MetadataResponse,
     describe_quorum::{PartitionData, TopicData},
 };
-use metadata::ClusterImage;
+use metadata::{ClusterImage, Uuid};
 
 use super::controllers::{Quorum, describe_quorum};
 use client::{Client, ClientError, Connection};
@@ -31,6 +31,8 @@ pub(super) struct View {
     pub brokers: BTreeMap<i32, BrokerView>,
     /// The endpoints of the registered controllers. Brokers do not report them.
     pub controllers: BTreeMap<i32, String>,
+    /// Their incarnations, which change at every restart.
+    pub incarnations: BTreeMap<i32, Uuid>,
     pub topics: usize,
     pub partitions: Vec<PartitionView>,
 }
@@ -153,6 +155,7 @@ impl View {
                 .values()
                 .map(|it| (it.id, it.endpoint.clone()))
                 .collect(),
+            incarnations: image.controllers.values().map(|it| (it.id, it.incarnation)).collect(),
             topics: image.topics.len(),
             partitions: visible.map(|it| partition(it)).collect(),
         }
@@ -178,6 +181,7 @@ impl View {
             cluster_id: metadata.cluster_id.as_ref().map(|id| id.to_string()),
             brokers,
             controllers: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             topics: metadata.topics.len(),
             partitions: partitions
                 .map(|(topic, partition)| PartitionView {

@@ -1,8 +1,10 @@
 //! `janus status`: the health of a cluster, its problems, and its servers.
 
+use std::time::Duration;
+
 use anyhow::{Result, bail};
 use clap::Args;
-use indicatif::HumanBytes;
+use indicatif::{HumanBytes, ProgressBar};
 use serde::Serialize;
 
 use crate::Told;
@@ -11,19 +13,41 @@ use crate::output::{Format, Table};
 use client::words::plural;
 use cluster::{Health, Probe, Status};
 
+/// The pause between two probes of a command that waits.
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
 /// Show cluster health, problems and servers
 ///
 /// The exit status is 1 if client requests are failing or blocked. For a remote cluster, pass --secret-file so that
 /// the controllers and the ZooKeeper ensemble are checked directly.
 #[derive(Debug, Args)]
-#[command(after_help = "Examples:\n  janus status\n  janus status -o json\n  \
-    janus status --bootstrap localhost:9092")]
-pub(crate) struct StatusCommand {}
+#[command(
+    after_help = "Examples:\n  janus status\n  janus status -o json\n  janus status --wait --timeout 300\n  \
+    janus status --bootstrap localhost:9092"
+)]
+pub(crate) struct StatusCommand {
+    /// Wait until the cluster is healthy; the exit status is 1 if it is not after --timeout
+    #[arg(long)]
+    wait: bool,
+}
 
 impl StatusCommand {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let output = common.output();
-        let status = probe(common)?.status().await?;
+        let (mut probe, mut wait) =
+            (probe(common)?, common.patience(&ProgressBar::hidden()).wait());
+        let mut status = probe.status().await?;
+        while self.wait && status.health != Health::Healthy {
+            if wait.goes_on(status.problems.first().map_or("", String::as_str)).is_err() {
+                output.note(format!(
+                    "not healthy after {} s (--timeout)",
+                    common.timeout().as_secs()
+                ));
+                break;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+            status = probe.status().await?;
+        }
         if let Some(problem) = status.unreachable() {
             if output.format == Format::Json {
                 output.say(&status, String::new)?;
@@ -41,8 +65,9 @@ impl StatusCommand {
             output.note(advice);
         }
         match status.health {
-            Health::Healthy | Health::Degraded => Ok(()),
-            Health::Failing => Err(Told.into()),
+            Health::Healthy => Ok(()),
+            Health::Degraded if !self.wait => Ok(()),
+            Health::Degraded | Health::Failing => Err(Told.into()),
         }
     }
 }

@@ -19,6 +19,7 @@
 pub mod access;
 pub mod batch;
 pub mod broker_ports;
+mod can_stop;
 mod changes;
 pub mod driver;
 mod epoch;

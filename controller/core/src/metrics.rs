@@ -10,9 +10,10 @@ use tokio::sync::watch;
 
 use metadata::features::{Build, TABLE};
 use metadata::{ClusterImage, ControllerId, Coordination, Leadership, Partition};
-use telemetry::{Counter, Histogram, Kind, Observed, Page, Process};
+use telemetry::{Check, Counter, Histogram, Kind, Observed, Page, Process};
 
 use crate::identity::StoreGuard;
+use crate::peers::Peers;
 use crate::quorum::Quorum;
 use crate::switch::Progress;
 use crate::watch::{Connections, Publication};
@@ -70,6 +71,7 @@ pub(crate) struct Observer {
     pub(crate) store_guard: Arc<StoreGuard>,
     pub(crate) process: Process,
     pub(crate) switch: Arc<Progress>,
+    pub(crate) peers: Peers,
 }
 
 impl Observed for Observer {
@@ -85,6 +87,10 @@ impl Observed for Observer {
             }
             Some(_) => Ok(()),
         }
+    }
+
+    fn can_stop(&self, allow_downtime: bool) -> Check {
+        Box::pin(crate::can_stop::check(self.peers.clone(), allow_downtime))
     }
 
     fn measure(&self, page: &mut Page) {

@@ -165,6 +165,7 @@ impl Node {
             store_guard: store_guard.clone(),
             process: Process::default(),
             switch: coordination.progress().clone(),
+            peers: peers.clone(),
         });
         let mut watching = JoinSet::new();
         for listener in watched {

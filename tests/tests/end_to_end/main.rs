@@ -41,6 +41,7 @@ mod recovery;
 mod restarts;
 mod rolling_upgrade;
 mod runbooks;
+mod safe_restarts;
 mod secured_tools;
 mod shipped;
 mod shop;

@@ -13,6 +13,7 @@ use std::fmt;
 
 use serde::Serialize;
 
+mod can_stop;
 mod model;
 mod observation;
 mod probe;
@@ -22,6 +23,7 @@ mod rules;
 #[cfg(test)]
 mod tests;
 
+pub use can_stop::StopCheck;
 pub use probe::Probe;
 pub(crate) use quorum::missing_vote;
 

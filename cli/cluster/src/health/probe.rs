@@ -21,7 +21,7 @@ use super::observation::{
     ensemble_addresses, failures,
 };
 use super::requests::{Configured, Connections, zookeeper_mode};
-use super::{Contact, Health};
+use super::{Contact, Health, StopCheck};
 use crate::LocalCluster;
 use crate::controllers::{SECRET_REJECTED, ask, fetch_image, tool_credentials};
 use crate::state::{ClusterState, Role, Server, ServerId};
@@ -109,6 +109,23 @@ impl Probe {
         }
         tokio::time::sleep(FAILOVER_GRACE).await;
         Ok(assess(&self.observe().await?))
+    }
+
+    /// Whether a server can stop without an outage.
+    pub async fn can_stop(&mut self, server: ServerId, allow_downtime: bool) -> Result<StopCheck> {
+        let mut seen = self.observe().await?;
+        let partitions = seen.view.iter().flat_map(|it| &it.partitions);
+        let hosted =
+            partitions.filter(|it| server.role == Role::Broker && it.isr.contains(&server.id));
+        let topics = Vec::from_iter(BTreeSet::from_iter(hosted.map(|it| &*it.topic)));
+        if let Some((broker, _)) = seen.brokers.iter().find(|(_, it)| it.is_ok()) {
+            for topics in topics.chunks(TOPICS_MAX) {
+                let min_isr =
+                    timeout(METADATA_TIMEOUT, self.connections.min_isr(broker, topics)).await;
+                seen.min_isr.extend(min_isr.ok().and_then(Result::ok).unwrap_or_default());
+            }
+        }
+        StopCheck::of(&seen, server, allow_downtime)
     }
 
     async fn observe(&mut self) -> Result<Observation> {

@@ -162,6 +162,7 @@ impl Controllers {
             log_end_offset: member.and_then(|it| it.log_end_offset),
             last_fetch_timestamp_ms: member.and_then(|it| it.last_fetch_timestamp_ms),
             last_caught_up_timestamp_ms: member.and_then(|it| it.last_caught_up_timestamp_ms),
+            incarnation: seen.view.as_ref().and_then(|it| it.incarnations.get(&id).copied()),
             endpoint,
             pid: local.and_then(|it| it.pid),
             metrics: local.and_then(|it| it.metrics.clone()),

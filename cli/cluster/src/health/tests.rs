@@ -9,7 +9,7 @@ use super::model::assess;
 use super::observation::{
     Failure, Listing, Local, LocalServer, Observation, Relayed, ZooKeeperMode, ensemble_addresses,
 };
-use super::{Contact, Health, Subject};
+use super::{Contact, Health, StopCheck, Subject};
 use crate::state::{Mode, Role, ServerId};
 use crate::status::{BrokerState, ControllerRole, Status};
 use crate::view::{BrokerView, PartitionView, QuorumView, View};
@@ -139,6 +139,7 @@ impl World {
             cluster_id: Some("id".into()),
             brokers: ids(Role::Broker).map(broker).into(),
             controllers: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             topics: 1,
             partitions: vec![partition],
         }
@@ -242,6 +243,28 @@ fn local_and_remote_verdicts_are_right_for_every_combination_of_failures() {
                 assert!(blamed(&status).iter().eq(world.faults.keys()), "{}", context());
                 assert!(status.unchecked.is_empty(), "{}", context());
             }
+        }
+    }
+}
+
+#[test]
+fn a_running_server_can_stop_exactly_if_the_cluster_would_not_fail_without_it() {
+    let worlds = [World::all(Mode::Raft), World::all(Mode::ZooKeeper)].concat();
+    for world in worlds.into_iter().filter(|it| it.health() != Health::Failing) {
+        for server in world.servers().into_iter().filter(|it| !world.faults.contains_key(it)) {
+            let mut without = world.clone();
+            without.faults.insert(server, Contact::Refused);
+            let is_safe = without.health() != Health::Failing;
+            let check = |access| StopCheck::of(&world.observe(access), server, false);
+            for access in [Access::Local, Access::WithSecret] {
+                assert_eq!(
+                    check(access).unwrap().is_safe(),
+                    is_safe,
+                    "{server} {access:?} {world:?}"
+                );
+            }
+            let blind = check(Access::WithoutSecret).is_ok_and(|it| it.is_safe());
+            assert!(is_safe || !blind, "{server} {world:?}");
         }
     }
 }

@@ -1,0 +1,130 @@
+//! Whether one server can stop without an outage, from what a probe observed.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Result, bail};
+use metadata::can_stop::{Blocker, Redundancy};
+
+use super::model::assess;
+use super::observation::Observation;
+use super::quorum::Controllers;
+use super::{Contact, Subject};
+use crate::Usage;
+use crate::state::{Role, ServerId};
+use crate::status::{BrokerState, ControllerRole, Status};
+
+/// The server can stop if both lists are empty.
+#[derive(Debug)]
+pub struct StopCheck {
+    pub status: Status,
+    /// What would break. Those that waiting does not resolve come first.
+    pub blockers: Vec<String>,
+    /// Whether only `allow_downtime` resolves the first blocker.
+    pub lacks_redundancy: bool,
+    /// What could not be checked.
+    pub unknown: Vec<String>,
+}
+
+impl StopCheck {
+    pub(super) fn of(seen: &Observation, server: ServerId, allow_downtime: bool) -> Result<Self> {
+        let status = assess(seen);
+        if let Some(problem) = status.unreachable() {
+            bail!("{problem}");
+        }
+        let mut unknown = Vec::new();
+        let subjects = match server.role {
+            Role::Broker => partitions(seen, &status, server.id, &mut unknown),
+            Role::Controller => quorum(seen, &status, server.id, &mut unknown),
+            Role::ZooKeeper => ensemble(&status, server.id, &mut unknown),
+        };
+        if subjects.is_none() && unknown.is_empty() {
+            let reason = format!("{server} does not exist; `janus status` lists the servers");
+            return Err(Usage::new(reason).into());
+        }
+        let checked =
+            subjects.into_iter().flatten().map(|(name, it)| it.check(allow_downtime, name));
+        let mut blockers: Vec<Blocker> = checked.flatten().collect();
+        let is_lacking = |it: &Blocker| !allow_downtime && it.redundancy.is_lacking();
+        blockers.sort_by_key(|it| !is_lacking(it));
+        let lacks_redundancy = blockers.first().is_some_and(is_lacking);
+        let mut blockers: Vec<String> = blockers.iter().map(Blocker::to_string).collect();
+        if server.role == Role::Broker && status.quorum.is_some() && status.controller.is_none() {
+            blockers.push("no controller is active to move its leaderships".into());
+        }
+        Ok(Self { status, blockers, lacks_redundancy, unknown })
+    }
+
+    pub fn is_safe(&self) -> bool {
+        self.blockers.is_empty() && self.unknown.is_empty()
+    }
+
+    /// Why the server must not stop, in one line.
+    pub fn reason(&self) -> String {
+        let first = self.blockers.first().or(self.unknown.first()).cloned().unwrap_or_default();
+        let more = match self.blockers.len() {
+            0 | 1 => String::new(),
+            count => format!(" (and {} more)", count - 1),
+        };
+        let advice = "; add redundancy, or accept the outage with --allow-downtime";
+        format!("{first}{more}{}", if self.lacks_redundancy { advice } else { "" })
+    }
+}
+
+/// What depends on a server. `None` if there is no such server.
+type Subjects = Option<Vec<(String, Redundancy)>>;
+
+fn partitions(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<String>) -> Subjects {
+    let Some(view) = &seen.view else {
+        unknown.push("no server reported the partitions".into());
+        return None;
+    };
+    status.brokers.iter().find(|it| it.id == id)?;
+    // A broker that has just died stays in the ISRs until its session expires.
+    let others = status.brokers.iter().filter(|it| it.id != id);
+    let alive = others.filter(|it| it.state == BrokerState::Running && !it.contact.is_lost());
+    let alive: BTreeSet<i32> = alive.map(|it| it.id).collect();
+    let mut subjects = Vec::new();
+    for partition in view.partitions.iter().filter(|it| it.isr.contains(&id)) {
+        let Some(min_isr) = seen.min_isr.get(&partition.topic) else {
+            let topic = &partition.topic;
+            *unknown = vec![format!("cannot read min.insync.replicas of topic {topic}")];
+            continue;
+        };
+        let remaining = partition.isr.iter().filter(|it| alive.contains(it)).count();
+        let redundancy =
+            Redundancy { members: partition.replicas.len(), remaining, required: *min_isr };
+        subjects.push((format!("partition {partition}"), redundancy));
+    }
+    Some(subjects)
+}
+
+fn quorum(seen: &Observation, status: &Status, id: i32, unknown: &mut Vec<String>) -> Subjects {
+    let unchecked = status.unchecked.iter().filter(|it| it.subject == Subject::Controllers);
+    unknown.extend(unchecked.map(ToString::to_string));
+    let own = status.controllers.iter().find(|it| it.id == id).filter(|_| unknown.is_empty())?;
+    if own.voter == Some(false) || own.contact == Contact::Refused {
+        return Some(Vec::new());
+    }
+    let others = status.controllers.iter().filter(|it| it.id != id && it.voter == Some(true));
+    let remaining = others
+        .filter(|it| matches!(it.role, ControllerRole::Active | ControllerRole::Standby))
+        .filter(|it| it.in_contact == Some(true) && !it.contact.is_lost())
+        .count();
+    let redundancy = match status.mode.as_deref() {
+        Some("zookeeper") => Redundancy::of_standbys(status.controllers.len(), remaining),
+        _ => Redundancy::of_raft(Controllers::of(seen).seats.len(), remaining),
+    };
+    Some(vec![("the controller quorum".into(), redundancy)])
+}
+
+fn ensemble(status: &Status, id: i32, unknown: &mut Vec<String>) -> Subjects {
+    let unchecked = status.unchecked.iter().filter(|it| it.subject == Subject::ZooKeeper);
+    unknown.extend(unchecked.map(ToString::to_string));
+    let servers = &status.zookeeper.as_ref()?.servers;
+    let own = servers.iter().find(|it| it.id == id).filter(|_| unknown.is_empty())?;
+    let others = servers.iter().filter(|it| it.id != id);
+    let remaining = others.filter(|it| matches!(&*it.role, "leader" | "follower")).count();
+    let redundancy = Redundancy::of_raft(servers.len(), remaining);
+    let runs = own.contact != Contact::Refused;
+    Some(Vec::from_iter(runs.then(|| ("the ZooKeeper ensemble".into(), redundancy))))
+}

@@ -1,0 +1,99 @@
+//! `janus can-stop`: whether a server can stop without an outage.
+
+use anyhow::{Result, bail};
+use clap::{Args, ValueEnum};
+use client::Patience;
+use cluster::{Probe, Role, ServerId, StopCheck};
+use indicatif::ProgressBar;
+use serde_json::json;
+
+use super::status::{POLL_INTERVAL, probe};
+use crate::arguments::Common;
+use crate::output::Format;
+use crate::{Told, Unknown};
+
+/// Check that stopping a server keeps every partition at its minimum ISR, and keeps the quorum
+///
+/// The exit status is 0 if it does, 1 if it does not, and 3 if that could not be checked.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  janus can-stop broker 2\n  janus can-stop controller 101 --wait"
+)]
+pub(crate) struct CanStop {
+    /// Type of the server
+    role: ServerRole,
+    /// Its ID, as shown by `janus status`
+    id: i32,
+    /// Wait until it can stop, for at most --timeout
+    #[arg(long)]
+    wait: bool,
+    /// Accept an outage of what has no redundancy, such as a topic with one replica
+    #[arg(long)]
+    allow_downtime: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum ServerRole {
+    Broker,
+    Controller,
+    Zookeeper,
+}
+
+impl CanStop {
+    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+        let role = match self.role {
+            ServerRole::Broker => Role::Broker,
+            ServerRole::Controller => Role::Controller,
+            ServerRole::Zookeeper => Role::ZooKeeper,
+        };
+        let (server, mut probe) = (ServerId { role, id: self.id }, probe(common)?);
+        let patience = common.patience(&ProgressBar::hidden());
+        let check = match self.wait {
+            true => wait(&mut probe, server, self.allow_downtime, &patience).await?,
+            false => probe.can_stop(server, self.allow_downtime).await?,
+        };
+        let document = json!({
+            "role": role, "id": self.id, "can_stop": check.is_safe(),
+            "blockers": check.blockers, "unchecked": check.unknown,
+        });
+        let output = common.output();
+        if check.is_safe() || output.format == Format::Json {
+            output.say(&document, || format!("{server} can stop"))?;
+        }
+        match require_safe(server, &check) {
+            Err(_) if output.format == Format::Json && !check.blockers.is_empty() => {
+                Err(Told.into())
+            }
+            result => result,
+        }
+    }
+}
+
+/// Checks until the server can stop, waiting cannot help, or the timeout expires. Returns the last check.
+pub(super) async fn wait(
+    probe: &mut Probe,
+    server: ServerId,
+    allow_downtime: bool,
+    patience: &Patience,
+) -> Result<StopCheck> {
+    let mut wait = patience.wait();
+    loop {
+        let check = probe.can_stop(server, allow_downtime).await?;
+        if check.is_safe() || check.lacks_redundancy || wait.goes_on(&check.reason()).is_err() {
+            return Ok(check);
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+pub(super) fn require_safe(server: ServerId, check: &StopCheck) -> Result<()> {
+    if !check.blockers.is_empty() {
+        bail!("{server} cannot stop: {}", check.reason());
+    }
+    match check.unknown.first() {
+        Some(reason) => {
+            Err(Unknown(format!("cannot tell whether {server} can stop: {reason}")).into())
+        }
+        None => Ok(()),
+    }
+}

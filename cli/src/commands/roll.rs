@@ -1,0 +1,227 @@
+//! `janus roll`: a rolling restart of any cluster.
+
+use std::process::Stdio;
+
+use anyhow::{Context, Result, bail, ensure};
+use clap::{Args, ValueEnum};
+use client::Patience;
+use cluster::{BrokerState, ControllerRole, Probe, Role, ServerId, Status, wait_until_in_sync};
+use serde::Serialize;
+use serde_json::json;
+
+use super::can_stop::{require_safe, wait};
+use super::status::{POLL_INTERVAL, probe, word};
+use crate::Usage;
+use crate::arguments::Common;
+
+/// Restart the controllers and brokers one at a time, each when it can stop, then restore the preferred leaders
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:\n  janus roll\n  \
+    janus roll --restart-command 'ssh {host} sudo systemctl restart janus-{role}' --dry-run")]
+pub(crate) struct Roll {
+    /// Shell command that restarts one server; {role}, {id} and {host} are replaced [default: restart the
+    /// processes of the local cluster]
+    #[arg(long, value_name = "COMMAND")]
+    restart_command: Option<String>,
+    /// Restart only the servers of this type
+    #[arg(long, value_name = "TYPE")]
+    only: Option<Only>,
+    /// Accept an outage of what has no redundancy, such as a topic with one replica
+    #[arg(long)]
+    allow_downtime: bool,
+    /// Show the order and the commands without restarting anything
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Only {
+    Brokers,
+    Controllers,
+}
+
+#[derive(Debug, Serialize)]
+struct Step {
+    #[serde(flatten)]
+    server: ServerId,
+    command: Option<String>,
+    /// Whether the cluster reported a new process. Only the controllers of Janus do.
+    confirmed: bool,
+}
+
+impl Roll {
+    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+        self.check_command(common)?;
+        let (output, mut probe) = (common.output(), probe(common)?);
+        let mut steps = self.plan(&probe.status().await?)?;
+        let progress = output.progress("checking the cluster");
+        let patience = common.patience(&progress);
+        // Fail before the first restart, not halfway.
+        for Step { server, .. } in &steps {
+            let check = probe.can_stop(*server, self.allow_downtime).await?;
+            if check.lacks_redundancy || !check.unknown.is_empty() {
+                require_safe(*server, &check)?;
+            }
+        }
+        let mut elected = 0;
+        if !self.dry_run {
+            let bootstrap = common.bootstrap()?;
+            for step in &mut steps {
+                let server = step.server;
+                progress.set_message(format!("restarting {server}"));
+                let restarted = self.restart(common, &mut probe, step, &patience).await;
+                restarted.with_context(|| format!("the rolling restart stopped at {server}"))?;
+                progress.suspend(|| output.note(format!("{server} restarted")));
+            }
+            wait_until_in_sync(&bootstrap, &patience).await?;
+            let elections =
+                common.client_of(&bootstrap).await?.elect_preferred_leaders(None).await?;
+            elections.refused.first().inspect(|it| output.warn(it));
+            elected = elections.elected;
+        }
+        progress.finish_and_clear();
+        let document = json!({ "servers": steps, "elected": elected, "done": !self.dry_run });
+        Ok(output.say(&document, || self.summary(&steps))?)
+    }
+
+    fn check_command(&self, common: &Common) -> Result<()> {
+        let problem = match &self.restart_command {
+            None if common.local()?.is_none() => "a remote cluster needs --restart-command",
+            Some(it) if !it.contains("{id}") && !it.contains("{host}") => {
+                "--restart-command must contain {id} or {host}"
+            }
+            Some(it) if self.only.is_none() && !it.contains("{id}") && !it.contains("{role}") => {
+                "--restart-command must contain {role} or {id}, unless --only is given"
+            }
+            _ => return Ok(()),
+        };
+        Err(Usage::new(problem).into())
+    }
+
+    /// Standby controllers, the active one, then the brokers.
+    fn plan(&self, status: &Status) -> Result<Vec<Step>> {
+        if let Some(problem) = status.unreachable() {
+            bail!("{problem}");
+        }
+        let mut controllers = Vec::from_iter(&status.controllers);
+        controllers.sort_by_key(|it| it.role == ControllerRole::Active);
+        let controllers = controllers.into_iter().filter(|_| self.only != Some(Only::Brokers));
+        let controllers = controllers.map(|it| {
+            let host = config::parse_host_port(&it.endpoint).map_or("", |it| it.0);
+            (ServerId::controller(it.id), host)
+        });
+        let brokers = status.brokers.iter().filter(|_| self.only != Some(Only::Controllers));
+        let servers = controllers.chain(brokers.map(|it| (ServerId::broker(it.id), &*it.host)));
+        let step = |(server, host): (ServerId, &str)| {
+            ensure!(
+                is_up(status, server),
+                "{server} is not running; start it, or remove it from the cluster"
+            );
+            let command = self.restart_command.as_deref().map(|it| expand(it, server, host));
+            Ok(Step { server, command: command.transpose()?, confirmed: false })
+        };
+        servers.map(step).collect()
+    }
+
+    async fn restart(
+        &self,
+        common: &Common,
+        probe: &mut Probe,
+        step: &mut Step,
+        patience: &Patience,
+    ) -> Result<()> {
+        let server = step.server;
+        if server.role == Role::Broker {
+            wait_until_in_sync(&common.bootstrap()?, patience).await?;
+        }
+        let check = wait(probe, server, self.allow_downtime, patience).await?;
+        require_safe(server, &check)?;
+        let before = incarnation(&check.status, server);
+        match &step.command {
+            Some(command) => run_shell(command).await?,
+            None => drop(common.cluster_to_start()?.restart(server).await?),
+        }
+        let mut wait = patience.wait();
+        loop {
+            let status = probe.status().await?;
+            let now = incarnation(&status, server);
+            let is_new = before.is_none() || now.is_some() && now != before;
+            if is_new && is_up(&status, server) {
+                step.confirmed = before.is_some();
+                return Ok(());
+            }
+            wait.goes_on(&match is_up(&status, server) {
+                true => format!("{server} still runs its old process"),
+                false => format!("{server} is not running yet"),
+            })?;
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn summary(&self, steps: &[Step]) -> String {
+        let line = |it: &Step| match &it.command {
+            Some(command) if self.dry_run => format!("\n  {}: {command}", it.server),
+            _ if self.dry_run || it.confirmed => format!("\n  {}", it.server),
+            _ => format!("\n  {} (the cluster does not report restarts)", it.server),
+        };
+        let verb = if self.dry_run { "would restart" } else { "restarted" };
+        let count = client::words::plural(steps.len(), "server");
+        format!("{verb} {count}{}", steps.iter().map(line).collect::<String>())
+    }
+}
+
+fn is_up(status: &Status, ServerId { role, id }: ServerId) -> bool {
+    match role {
+        Role::Broker => status
+            .brokers
+            .iter()
+            .any(|it| it.id == id && it.state == BrokerState::Running && !it.contact.is_lost()),
+        _ => status.controllers.iter().any(|it| {
+            it.id == id && it.role != ControllerRole::Down && it.in_contact == Some(true)
+        }),
+    }
+}
+
+/// A value that changes at every restart, if the cluster reports one.
+fn incarnation(status: &Status, ServerId { role, id }: ServerId) -> Option<u128> {
+    match role {
+        Role::Broker => status.brokers.iter().find(|it| it.id == id)?.epoch.map(|it| it as u128),
+        _ => Some(status.controllers.iter().find(|it| it.id == id)?.incarnation?.as_u128()),
+    }
+}
+
+/// The host comes from the cluster, so it must not reach the shell unless it is a plain name.
+fn expand(template: &str, server: ServerId, host: &str) -> Result<String> {
+    let is_plain = host.starts_with(|it: char| it != '-')
+        && host.chars().all(|it| it.is_ascii_alphanumeric() || "-._:".contains(it));
+    ensure!(
+        is_plain || !template.contains("{host}"),
+        "{server} advertises the invalid host {host:?}"
+    );
+    let command =
+        template.replace("{role}", &word(&server.role)).replace("{id}", &server.id.to_string());
+    Ok(command.replace("{host}", host))
+}
+
+/// Its output goes to stderr, so that stdout stays one document.
+async fn run_shell(command: &str) -> Result<()> {
+    let mut shell = tokio::process::Command::new("sh");
+    shell.args(["-c", command]).stdout(Stdio::from(std::io::stderr()));
+    let status = shell.status().await.context("cannot run sh")?;
+    ensure!(status.success(), "`{command}` failed with {status}");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_plain_host_name_reaches_the_shell() {
+        let expand = |host| expand("ssh {host} restart {role}-{id}", ServerId::broker(2), host);
+        assert_eq!(expand("kafka2.my.net").unwrap(), "ssh kafka2.my.net restart broker-2");
+        for host in ["", "a;b", "$(a)", "a b", "-oOption"] {
+            assert!(expand(host).is_err(), "{host}");
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! The response to `/can-stop`. It asks the other controllers, because a standby does not know their state.
+
+use std::time::Duration;
+
+use grpc::DescribeQuorumRequest;
+use metadata::can_stop::Redundancy;
+use metadata::{ControllerId, Coordination};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+
+use crate::peers::Peers;
+
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), String> {
+    let state = peers.quorum.state();
+    let is_raft = state.mode == Some(Coordination::Raft);
+    let others = peers.others();
+    let voters = others.len() + 1;
+    let asked: JoinSet<_> = others
+        .into_iter()
+        .map(|id| timeout(RESPONSE_TIMEOUT, follows_active(peers.clone(), id)))
+        .collect();
+    let remaining = asked.join_all().await.into_iter().filter(|it| *it == Ok(true)).count();
+    let has_vote = state.members.iter().any(|it| it.id == peers.me && it.voter);
+    let redundancy = match is_raft {
+        true if !has_vote => return Ok(()),
+        true => Redundancy::of_raft(voters, remaining),
+        false => Redundancy::of_standbys(voters, remaining),
+    };
+    redundancy
+        .check(allow_downtime, "the controller quorum")
+        .map_or(Ok(()), |it| Err(it.to_string()))
+}
+
+/// Whether a controller knows the active one, and has the vote. A replaced disk has no membership in its log.
+async fn follows_active(peers: Peers, id: ControllerId) -> bool {
+    let Ok(mut client) = peers.connect(id).await else { return false };
+    let request =
+        DescribeQuorumRequest { cluster_id: peers.cluster_id.to_string(), ..Default::default() };
+    client.describe_quorum(request).await.is_ok_and(|reply| {
+        let reply = reply.into_inner();
+        reply.active_id >= 0 && reply.members.iter().any(|it| it.id == id && it.voter)
+    })
+}

@@ -1,0 +1,79 @@
+//! Whether a server can stop without an outage. `janus can-stop` and the servers' `/can-stop` share these rules.
+
+use std::fmt;
+
+/// A partition or the controller quorum, and what remains of it without one server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Redundancy {
+    /// The replicas or voters, including the server that is to stop.
+    pub members: usize,
+    /// The others that run and are in sync.
+    pub remaining: usize,
+    /// `min.insync.replicas`, or the majority.
+    pub required: usize,
+}
+
+/// Why a server must not stop.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Blocker {
+    /// Such as `partition orders-0`.
+    pub subject: String,
+    pub redundancy: Redundancy,
+}
+
+impl Redundancy {
+    pub fn of_raft(voters: usize, remaining: usize) -> Self {
+        Self { members: voters, remaining, required: voters / 2 + 1 }
+    }
+
+    /// One controller is enough in ZooKeeper mode.
+    pub fn of_standbys(controllers: usize, remaining: usize) -> Self {
+        Self { members: controllers, remaining, required: 1 }
+    }
+
+    /// Whether there are too few members to spare one, so that waiting does not help.
+    pub fn is_lacking(&self) -> bool {
+        self.members <= self.required
+    }
+
+    /// With `allow_downtime`, a subject without redundancy only needs all its other members.
+    pub fn check(self, allow_downtime: bool, subject: impl fmt::Display) -> Option<Blocker> {
+        let required = match allow_downtime {
+            true => self.required.min(self.members.saturating_sub(1)),
+            false => self.required,
+        };
+        (self.remaining < required)
+            .then(|| Blocker { subject: subject.to_string(), redundancy: self })
+    }
+}
+
+impl fmt::Display for Blocker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Redundancy { members, remaining, required } = self.redundancy;
+        write!(
+            f,
+            "{} would have {remaining} of {members} in sync, and needs {required}",
+            self.subject
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn downtime_is_allowed_only_where_it_cannot_be_avoided() {
+        for (members, remaining, required, strict, lenient) in [
+            (3, 2, 2, true, true),
+            (3, 1, 2, false, false),
+            (1, 0, 1, false, true),
+            (2, 1, 2, false, true),
+            (2, 0, 2, false, false),
+        ] {
+            let redundancy = Redundancy { members, remaining, required };
+            let can_stop = |allow| redundancy.clone().check(allow, "it").is_none();
+            assert_eq!((can_stop(false), can_stop(true)), (strict, lenient), "{redundancy:?}");
+        }
+    }
+}
