@@ -50,7 +50,7 @@ TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven open
 
 .PHONY: all-tests audit bench build build-test-programs campaigns check check-histories check-tests compatibility \
     containers demo differential doc-tests e2e fix flink flink-job fuzz gaps install lint lint-clients lint-javascript lint-quick \
-    mistakes mutants scale simulation soak soak-model soak-seeds soak-tests stream-processors switch-kills \
+    mistakes mutants package package-test scale simulation soak soak-model soak-seeds soak-tests stream-processors switch-kills \
     switch-model switches test tools tools-check tools-compatibility tools-java tools-test
 
 # The three programs, the helpers of the container image, and the library with which the lab injects disk faults.
@@ -238,6 +238,17 @@ audit: tools-check
 
 fix:
 	cargo fmt --all
+
+# A Debian package and a tarball; see docs/operations/installation.md.
+PACKAGES ?= target/packages
+package: build
+	@tests/setup/packages dpkg-dev
+	deploy/packages/build $(CARGO_TARGET_DIR)/release $(PACKAGES)
+
+# Installs both in a clean Debian root, and runs the demo and an experiment there; as root.
+package-test: package
+	@tests/setup/packages debootstrap iproute2
+	tests/setup/try-packages $(PACKAGES)
 
 install: build
 	install -d $(PREFIX)/bin
