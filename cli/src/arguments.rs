@@ -11,7 +11,7 @@ use indicatif::ProgressBar;
 
 use crate::Usage;
 use crate::commands::{
-    acls, bench, brokers, can_stop, completions, config, console, consume, context, demo,
+    acls, bench, brokers, can_stop, completions, config, console, consume, context, demo, deploy,
     features, format, groups, lab, metadata, mode, produce, quorum, quotas, roll, security,
     servers, status, strays, topics, transactions, up, users,
 };
@@ -126,6 +126,8 @@ enum Command {
     Strays(strays::Strays),
     #[command(subcommand)]
     Security(security::Security),
+    #[command(subcommand)]
+    Deploy(deploy::Deploy),
     Format(format::FormatCommand),
     #[command(subcommand)]
     Context(context::ContextCommand),
@@ -150,6 +152,7 @@ impl Arguments {
             | Command::Down(_)
             | Command::Format(_)
             | Command::Security(_)
+            | Command::Deploy(_)
             | Command::Context(_)
             | Command::Demo(_)
             | Command::Bench(_)
@@ -171,6 +174,7 @@ impl Arguments {
             Command::Logs(it) => it.run(common).await,
             Command::CanStop(it) => it.run(common).await,
             Command::Roll(it) => it.run(common).await,
+            Command::Deploy(it) => it.run(common),
             Command::Brokers(it) => it.run(common).await,
             Command::Topics(it) => it.run(common).await,
             Command::Produce(it) => it.run(common).await,

@@ -9,7 +9,7 @@
 //!  └─ ip netns machine-3  192.0.2.3  eth0 ── port-3 ──────────────────────────┘
 //! ```
 //!
-//! The machines are set up by the commands of `docs/operations/deployment.md` with the files of `deploy/`, and
+//! The machines are set up by the commands of `docs/operations/deployment.md` with the files of `janus deploy init`, and
 //! run the `ExecStart` lines of its units as the users that these name. What is written to a machine's
 //! file system stays in memory and is gone with the test.
 
@@ -20,7 +20,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
@@ -46,16 +46,29 @@ pub const FOURTH_MACHINE: usize = 4;
 /// A network for documentation (RFC 5737): nobody is there.
 const NETWORK: &str = "192.0.2";
 
-/// Where the machines have the sources, in which the commands of the how-to are typed.
-const SOURCES: &str = "/usr/local/src/janus";
+/// Where a machine gets its directory of the deployment.
+const COPIED: &str = "/srv/janus";
+
+/// Records the units that `start` enables, because the machines have no systemd.
+const SYSTEMCTL: &str =
+    "#!/bin/sh\n[ \"$1 ${2-}\" != 'enable --now' ] || echo \"$3\" >>/srv/enabled\n";
 
 /// Runs a test on three machines in every mode, each time as the first process of namespaces of its
 /// own, which only root may make. `name` is the test's path in its binary.
 pub fn with_machines(name: &str, test: impl FnOnce(&Machines)) {
+    run_in_modes(name, &Mode::ALL, false, test);
+}
+
+/// The same with TLS, SCRAM and ACLs. It starts in ZooKeeper mode, so that the cluster can switch both ways.
+pub fn with_secured_machines(name: &str, test: impl FnOnce(&Machines)) {
+    run_in_modes(name, &[Mode::ZooKeeper], true, test);
+}
+
+fn run_in_modes(name: &str, modes: &[Mode], secure: bool, test: impl FnOnce(&Machines)) {
     if let Some(folder) = std::env::var_os(INSIDE) {
         let mode = Mode::ALL.into_iter().find(is_wanted).expect("one mode is wanted");
         let begin = Instant::now();
-        let machines = Machines::start(mode, PathBuf::from(folder));
+        let machines = Machines::start(mode, secure, PathBuf::from(folder));
         test(&machines);
         logs::check(&machines.logs(), &[]);
         report(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
@@ -66,7 +79,7 @@ pub fn with_machines(name: &str, test: impl FnOnce(&Machines)) {
         "{name} makes network namespaces, bridges and mounts: run it as root, on a kernel with \
          overlayfs, where iproute2 and util-linux are installed"
     );
-    Mode::ALL.into_iter().filter(is_wanted).for_each(|mode| run_inside(name, mode));
+    modes.iter().copied().filter(is_wanted).for_each(|mode| run_inside(name, mode));
 }
 
 /// The inner process dies with the thread that waits for it here, and everything with the inner one:
@@ -77,7 +90,7 @@ fn run_inside(name: &str, mode: Mode) {
         .args(["--pdeathsig", "KILL", "unshare", "--mount", "--net", "--pid", "--mount-proc"])
         .args(["--fork", "--kill-child"])
         .arg(std::env::current_exe().unwrap())
-        .args([name, "--exact", "--nocapture"])
+        .args([name, "--exact", "--nocapture", "--include-ignored"])
         .env(INSIDE, folder.path())
         .env("JANUS_TEST_MODE", mode.to_string())
         .status()
@@ -99,34 +112,93 @@ pub struct Machines {
     pub bootstrap: String,
     /// Removed by the outer process, which does not see what is mounted there.
     folder: PathBuf,
-    cluster_id: String,
+    secure: bool,
     servers: RefCell<BTreeMap<(usize, String), Child>>,
 }
 
 impl Machines {
     /// Sets three machines up and starts all their servers.
-    fn start(mode: Mode, folder: PathBuf) -> Self {
+    fn start(mode: Mode, secure: bool, folder: PathBuf) -> Self {
         File::create(folder.join(STARTED)).unwrap();
         let endpoints = MACHINES.map(|number| format!("{}:9092", host(number)));
-        let id = janus("format --random-cluster-id").success();
         let machines = Self {
             mode,
             bootstrap: endpoints.join(","),
             folder,
-            cluster_id: id.trim().to_owned(),
+            secure,
             servers: RefCell::default(),
         };
         machines.lay_the_network();
-        for number in MACHINES {
-            machines.build(number);
-            machines.set_up(number);
+        machines.generate(MACHINES.len());
+        if secure {
+            client::Credentials::install(&machines.deployment().join("client.properties")).unwrap();
         }
-        for number in MACHINES {
-            for unit in machines.units() {
-                machines.start_unit(number, unit);
-            }
-        }
+        MACHINES.into_iter().for_each(|number| machines.add(number));
         machines
+    }
+
+    /// `janus deploy init` for the first `count` machines.
+    pub fn generate(&self, count: usize) {
+        let hosts = (1..=count).map(host).collect::<Vec<_>>().join(",");
+        let secure = if self.secure { "--secure" } else { "" };
+        let init =
+            janus(&format!("deploy init --hosts {hosts} --mode {} {secure} --out", self.mode));
+        init.argument(self.deployment()).success();
+    }
+
+    fn deployment(&self) -> PathBuf {
+        self.folder.join("deployment")
+    }
+
+    /// Creates a machine, copies its files, and starts it as the guide says.
+    pub fn add(&self, number: usize) {
+        self.build(number);
+        self.install(number);
+    }
+
+    /// Kills a machine's servers, and starts over with an empty file system.
+    pub fn replace(&self, number: usize) {
+        for (_, mut child) in self.servers.borrow_mut().extract_if(.., |key, _| key.0 == number) {
+            child.kill().unwrap();
+            child.wait().unwrap();
+        }
+        let wipe =
+            "rm -rf /etc/janus /var/lib/janus /var/lib/zookeeper/version-2 /etc/zookeeper/zoo.cfg";
+        self.shell(number, &format!("{wipe} /srv/enabled")).success();
+        self.install(number);
+    }
+
+    fn install(&self, number: usize) {
+        let (own, root) = (self.deployment().join("hosts").join(host(number)), self.root(number));
+        run(&format!("cp -aT {} {}{COPIED}", own.display(), root.display()));
+        self.follow(number, "start");
+        self.follow(number, "sysctl");
+        let enabled = fs::read_to_string(root.join("srv/enabled")).unwrap();
+        enabled.lines().for_each(|unit| self.start_unit(number, unit));
+    }
+
+    /// Runs `janus roll`. `while_down` is called with each unit that is stopped.
+    pub fn roll(&self, while_down: impl Fn(&str)) -> Value {
+        let request = |id: &str| self.folder.join(format!("restart-{id}"));
+        let file = request("{id}").display().to_string();
+        let command = format!("touch {file}; while [ -e {file} ]; do sleep 0.05; done");
+        let roll = self.janus("roll -o json --restart-command").argument(command);
+        let roll = std::thread::spawn(|| roll.limit(Duration::from_secs(300)).success());
+        loop {
+            let ids = (1..=FOURTH_MACHINE).flat_map(|number| [number, 100 + number]);
+            let next = eventually("the roll restarts a server or ends", || {
+                let requested = ids.clone().find(|id| request(&id.to_string()).exists());
+                (requested.is_some() || roll.is_finished()).then_some(requested)
+            });
+            let Some(id) = next else {
+                return serde_json::from_str(&roll.join().unwrap()).unwrap();
+            };
+            let unit = if id < 100 { "janus-broker" } else { "janus-controller" };
+            self.stop_unit(id % 100, unit);
+            while_down(unit);
+            self.start_unit(id % 100, unit);
+            fs::remove_file(request(&id.to_string())).unwrap();
+        }
     }
 
     /// The bridge that every machine is plugged into, and names for all.
@@ -150,7 +222,7 @@ impl Machines {
 
     /// A network, and a file system that begins as this one and goes its own way, with the binaries
     /// installed.
-    pub fn build(&self, number: usize) {
+    fn build(&self, number: usize) {
         let netns = netns(number);
         run(&format!("ip netns add {netns}"));
         run(&format!("ip link add port-{number} type veth peer name eth0 netns {netns}"));
@@ -180,20 +252,9 @@ impl Machines {
             let binary = binaries().join(binary);
             run(&format!("mount --bind {} {}", binary.display(), place.display()));
         }
-        let sources = root.join(SOURCES.trim_start_matches('/'));
-        fs::create_dir_all(sources.join("deploy")).unwrap();
-        let deploy = repository().join("deploy");
-        run(&format!("mount --bind {} {}", deploy.display(), sources.join("deploy").display()));
-        fs::write(sources.join("secret"), "the cluster's shared secret\n").unwrap();
-    }
-
-    /// What the how-to says for every machine.
-    fn set_up(&self, number: usize) {
-        if self.mode == Mode::ZooKeeper {
-            self.follow(number, "zookeeper");
-        }
-        self.follow(number, "machine");
-        self.follow(number, "format");
+        let systemctl = root.join("usr/local/bin/systemctl");
+        fs::write(&systemctl, SYSTEMCTL).unwrap();
+        run(&format!("chmod 755 {}", systemctl.display()));
     }
 
     /// Types the commands below `<!-- test: NAME -->` in the how-to.
@@ -207,19 +268,19 @@ impl Machines {
         self.shell(number, commands).success();
     }
 
-    /// Runs a script on a machine, in the folder of the sources.
+    /// Runs a script on a machine, in its directory of the deployment.
     pub fn shell(&self, number: usize, script: &str) -> Program {
-        let enter = format!("cd {SOURCES}\n{script}");
+        let enter = format!("cd {COPIED}\n{script}");
         let mut program = Program::new("ip")
             .words(&format!("netns exec {} chroot", netns(number)))
             .argument(self.root(number))
             .words("sh -euxc")
             .argument(enter)
             .variable("N", &number.to_string())
-            .variable("BROKER_HOST", &host(number))
-            .variable("MODE", &self.mode.to_string())
-            .variable("CLUSTER_ID", &self.cluster_id);
-        for variable in ["RUST_LOG", "JANUS_DATA", "JANUS_BOOTSTRAP"] {
+            .variable("PATH", "/usr/local/bin:/usr/sbin:/usr/bin")
+            .variable("JANUS_BOOTSTRAP", &self.bootstrap)
+            .variable("JANUS_SECRET_FILE", "/etc/janus/secret");
+        for variable in ["RUST_LOG", "JANUS_DATA"] {
             program = program.variable(variable, "");
         }
         program
@@ -280,12 +341,14 @@ impl Machines {
 
     /// `janus WORDS` on a machine apart, told about the whole cluster.
     pub fn janus(&self, words: &str) -> Program {
-        let secret = self.root(1).join("etc/janus/secret");
-        janus("--bootstrap")
-            .words(&self.bootstrap)
-            .words("--secret-file")
-            .argument(secret)
-            .words(words)
+        let mut program = janus(&format!("--bootstrap {} --secret-file", self.bootstrap))
+            .argument(self.deployment().join("secret"));
+        if self.secure {
+            program = program
+                .words("--command-config")
+                .argument(self.deployment().join("client.properties"));
+        }
+        program.words(words)
     }
 
     /// `janus status -o json`, if it can be told.
@@ -365,8 +428,9 @@ fn repository() -> PathBuf {
     fs::canonicalize("..").expect("tests run in the folder of their crate")
 }
 
-fn host(number: usize) -> String {
-    format!("machine-{number}.example")
+/// The name of a machine, unlike any in the guide.
+pub fn host(number: usize) -> String {
+    format!("{}.shop.test", ["alder", "birch", "cedar", "elm"][number - 1])
 }
 
 fn netns(number: usize) -> String {

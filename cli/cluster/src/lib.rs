@@ -28,6 +28,7 @@ use anyhow::{Context, Result, bail};
 mod apache_kafka;
 mod brokers;
 mod controllers;
+pub mod deploy;
 mod disk;
 mod features;
 pub mod format;

@@ -182,7 +182,7 @@ pub(crate) fn scram_login(user: &str, password: &str) -> String {
 }
 
 /// Settings for brokers and controllers, in both modes. They contain no password.
-fn server_settings(directory: &Path) -> Vec<(&'static str, String)> {
+pub(crate) fn server_settings(directory: &Path) -> Vec<(&'static str, String)> {
     let fixed = [
         ("listener.security.protocol.map", "CLIENT:SASL_SSL,REPLICATION:SASL_SSL,CONTROLLER:SSL"),
         ("inter.broker.listener.name", "REPLICATION"),
@@ -220,7 +220,7 @@ fn render(settings: &[(&str, String)]) -> String {
     settings.iter().flat_map(|(key, value)| [*key, "=", value, "\n"]).collect()
 }
 
-fn check_host(host: &str) -> Result<(), Usage> {
+pub(crate) fn check_host(host: &str) -> Result<(), Usage> {
     let is_label = |label: &str| {
         !label.is_empty()
             && label.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it))

@@ -11,6 +11,7 @@ pub(crate) mod console;
 pub(crate) mod consume;
 pub(crate) mod context;
 pub(crate) mod demo;
+pub(crate) mod deploy;
 pub(crate) mod features;
 pub(crate) mod format;
 pub(crate) mod groups;

@@ -5,7 +5,10 @@ use std::fs;
 use std::net::TcpStream;
 
 use lab::load::LoadOptions;
-use tests::{FOURTH_MACHINE, Machines, Mode, eventually, kafka_tool, report, with_machines};
+use tests::{
+    FOURTH_MACHINE, Machines, Mode, eventually, host, kafka_tool, report, with_machines,
+    with_secured_machines,
+};
 
 use crate::load::{assert_nothing_broken, run, wait_until_it_flows};
 
@@ -71,26 +74,77 @@ fn brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
             machines.start_unit(2, "janus-controller");
             if machines.mode == Mode::Raft {
                 // One of two would not be enough for what comes next.
-                eventually("the controller answers", || {
-                    TcpStream::connect("machine-2.example:9093").ok()
-                });
+                eventually("the controller answers", || TcpStream::connect((host(2), 9093)).ok());
                 machines.follow(2, "voter");
             }
             wait_for_controllers(machines);
             wait_until_it_flows(load);
 
             load.mark_fault("all are restarted");
-            for machine in 1..=3 {
-                for unit in machines.units() {
-                    machines.stop_unit(machine, unit);
-                    machines.start_unit(machine, unit);
-                    if *unit == "zookeeper" {
-                        machines.wait_for_the_ensemble();
-                    }
-                    wait_for_controllers(machines);
-                    machines.wait_until_in_sync();
-                }
+            assert_eq!(machines.roll(|_| {})["servers"].as_array().unwrap().len(), 7);
+            for machine in (1..=3).filter(|_| machines.mode == Mode::ZooKeeper) {
+                machines.janus(&format!("can-stop zookeeper {machine} --wait")).success();
+                machines.stop_unit(machine, "zookeeper");
+                machines.start_unit(machine, "zookeeper");
+                machines.wait_for_the_ensemble();
+                wait_for_controllers(machines);
+                machines.wait_until_in_sync();
             }
+            wait_until_it_flows(load);
+        });
+        assert_nothing_broken(&report_of_load);
+    });
+}
+
+#[test]
+#[ignore = "takes two minutes"]
+fn soak_a_secured_deployment_is_rolled_switched_and_resized_under_load() {
+    let name = "machines::soak_a_secured_deployment_is_rolled_switched_and_resized_under_load";
+    with_secured_machines(name, |machines| {
+        let janus = |words: &str| machines.janus(words).success();
+        janus("status --wait");
+        let report_of_load = run(LoadOptions::new(&machines.bootstrap, "orders"), |load| {
+            load.mark_fault("roll with slow followers");
+            janus("config set topic orders follower.replication.throttled.replicas=*");
+            janus("config set broker default follower.replication.throttled.rate=250000");
+            machines.roll(|unit| {
+                if unit == "janus-broker" {
+                    let status = machines.status().unwrap();
+                    assert_eq!(
+                        status["under_min_isr_partitions"],
+                        serde_json::json!([]),
+                        "{status}"
+                    );
+                    // A backlog that takes the throttled follower seconds.
+                    (0..6).for_each(|_| wait_until_it_flows(load));
+                }
+            });
+            janus("config unset broker default follower.replication.throttled.rate");
+
+            load.mark_fault("switch both ways");
+            janus("mode switch --to raft");
+            wait_until_it_flows(load);
+            let ensemble = [1, 2, 3].map(|it| format!("{}:2181", host(it))).join(",");
+            janus(&format!("mode switch --to zookeeper --zookeeper {ensemble}/janus"));
+            janus("status --wait");
+
+            load.mark_fault("a machine is replaced");
+            machines.replace(2);
+            janus("status --wait");
+
+            load.mark_fault("a broker comes and goes");
+            machines.generate(FOURTH_MACHINE);
+            machines.add(FOURTH_MACHINE);
+            machines.wait_for_status("the fourth broker runs", |it| {
+                it["brokers"][3]["state"] == "running"
+            });
+            janus("topics move --balance --throttle 10MB");
+            assert_ne!(machines.status().unwrap()["brokers"][3]["replicas"], 0);
+            janus("brokers cordon 4");
+            janus("brokers drain 4");
+            machines.stop_unit(FOURTH_MACHINE, "janus-broker");
+            janus("brokers remove 4");
+            janus("status --wait");
             wait_until_it_flows(load);
         });
         assert_nothing_broken(&report_of_load);
@@ -99,9 +153,8 @@ fn brokers_are_added_disks_replaced_and_servers_upgraded_while_clients_write() {
 
 /// A fourth machine gets a broker, and the first partition of the load moves there.
 fn add_a_broker(machines: &Machines) {
-    machines.build(FOURTH_MACHINE);
-    machines.follow(FOURTH_MACHINE, "broker");
-    machines.start_unit(FOURTH_MACHINE, "janus-broker");
+    machines.generate(FOURTH_MACHINE);
+    machines.add(FOURTH_MACHINE);
     machines.wait_for_status("the fourth broker runs", |status| {
         status["brokers"]
             .as_array()
@@ -117,7 +170,8 @@ fn add_a_broker(machines: &Machines) {
         machines.bootstrap,
         file.display()
     );
-    kafka_tool("kafka-reassign-partitions", &format!("{words} --execute")).success();
+    kafka_tool("kafka-reassign-partitions", &format!("{words} --execute --throttle 5000000"))
+        .success();
     eventually("the replica has moved", || {
         let verified = kafka_tool("kafka-reassign-partitions", &format!("{words} --verify"));
         verified.success().contains("is completed").then_some(())
@@ -154,7 +208,7 @@ fn machine_of(machines: &Machines, role: &str) -> usize {
     }
 }
 
-/// The session of the sample files.
+/// The session of the generated files.
 fn session_ms(machines: &Machines) -> u64 {
     let file = machines.root(1).join("etc/janus/controller.properties");
     let text = fs::read_to_string(file).unwrap();

@@ -1,0 +1,149 @@
+//! The text of one host's files.
+
+use std::path::Path;
+
+use super::{Deployment, Host, INSTALL_DIRECTORY};
+use crate::properties::applies;
+use crate::secure::server_settings;
+use crate::{Mode, Role};
+
+const START: &str = include_str!("start.sh");
+const ZOO_CFG: &str = include_str!("zoo.cfg");
+const BROKER_UNIT: &str = include_str!("../../../../deploy/systemd/janus-broker.service");
+const CONTROLLER_UNIT: &str = include_str!("../../../../deploy/systemd/janus-controller.service");
+const ZOOKEEPER_UNIT: &str = include_str!("../../../../deploy/systemd/zookeeper.service");
+const SYSCTL: &str = include_str!("../../../../deploy/sysctl/janus.conf");
+const FIRST_CONTROLLER_ID: usize = 101;
+
+impl Host {
+    fn at(&self, port: u16) -> String {
+        match self.name.contains(':') {
+            true => format!("[{}]:{port}", self.name),
+            false => format!("{}:{port}", self.name),
+        }
+    }
+}
+
+pub(super) fn endpoints(hosts: &[Host], port: u16) -> String {
+    Vec::from_iter(hosts.iter().map(|it| it.at(port))).join(",")
+}
+
+impl Deployment {
+    /// The names and contents of the files of the host at `index`, except credentials.
+    pub(super) fn files(&self, index: usize) -> Vec<(&'static str, String)> {
+        let mut files = vec![
+            ("start", START.to_owned()),
+            ("cluster-id", format!("{}\n", self.cluster_id)),
+            ("sysctl.conf", SYSCTL.to_owned()),
+            ("broker.properties", self.broker(index)),
+            ("janus-broker.service", BROKER_UNIT.to_owned()),
+        ];
+        if index < self.controllers {
+            files.push(("controller.properties", self.controller(index)));
+            files.push(("janus-controller.service", CONTROLLER_UNIT.to_owned()));
+            if self.mode == Mode::ZooKeeper {
+                files.extend(self.zookeeper(index));
+            }
+        }
+        files
+    }
+
+    fn broker(&self, index: usize) -> String {
+        let (host, id) = (&self.hosts[index], index + 1);
+        let clients = if self.secure { "CLIENT" } else { "PLAINTEXT" };
+        let rack = host.rack.as_ref().map(|it| format!("broker.rack={it}\n")).unwrap_or_default();
+        let (replicas, min_isr) = self.replication();
+        format!(
+            "# Broker {id} on {}. This file is the same in both modes.\n\
+             node.id={id}\n{rack}log.dirs=/var/lib/janus/broker\n\n\
+             # Port 9092 serves clients. Port 9094 serves other brokers and requires the cluster secret.\n\
+             listeners={clients}://:9092,REPLICATION://:9094\n\
+             advertised.listeners={clients}://{},REPLICATION://{}\n\
+             janus.metrics.listener=0.0.0.0:9404\n\n\
+             offsets.topic.replication.factor={replicas}\n\
+             transaction.state.log.replication.factor={replicas}\n\
+             transaction.state.log.min.isr={min_isr}\n\n{}",
+            host.name,
+            host.at(9092),
+            host.at(9094),
+            self.shared(Role::Broker)
+        )
+    }
+
+    fn controller(&self, index: usize) -> String {
+        let (host, id) = (&self.hosts[index], FIRST_CONTROLLER_ID + index);
+        let controllers = &self.hosts[..self.controllers];
+        let store = match self.mode {
+            Mode::Raft => {
+                let voters = (FIRST_CONTROLLER_ID..).zip(controllers);
+                let voters = Vec::from_iter(voters.map(|(id, it)| format!("{id}@{}", it.at(9093))));
+                format!("controller.quorum.voters={}", voters.join(","))
+            }
+            Mode::ZooKeeper => format!("zookeeper.connect={}/janus", endpoints(controllers, 2181)),
+        };
+        format!(
+            "# Controller {id} on {}.\n\
+             node.id={id}\nlog.dirs=/var/lib/janus/controller\n\n\
+             listeners=CONTROLLER://:9093\n\
+             advertised.listeners=CONTROLLER://{}\n\
+             janus.metrics.listener=0.0.0.0:9405\n\n\
+             # Where the metadata is at the first start.\n{store}\n\n\
+             # Timeouts for an unreachable host, in both modes. A crashed process is detected immediately. The\n\
+             # ZooKeeper session is shorter because it restarts whenever the ensemble elects a leader.\n\
+             broker.session.timeout.ms=3000\n\
+             broker.heartbeat.interval.ms=500\n\
+             controller.quorum.election.timeout.ms=500\n\
+             zookeeper.session.timeout.ms=2500\n\n{}",
+            host.name,
+            host.at(9093),
+            self.shared(Role::Controller)
+        )
+    }
+
+    /// The settings that brokers and controllers must agree on.
+    fn shared(&self, role: Role) -> String {
+        let mut security = match self.secure {
+            true => server_settings(Path::new(INSTALL_DIRECTORY)),
+            false => vec![("inter.broker.listener.name", "REPLICATION".to_owned())],
+        };
+        if self.secure {
+            security.push(("janus.metrics.ssl.enable", "true".into()));
+        } else if role == Role::Broker {
+            let map = "PLAINTEXT:PLAINTEXT,REPLICATION:PLAINTEXT";
+            security.push(("listener.security.protocol.map", map.into()));
+        }
+        // Only the controller's listener asks for certificates; those of a broker use SASL.
+        let is_unused = |key| key == "ssl.client.auth" && role == Role::Broker;
+        security.retain(|(key, _)| applies(key, role) && !is_unused(*key));
+        let security: String =
+            security.iter().flat_map(|(key, value)| [*key, "=", value, "\n"]).collect();
+        let (replicas, min_isr) = self.replication();
+        format!(
+            "# Keep the rest the same on all brokers and controllers.\n\
+             controller.quorum.bootstrap.servers={}\n\
+             default.replication.factor={replicas}\n\
+             min.insync.replicas={min_isr}\n\
+             janus.cluster.secret.file={INSTALL_DIRECTORY}/secret\n{security}",
+            endpoints(&self.hosts[..self.controllers], 9093)
+        )
+    }
+
+    fn replication(&self) -> (usize, usize) {
+        (self.controllers, self.controllers / 2 + 1)
+    }
+
+    fn zookeeper(&self, index: usize) -> [(&'static str, String); 3] {
+        let servers = (1..).zip(&self.hosts[..self.controllers]);
+        let servers =
+            Vec::from_iter(servers.map(|(id, it)| format!("server.{id}={}:3888\n", it.at(2888))));
+        let (mut config, mut unit) =
+            (ZOO_CFG.to_owned() + "\n" + &servers.concat(), ZOOKEEPER_UNIT.to_owned());
+        if self.secure {
+            config +=
+                "authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n";
+            let login = " -Djava.security.auth.login.config=/etc/zookeeper/jaas.conf -cp ";
+            unit = unit.replacen(" -cp ", login, 1);
+        }
+        [("zoo.cfg", config), ("zookeeper.service", unit), ("myid", format!("{}\n", index + 1))]
+    }
+}
