@@ -56,25 +56,40 @@ impl Partition {
         now_ms: i64,
     ) -> Result<i64, ReplicaError> {
         let mut state = self.lock();
-        let halt = state.guard.accepted(&state.following(leader_epoch)?, leader_log_start_offset);
+        let own = state.following(leader_epoch)?;
+        let halt = state.guard.accepted(&own, leader_log_start_offset);
         state.halt_if(leader_epoch, halt)?;
+        // A leader forgets the epochs below its log start, so it cannot tell whether records there have diverged.
+        let is_deleted = own.end_offset <= leader_log_start_offset;
+        if is_deleted && own.high_watermark < own.end_offset && own.last_epoch < Some(leader_epoch)
+        {
+            self.restart(&mut state, leader_log_start_offset)?;
+        }
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(gone)?;
         // The leader has everything that this log has.
         log.set_hold(None).map_err(|error| change_failed(&self.disks, error.into()))?;
+        let mut follow_offsets = |log: &mut Log| {
+            replica.followed(leader_high_watermark, log.log_end_offset(), perform);
+            if leader_log_start_offset > log.log_start_offset() {
+                let to = leader_log_start_offset.min(replica.high_watermark());
+                log.advance_log_start_offset(to, Reason::LeaderLogStart)
+                    .map_err(|error| change_failed(&self.disks, error.into()))?;
+                replica.log_start_moved(log.log_start_offset(), perform);
+            }
+            Ok::<(), ReplicaError>(())
+        };
+        // After an unclean election, the first batch may overlap this log's last one. Only an empty log accepts that.
+        if is_deleted {
+            follow_offsets(log)?;
+        }
         for chunk in record_set.into_iter().filter(|it| !it.is_empty()) {
             self.traffic.replication_bytes_in.add(chunk.len() as u64);
             self.disks
                 .wait(|| log.append_as_follower(chunk, now_ms))
                 .map_err(|error| append_failed(&self.disks, log, error))?;
         }
-        replica.followed(leader_high_watermark, log.log_end_offset(), perform);
-        if leader_log_start_offset > log.log_start_offset() {
-            let to = leader_log_start_offset.min(replica.high_watermark());
-            log.advance_log_start_offset(to, Reason::LeaderLogStart)
-                .map_err(|error| change_failed(&self.disks, error.into()))?;
-            replica.log_start_moved(log.log_start_offset(), perform);
-        }
+        follow_offsets(log)?;
         let log_start_offset = log.log_start_offset();
         state.record_high_watermark(&self.disks);
         Ok(log_start_offset)
@@ -122,7 +137,11 @@ impl Partition {
         let mut state = self.lock();
         let halt = state.guard.out_of_range(&state.following(leader_epoch)?, offset);
         state.halt_if(leader_epoch, halt)?;
-        let State { log, replica, .. } = &mut *state;
+        self.restart(&mut state, offset)
+    }
+
+    fn restart(&self, state: &mut State, offset: i64) -> Result<(), ReplicaError> {
+        let State { log, replica, .. } = state;
         let log = log.as_mut().ok_or_else(gone)?;
         let restarted = log.truncate_fully_and_start_at(offset, Reason::LeaderLogStart);
         // As above.
