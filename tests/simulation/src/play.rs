@@ -243,8 +243,9 @@ impl Play {
         let lag_max_ms =
             self.history.settings.iter().find(|it| it.key == "replica.lag.time.max.ms");
         let lag_max_ms = lag_max_ms.and_then(|it| it.value.parse().ok()).unwrap_or(30_000);
-        for Leaver { at, partition, broker } in self.cluster.metadata.take_leavers() {
-            if !self.faults.explain_leaving(broker, at, lag_max_ms * MILLISECOND) {
+        for leaver in self.cluster.metadata.take_leavers() {
+            if !self.faults.explain_leaving(&leaver, lag_max_ms * MILLISECOND) {
+                let Leaver { partition, broker, .. } = leaver;
                 let what = format!(
                     "broker {broker} left the ISR of {partition}, but has not lagged for {lag_max_ms} ms and there was no network partition"
                 );

@@ -61,6 +61,7 @@ pub struct Leaver {
     pub at: Time,
     pub partition: TopicPartition,
     pub broker: BrokerId,
+    pub incarnation: Uuid,
 }
 
 impl Metadata {
@@ -203,6 +204,7 @@ impl Known {
                 at: now(),
                 partition: after.id.clone(),
                 broker: *broker,
+                incarnation: self.image.brokers[broker].incarnation,
             };
             self.leavers.extend(left.map(leaver));
         }

@@ -13,10 +13,11 @@ use std::path::Path;
 use metadata::ClusterImage;
 
 use self::operator::Incident;
-use crate::cluster::{Backup, Cluster, Layout, id_of, ports_of};
+use crate::cluster::{Backup, Cluster, Layout, Leaver, id_of, ports_of};
 use crate::history::{Fault, History, Kind, Partition, Place, Trouble};
 use crate::judge::{Evidence, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
+use crate::system_calls::kernel;
 use crate::world::World;
 
 /// Between machines, while nothing is wrong.
@@ -46,6 +47,9 @@ pub struct Faults {
     disturbed_since: Option<Time>,
     /// Since when a fault may have kept a follower from its leader although both run.
     unheard_since: Option<Time>,
+    /// When each broker process was stopped, by its incarnation.
+    stopped_at: BTreeMap<metadata::Uuid, Time>,
+    checkpoint_interval: Time,
     /// Brokers whose disk may have made them give up replicas.
     bad_disks: BTreeSet<i32>,
     /// The fault that began last, and when. None once any fault has ended after that.
@@ -64,7 +68,12 @@ impl Faults {
             .map(|fault| (began + fault.at_ms * MILLISECOND, fault.clone()))
             .collect();
         coming.sort_by_key(|(at, _)| *at);
+        let key = "replica.high.watermark.checkpoint.interval.ms";
+        let interval_ms =
+            history.settings.iter().rfind(|it| it.key == key).and_then(|it| it.value.parse().ok());
+        let checkpoint_interval = interval_ms.unwrap_or(5_000) * MILLISECOND;
         Self {
+            checkpoint_interval,
             coming: coming.into(),
             old_level: history.level,
             incident: Incident::new(history, foreign),
@@ -153,8 +162,11 @@ impl Faults {
 
     /// Whether the faults explain that `broker` has left an ISR at `at`: it can have lagged for `lag_max`, or its leader can
     /// have heard nothing of it for a session.
-    pub fn explain_leaving(&self, broker: i32, at: Time, lag_max: Time) -> bool {
+    pub fn explain_leaving(&self, leaver: &Leaver, lag_max: Time) -> bool {
+        let Leaver { at, broker, incarnation, .. } = *leaver;
         self.bad_disks.contains(&broker)
+            // No controller was available to fence it.
+            || self.stopped_at.get(&incarnation).is_some_and(|since| at >= since + SILENCE_MAX)
             || self.disturbed_since.is_some_and(|since| at >= since + lag_max)
             || self.unheard_since.is_some_and(|since| at >= since + SILENCE_MAX)
     }
@@ -216,8 +228,11 @@ impl Faults {
                 let is_only_one = cluster.metadata.with(|image| replicas(image, of)) < 2;
                 self.stops(node, cluster);
                 cluster.kill(node);
-                if is_only_one && self.bad_disks.contains(&id_of(node)) {
-                    // A full disk takes no checkpoint, and without one a broker takes damage for a half-written append.
+                let mut logs = evidence.logs.values().filter(|it| it.partition == *of);
+                let now = cluster.world.now();
+                let is_recent = logs.any(|it| now < it.last_written + self.checkpoint_interval);
+                if is_only_one && (is_recent || self.bad_disks.contains(&id_of(node))) {
+                    // Above the last checkpoint, corruption looks like a torn append. A full disk takes no checkpoint.
                     return "; nothing corrupted: the recovery point may not be checkpointed"
                         .into();
                 }
@@ -335,6 +350,8 @@ impl Faults {
             | Trouble::Unreadable { on: of, .. }
             | Trouble::SlowDisk { of, .. } => {
                 cluster.world.set_disk_faults(place(of), DiskFaults::default());
+                // A node that never yields has been charged for slow writes beyond the end of the fault.
+                return kernel(|it| it.is_busy(place(of))) != Some(true);
             }
         }
         true
@@ -347,6 +364,9 @@ impl Faults {
             let incarnation =
                 cluster.metadata.with(|image| image.brokers.get(&id).map(|it| it.incarnation));
             self.stopped.insert(id);
+            if let Some(incarnation) = incarnation {
+                self.stopped_at.entry(incarnation).or_insert(cluster.world.now());
+            }
             self.old_incarnations.extend(incarnation.map(|it| (id, it)));
         }
     }

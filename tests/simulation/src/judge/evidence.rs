@@ -100,6 +100,8 @@ pub struct Log {
     pub found_all: bool,
     /// A client asked to delete everything before this offset.
     pub trimmed_to: i64,
+    /// When its last record was acknowledged.
+    pub last_written: Time,
     /// The highest end that any client was told.
     latest: i64,
     first_seen: Time,
@@ -162,6 +164,7 @@ impl Evidence {
                 found: BTreeMap::new(),
                 found_all: false,
                 trimmed_to: 0,
+                last_written: 0,
                 latest: 0,
                 first_seen: now(),
             }
@@ -180,6 +183,9 @@ impl Evidence {
         // A batch without an answer may arrive after the next one: the checker must not expect it in order.
         let process = if outcome == Outcome::Ok { client * 2 } else { self.stranger() };
         let log = self.log(to.0, to.1);
+        if first_offset.is_some() {
+            log.last_written = now();
+        }
         for (index, record) in records.iter().enumerate() {
             let offset = first_offset.map(|first| first + index as i64);
             let send = Send { key: log.key, offset, value: record.number };

@@ -14,6 +14,11 @@ use libc::c_int;
 use super::{Kernel, MILLISECOND, NodeId, Running, Time};
 
 impl Kernel {
+    /// Whether a node still waits for its slow disk.
+    pub fn is_busy(&self, node: NodeId) -> bool {
+        self.nodes[node].alive && self.nodes[node].busy_until > self.now
+    }
+
     /// The process that runs next; `None`: all wait.
     pub fn next_turn(&mut self) -> Option<NodeId> {
         let count = (0..self.nodes.len()).filter(|node| self.is_ready(*node)).count() as u64;
