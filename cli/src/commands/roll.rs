@@ -115,7 +115,7 @@ impl Roll {
         let step = |(server, host): (ServerId, &str)| {
             ensure!(
                 is_up(status, server),
-                "{server} is not running; start it, or remove it from the cluster"
+                "{server} is not running; start it first, in a local cluster with `janus up`"
             );
             let command = self.restart_command.as_deref().map(|it| expand(it, server, host));
             Ok(Step { server, command: command.transpose()?, confirmed: false })

@@ -99,6 +99,10 @@ fn a_cordoned_broker_gets_no_replicas_and_a_new_one_gets_its_share_of_bytes() {
         assert!(sizes.iter().max().unwrap() * 10 <= sizes.iter().min().unwrap() * 11, "{sizes:?}");
         assert_eq!(replicas(cluster, "orders").iter().filter(|it| it.contains(&4)).count(), 9);
         assert_eq!(cluster.json("topics move --balance --dry-run")["moved"], json!([]));
+
+        let warning = |to| cluster.janus("topics move orders --dry-run --to").words(to).run();
+        assert!(warning("1").success().stderr.contains("lowers the replication factor"));
+        assert!(!warning("1,2,3").success().stderr.contains("replication factor"));
     });
 }
 

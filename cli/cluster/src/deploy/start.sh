@@ -24,13 +24,16 @@ check() {
     for program in janus janus-broker janus-controller; do
         command -v $program >/dev/null || fail "$program is not in the PATH; install Janus first"
     done
-    for file in secret broker.properties controller.properties; do
+    for file in secret broker.properties controller.properties server.pem ca.pem jaas.conf; do
         keep $file /etc/janus/$file
     done
     [ -e zoo.cfg ] || return 0
     [ -e /usr/share/java/zookeeper.jar ] ||
         fail 'ZooKeeper is missing; run: apt-get install --no-install-recommends zookeeper'
     keep zoo.cfg /etc/zookeeper/zoo.cfg
+    keep zookeeper-jaas.conf /etc/zookeeper/jaas.conf
+    keep zookeeper.service /etc/systemd/system/zookeeper.service
+    [ ! -d /var/lib/zookeeper/version-2 ] || keep myid /var/lib/zookeeper/myid
     [ ! -d /var/lib/zookeeper/version-2 ] || [ -e /etc/zookeeper/zoo.cfg ] ||
         fail '/var/lib/zookeeper has the data of another ensemble'
 }
@@ -53,7 +56,8 @@ install_janus() {
     for role in $roles; do
         install -m 644 "$role.properties" /etc/janus/
         unit=janus-$role.service
-        if [ ! -e "/usr/lib/systemd/system/$unit" ] && [ ! -e "/usr/local/lib/systemd/system/$unit" ]; then
+        if [ ! -e "/usr/lib/systemd/system/$unit" ] && [ ! -e "/usr/local/lib/systemd/system/$unit" ] &&
+            [ ! -e "/etc/systemd/system/$unit" ]; then
             sed "s,/usr/local/bin/janus-$role,$(command -v "janus-$role")," "$unit" >"/etc/systemd/system/$unit"
         fi
     done

@@ -93,7 +93,20 @@ impl Move {
             return self.cancel(common, &mut client, &layout).await;
         }
         if let Some(missing) = self.to.iter().find(|id| !layout.racks.contains_key(id)) {
-            bail!("broker {missing} is not running; run `janus brokers list` to list brokers");
+            bail!(
+                "broker {missing} is not running or does not exist; run `janus brokers list` to list brokers"
+            );
+        }
+        let shrinks = |it: &&Placement| {
+            !layout.leaving.contains_key(&it.name())
+                && (1..it.replicas.len()).contains(&self.to.len())
+        };
+        if let Some(first) = layout.partitions.iter().find(shrinks) {
+            output.warn(format!(
+                "--to lowers the replication factor of topic '{}' to {}; to keep it, name every replica",
+                first.topic,
+                self.to.len()
+            ));
         }
         let unknown = client.inspect_brokers(&mut layout).await;
         if !unknown.is_empty() {
