@@ -580,8 +580,12 @@ fn take_data(following: &mut Following, data: PartitionData, halts: &Halts) -> T
                 diverging.epoch,
                 diverging.end_offset
             );
-            let truncated =
-                partition.truncate_diverging(leader_epoch, diverging.epoch, diverging.end_offset);
+            let truncated = partition.truncate_diverging(
+                leader_epoch,
+                diverging.epoch,
+                diverging.end_offset,
+                data.log_start_offset,
+            );
             truncated.map(|()| Taken::Advanced)
         }
         ErrorCode::None | ErrorCode::OffsetOutOfRange

@@ -241,7 +241,7 @@ async fn a_follower_halts_after_a_kill_and_its_log_survives_a_reassignment() {
     Broker::filled(root.path(), &[1]).await;
     let broker = Broker::start(root.path(), &[1], orders(1)).await;
     let partition = broker.partition();
-    assert!(matches!(partition.truncate_diverging(1, 0, 9), Err(ReplicaError::Halted)));
+    assert!(matches!(partition.truncate_diverging(1, 0, 9, 0), Err(ReplicaError::Halted)));
     assert!(matches!(partition.fetch_position(1), Err(ReplicaError::Halted)));
     partition.hold_halted().unwrap();
     let moved = TombstoneCause::Reassigned { partition: 0, broker: 1, leader_epoch: 2 };
@@ -257,7 +257,7 @@ async fn a_tail_above_the_known_high_watermark_is_kept_until_it_expires() {
     let log = root.path().join("1/orders-0");
     let before = fs::read(log.join("00000000000000000000.log")).unwrap();
     let broker = Broker::start(root.path(), &[1], orders(1)).await;
-    broker.partition().truncate_diverging(1, 0, 5).unwrap();
+    broker.partition().truncate_diverging(1, 0, 5, 0).unwrap();
     let copy = log.join(names_in(&log).iter().find(|it| it.ends_with(".truncated")).unwrap());
     assert_eq!(fs::read(&copy).unwrap(), before[before.len() / 2..]);
     assert_eq!(broker.strays(), []);
@@ -276,7 +276,7 @@ async fn restoring_a_stray_keeps_what_it_displaces() {
         let root = tempdir().unwrap();
         let mut broker = Broker::filled(root.path(), &[1]).await;
         broker.decide(orders(1)).await;
-        broker.partition().truncate_diverging(1, 0, cut).unwrap_err();
+        broker.partition().truncate_diverging(1, 0, cut, 0).unwrap_err();
         broker.replicas.resume((ID, 0)).unwrap();
         assert_eq!(
             (broker.ends(), broker.strays()),

@@ -56,15 +56,7 @@ impl Partition {
         now_ms: i64,
     ) -> Result<i64, ReplicaError> {
         let mut state = self.lock();
-        let own = state.following(leader_epoch)?;
-        let halt = state.guard.accepted(&own, leader_log_start_offset);
-        state.halt_if(leader_epoch, halt)?;
-        // A leader forgets the epochs below its log start, so it cannot tell whether records there have diverged.
-        let is_deleted = own.end_offset <= leader_log_start_offset;
-        if is_deleted && own.high_watermark < own.end_offset && own.last_epoch < Some(leader_epoch)
-        {
-            self.restart(&mut state, leader_log_start_offset)?;
-        }
+        let is_deleted = self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(gone)?;
         // The leader has everything that this log has.
@@ -101,6 +93,7 @@ impl Partition {
         leader_epoch: i32,
         common_epoch: i32,
         end_offset: i64,
+        leader_log_start_offset: i64,
     ) -> Result<(), ReplicaError> {
         let mut state = self.lock();
         let log = state.following(leader_epoch)?;
@@ -115,7 +108,31 @@ impl Partition {
             true => Reason::KeptAsStray,
             false => Reason::Diverged,
         };
-        self.truncate(&mut state, to, reason)
+        self.truncate(&mut state, to, reason)?;
+        // The next fetch admits this replica to the ISR, and its response may never arrive.
+        if to == leader_log_start_offset {
+            self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
+        }
+        Ok(())
+    }
+
+    /// A leader forgets the epochs below its log start, so it cannot tell whether records there have diverged. Empties
+    /// a log that ends there with uncommitted records. Returns whether the leader has deleted all that the log had.
+    fn drop_unverified(
+        &self,
+        state: &mut State,
+        leader_epoch: i32,
+        leader_log_start_offset: i64,
+    ) -> Result<bool, ReplicaError> {
+        let own = state.following(leader_epoch)?;
+        let halt = state.guard.accepted(&own, leader_log_start_offset);
+        state.halt_if(leader_epoch, halt)?;
+        let is_deleted = own.end_offset <= leader_log_start_offset;
+        if is_deleted && own.high_watermark < own.end_offset && own.last_epoch < Some(leader_epoch)
+        {
+            self.restart(state, leader_log_start_offset)?;
+        }
+        Ok(is_deleted)
     }
 
     pub(super) fn truncate(
