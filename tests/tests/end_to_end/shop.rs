@@ -34,8 +34,8 @@ fn a_visitor_cuts_the_network_and_nothing_is_lost() {
         |text: &str| format!("document.getElementById('main').textContent.includes('{text}')");
     browser.click("[aria-label='Partition the network']");
     browser.wait_for("it is cut", &says("is isolated"));
-    // The others take over what it led.
-    browser.wait_for("it leads nothing", &says("leads 0 partitions"));
+    // A fenced broker leads nothing. "leads 0 partitions" appears only briefly before that.
+    browser.wait_for("it is fenced", &says("is unavailable"));
     browser.click("[aria-label='Restore the network']");
     browser.wait_for(
         "it is whole",
