@@ -428,7 +428,7 @@ fn repository() -> PathBuf {
     fs::canonicalize("..").expect("tests run in the folder of their crate")
 }
 
-/// The name of a machine, unlike any in the guide.
+/// The host name of a test machine. It differs from those in the deployment guide, to detect hard-coded names.
 pub fn host(number: usize) -> String {
     format!("{}.shop.test", ["alder", "birch", "cedar", "elm"][number - 1])
 }

@@ -65,7 +65,8 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
     }
 }
 
-/// Rejects a copy of a running broker's configuration. Brokers may share some addresses, such as `localhost:9092`.
+/// Rejects a registration that duplicates the advertised listeners of an unfenced broker, as a copied configuration
+/// does. Brokers may share some listeners, such as `localhost:9092`.
 fn check_addresses(state: State<'_>, request: &RegisterBroker) -> Result<(), ControlError> {
     let mut running = state.image.brokers.values().filter(|it| it.id != request.id && !it.fenced);
     match running.find(|it| it.listeners == request.listeners) {

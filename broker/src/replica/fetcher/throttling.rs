@@ -1,4 +1,5 @@
-//! Keeps throttled partitions out of the fetch session until the rate allows their next read.
+//! The follower's replication throttle: the replica fetcher omits throttled partitions from its fetch session while
+//! `follower.replication.throttled.rate` is exceeded.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

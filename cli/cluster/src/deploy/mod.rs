@@ -1,7 +1,7 @@
 //! The files of a cluster on several machines.
 //!
 //! ```text
-//! DIR/deployment.json     what was asked for, and the cluster id
+//! DIR/deployment.json     the options of `janus deploy init`, and the cluster id
 //! DIR/secret, ca.pem, ... what the operator keeps                (secure)
 //! DIR/hosts/HOST/         what is copied to a host               (files)
 //!                start    installs the files, formats the directories and starts the servers
