@@ -5,6 +5,7 @@
 //! it, and report where their logs end. The log with the latest leader epoch and, within it, the highest end offset has
 //! every committed record that any of them has.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -47,6 +48,7 @@ pub enum LogState {
 pub struct OpenLog {
     /// The highest one that the replica has applied or written in.
     pub leader_epoch: i32,
+    pub start_offset: i64,
     pub end: LogEnd,
     /// The first offset of the epoch of `end`.
     pub epoch_start_offset: i64,
@@ -235,6 +237,8 @@ pub fn elect(
     }
     let last_epoch = candidates.iter().filter_map(|(_, log)| log.end.epoch).max();
     let mut after = partition.after_epoch(last_epoch.unwrap_or(0));
+    let starts: BTreeMap<BrokerId, i64> =
+        candidates.iter().map(|(id, log)| (*id, log.start_offset)).collect();
     let best = most_complete(candidates);
     if !best.is_empty() && best.iter().all(|id| !partition.replicas.contains(id)) {
         // The partition was reassigned after the copy was made. The strays return, and are reported again.
@@ -243,6 +247,8 @@ pub fn elect(
     }
     let may_lead = |id: &BrokerId| image.is_active(*id) && (best.is_empty() || best.contains(id));
     after.isr = partition.replicas.iter().copied().filter(may_lead).collect();
+    // A replica that missed a DeleteRecords request would serve the deleted records again.
+    after.isr.sort_by_key(|id| Reverse(starts.get(id)));
     let Some(&leader) = after.isr.first() else {
         return if best.is_empty() { Verdict::Blocked(blocked) } else { Verdict::Pending(best) };
     };
@@ -263,9 +269,9 @@ pub(crate) fn most_complete(mut logs: Vec<(BrokerId, OpenLog)>) -> BrokerIds {
     logs.retain(|(_, log)| log.committed == committed || !log.lacks(committed));
     let ends = || logs.iter().map(|(_, log)| log.end);
     let latest = ends().max().unwrap_or_default();
-    // A log that retention has emptied has no epoch, but its offsets have been used.
+    // A log that retention or DeleteRecords has emptied has no epoch, but its offsets have been used.
     let emptied = ends().filter(|end| end.epoch.is_none()).max();
-    let end = emptied.filter(|it| it.offset > latest.offset).unwrap_or(latest);
+    let end = emptied.filter(|it| it.offset >= latest.offset).unwrap_or(latest);
     logs.retain(|(_, log)| log.end == end);
     let all_corrupt = logs.iter().all(|(_, log)| log.corrupt);
     logs.iter().filter(|(_, log)| all_corrupt || !log.corrupt).map(|(id, _)| *id).collect()

@@ -39,6 +39,8 @@ pub struct Leader {
 struct Follower {
     log_end_offset: i64,
     log_start_offset: i64,
+    /// Whether it had the leader's log start offset at its last fetch.
+    has_log_start: bool,
     compacted_offset: i64,
     broker_epoch: i64,
     /// When the leader noticed that the follower is behind; `None` while it has every record. So no
@@ -119,6 +121,7 @@ impl Leader {
             let follower = self.followers.entry(*id).or_insert(Follower {
                 log_end_offset: UNKNOWN_OFFSET,
                 log_start_offset: UNKNOWN_OFFSET,
+                has_log_start: false,
                 compacted_offset: 0,
                 broker_epoch: -1,
                 lacks_since_ms: Some(now_ms),
@@ -181,9 +184,10 @@ impl Leader {
         true
     }
 
-    /// Notes where a follower's log begins, as its fetch says. True if that is news.
-    pub fn starts_at(&mut self, broker: BrokerId, log_start_offset: i64) -> bool {
+    /// Records the log start offset in a follower's fetch. True if it has changed.
+    pub fn starts_at(&mut self, broker: BrokerId, log_start_offset: i64, own: i64) -> bool {
         let Some(follower) = self.followers.get_mut(&broker) else { return false };
+        follower.has_log_start = log_start_offset >= own;
         std::mem::replace(&mut follower.log_start_offset, log_start_offset) != log_start_offset
     }
 
@@ -317,7 +321,9 @@ impl Leader {
 }
 
 impl Follower {
+    /// Records below the leader's log start are deleted, and may have diverged: a follower that still has them must
+    /// not become eligible to lead.
     fn has_caught_up(&self, high_watermark: i64, epoch_start_offset: i64) -> bool {
-        self.log_end_offset >= high_watermark && self.log_end_offset >= epoch_start_offset
+        self.has_log_start && self.log_end_offset >= high_watermark.max(epoch_start_offset)
     }
 }

@@ -43,6 +43,7 @@ pub struct Acknowledgement {
     pub fetch_offset: i64,
     /// Where its log begins.
     pub log_start_offset: i64,
+    pub leader_log_start_offset: i64,
     /// How far it has durably compacted its log.
     pub compacted_offset: i64,
 }
@@ -294,7 +295,7 @@ impl<P, R> Replica<P, R> {
             return false;
         }
         leader.set_compacted_offset(broker, fetch.compacted_offset);
-        if leader.starts_at(broker, log_start_offset) {
+        if leader.starts_at(broker, log_start_offset, fetch.leader_log_start_offset) {
             self.readers.moved(Moves::LogStart, &mut effects);
         }
         self.advance_high_watermark(log_end_offset, &mut effects);

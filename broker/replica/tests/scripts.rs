@@ -155,6 +155,7 @@ impl Story {
             broker_epoch,
             fetch_offset,
             log_start_offset: 0,
+            leader_log_start_offset: 0,
             compacted_offset: 0,
         };
         let (may_join, told) = self.tell(|it, effects| {

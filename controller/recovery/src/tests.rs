@@ -238,7 +238,15 @@ fn the_most_complete_log_leads() {
         corrupt: true,
         ..Default::default()
     });
-    let cases: [(_, &[i32]); 6] = [
+    let trimmed = LogState::Open(OpenLog {
+        leader_epoch: 50,
+        start_offset: 4,
+        end: LogEnd { epoch: Some(1), offset: 10 },
+        ..Default::default()
+    });
+    let cases: [(_, &[i32]); 8] = [
+        ([open(1, 10), trimmed], &[2, 1]),
+        ([open(1, 10), open(None, 10)], &[2]),
         ([open(0, 10), open(0, 110)], &[2]),
         ([open(0, 110), open(1, 20)], &[2]),
         ([open(1, 10), open(1, 10)], &[1, 2]),

@@ -88,13 +88,23 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_joins_only_with_the_log_start_of_its_leader() {
+        let mut leader = Leader::new(1, &partition(&[1, 2], &[1]), 10, 0);
+        leader.fetched(2, 1, 10, 10, 1);
+        leader.starts_at(2, 0, 10);
+        assert!(!leader.may_join(2, 10));
+        leader.starts_at(2, 10, 10);
+        assert!(leader.may_join(2, 10));
+    }
+
+    #[test]
     fn the_low_watermark_waits_for_every_replica_that_is_alive() {
         let mut leader = Leader::new(1, &partition(&[1, 2, 3], &[1, 2]), 0, 0);
         assert_eq!(leader.low_watermark(7, |_| true), UNKNOWN_OFFSET);
-        assert!(leader.starts_at(2, 5));
-        assert!(!leader.starts_at(2, 5));
+        assert!(leader.starts_at(2, 5, 0));
+        assert!(!leader.starts_at(2, 5, 0));
         assert_eq!(leader.low_watermark(7, |id| id != 3), 5);
-        leader.starts_at(3, 9);
+        leader.starts_at(3, 9, 0);
         assert_eq!(leader.low_watermark(7, |id| id == 3), 7);
     }
 }

@@ -64,7 +64,7 @@ mod tests {
             Leader::new(1, &metadata::Partition { isr: vec![1, 2, 3].into(), ..partition }, 10, 0);
         for (id, start, end) in [(2, 0, 8), (3, 5, 9), (4, 0, 10)] {
             leader.fetched(id, 1, end, 10, 0);
-            leader.starts_at(id, start);
+            leader.starts_at(id, start, 0);
         }
         leader
     }

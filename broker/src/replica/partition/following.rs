@@ -109,7 +109,7 @@ impl Partition {
             false => Reason::Diverged,
         };
         self.truncate(&mut state, to, reason)?;
-        // The next fetch admits this replica to the ISR, and its response may never arrive.
+        // This replica may still be in the ISR, and the response to its next fetch may never arrive.
         if to == leader_log_start_offset {
             self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         }

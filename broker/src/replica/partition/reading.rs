@@ -120,6 +120,7 @@ impl Partition {
                 broker_epoch: epoch,
                 fetch_offset: fetch.offset,
                 log_start_offset: fetch.log_start_offset,
+                leader_log_start_offset: fetched.log_start_offset,
                 compacted_offset,
             };
             fetched.may_join_isr =

@@ -25,6 +25,7 @@ impl Partition {
         };
         Some(LogState::Open(OpenLog {
             leader_epoch: state.replica.leader_epoch().max(log.last_epoch().unwrap_or(-1)),
+            start_offset: log.log_start_offset(),
             end: up_to(end),
             epoch_start_offset: epoch_before(end).map_or(end, |it| it.start_offset),
             committed: up_to(state.replica.high_watermark().min(end)),
