@@ -16,6 +16,8 @@ use crate::kernel::{MILLISECOND, Time};
 
 /// The shortest session that brokers allow.
 const SESSION_MS: u64 = 6_000;
+/// Longer than the rebalance timeout, as in real clients.
+const JOIN_TIMEOUT: Duration = Duration::from_millis(SESSION_MS + 1_000);
 const HEARTBEAT: Duration = Duration::from_millis(500);
 
 /// How the group identifies a member.
@@ -37,7 +39,13 @@ impl Client {
             let sent = now();
             let outcome = match joined {
                 true => self.beat(group, &membership).await,
-                false => self.enter(group, &mut membership).await,
+                false => {
+                    // A join that the client abandons leaves a member behind, which delays the next rebalance.
+                    let timeout = self.wire.timeout.replace(JOIN_TIMEOUT);
+                    let entered = self.enter(group, &mut membership).await;
+                    self.wire.timeout = timeout;
+                    entered
+                }
             };
             let failure = match outcome {
                 Ok(()) if joined => {

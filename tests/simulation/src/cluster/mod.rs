@@ -23,7 +23,7 @@ use futures::future::LocalBoxFuture;
 use tokio::sync::oneshot;
 
 use crate::history::{History, OperatorFault};
-use crate::kernel::{NodeId, address_of};
+use crate::kernel::{NodeId, Time, address_of};
 use crate::world::World;
 
 pub use self::succession::NEW_CHROOT;
@@ -142,6 +142,8 @@ pub struct Cluster {
     pub missing_directory: Option<PathBuf>,
     /// The feature level at which each old server is capped when it starts.
     pub caps: BTreeMap<NodeId, i16>,
+    /// Every start of a broker process: its id and the time.
+    pub broker_starts: Vec<(i32, Time)>,
     coordination: Box<dyn Coordination>,
     persistent: stores::Persistent,
     two_log_directories: bool,
@@ -192,6 +194,7 @@ impl Cluster {
                 .chain(secret::settings(history, folder))
                 .collect(),
             terminations: BTreeMap::new(),
+            broker_starts: Vec::new(),
         };
         janus_nodes.for_each(|node| cluster.wipe(node));
         cluster
@@ -229,6 +232,7 @@ impl Cluster {
         let is_broker = self.layout.broker_nodes().contains(&node);
         let folder = self.data(node);
         if is_broker {
+            self.broker_starts.push((id_of(node), crate::judge::now()));
             let server = self.configuration(node, Role::Broker);
             self.world.start(node, async move {
                 if let Err(error) = janus_broker::run(server, build, terminated(stop)).await {
@@ -342,7 +346,8 @@ impl Cluster {
             .filter(|it| Some(it) != self.missing_directory.as_ref());
         let directories: Vec<String> = directories.map(|it| it.display().to_string()).collect();
         let text = format!(
-            "node.id={id}\nlog.dirs={}\njanus.insecure=true\ninter.broker.listener.name=REPLICATION\n\
+            "node.id={id}\nlog.dirs={}\njanus.insecure=true\njanus.log.dir.reserved.bytes=0\n\
+             inter.broker.listener.name=REPLICATION\n\
              controller.quorum.bootstrap.servers={}\nbroker.session.timeout.ms=3000\n\
              broker.heartbeat.interval.ms=500\nmin.insync.replicas=2\ndefault.replication.factor=3\n\
              zookeeper.session.timeout.ms={}\n{own}",

@@ -14,6 +14,7 @@ use super::{Evidence, now};
 use crate::client::{BATCH_BYTES_MAX, decode};
 use crate::cluster::{Cluster, id_of};
 use crate::history::Partition;
+use crate::kernel::{MILLISECOND, WALL_AT_START};
 
 #[derive(Default)]
 struct View {
@@ -22,8 +23,8 @@ struct View {
     visible: BTreeMap<i64, u64>,
     /// Records without a marker, by producer id.
     open: BTreeMap<i64, BTreeMap<i64, u64>>,
-    /// From the first record of each completed transaction to its marker.
-    completed: Vec<Range<i64>>,
+    /// From the first record of each completed transaction to its marker, and the marker's timestamp.
+    completed: Vec<(Range<i64>, i64)>,
 }
 
 /// Adds the view of every replica to the reads, and checks the last stable offsets that fetches have reported.
@@ -55,7 +56,9 @@ pub(super) fn add_replica_views(cluster: &Cluster, evidence: &mut Evidence) {
             let Some(view) = View::of(stored) else { continue };
             let reads = evidence.transactions.reads.iter().filter(|it| it.log == log);
             let log_start = reads.clone().map(|it| it.log_start).fold(view.offsets.start, i64::max);
-            if let Some(what) = reads.into_iter().find_map(|it| view.check_stable_offset(it)) {
+            if let Some(what) =
+                reads.into_iter().find_map(|it| view.check_stable_offset(it, cluster))
+            {
                 evidence.object("unstable", "transaction", format!("{partition}: {what}"));
             }
             if let Some((offset, _)) =
@@ -65,7 +68,9 @@ pub(super) fn add_replica_views(cluster: &Cluster, evidence: &mut Evidence) {
                     format!("broker {broker} has no marker for offset {offset} of {partition}");
                 evidence.object("hanging", "transaction", what);
             }
-            if let Some(number) = evidence.transactions.resurrected(log, &view.visible) {
+            if let Some(number) = evidence.transactions.resurrected(log, &view.visible)
+                && !evidence.outdated_disk
+            {
                 let what = format!(
                     "broker {broker} has record {number} of {partition} as the value of a deleted key"
                 );
@@ -142,11 +147,7 @@ impl View {
         let mut view = Self { offsets, ..Self::default() };
         for (header, record) in records {
             if header.is_control() {
-                view.complete(
-                    header.producer_id,
-                    record.offset,
-                    ControlRecord::parse(&record).ok()?,
-                );
+                view.complete(&header, record.offset, ControlRecord::parse(&record).ok()?);
                 continue;
             }
             let records = match header.is_transactional() {
@@ -158,21 +159,29 @@ impl View {
         Some(view)
     }
 
-    fn complete(&mut self, producer_id: i64, offset: i64, marker: ControlRecord) {
-        let records = self.open.remove(&producer_id).unwrap_or_default();
-        self.completed.extend(records.keys().next().map(|first| *first..offset));
+    fn complete(&mut self, header: &BatchHeader, offset: i64, marker: ControlRecord) {
+        let records = self.open.remove(&header.producer_id).unwrap_or_default();
+        self.completed
+            .extend(records.keys().next().map(|first| (*first..offset, header.max_timestamp)));
         if matches!(marker, ControlRecord::Commit { .. }) {
             self.visible.extend(records);
         }
     }
 
-    /// A transaction holds the last stable offset until its marker is below the high watermark.
-    fn check_stable_offset(&self, read: &Read) -> Option<String> {
+    /// A transaction holds the last stable offset until its marker is below the high watermark. Producer snapshots
+    /// lack that state, so it applies only to the markers since the broker's start.
+    fn check_stable_offset(&self, read: &Read, cluster: &Cluster) -> Option<String> {
         let Range { start: stable, end: high_watermark } = read.unstable.clone()?;
-        let is_passed = |it: &&Range<i64>| {
-            (read.log_start..stable).contains(&it.start) && it.end >= high_watermark
+        let mut starts = cluster.broker_starts.iter();
+        let started =
+            starts.rfind(|it| it.0 == read.broker && it.1 <= read.at).map_or(0, |it| it.1);
+        let started_ms = ((WALL_AT_START + started) / MILLISECOND) as i64;
+        let is_passed = |(it, written_ms): &&(Range<i64>, i64)| {
+            (read.log_start..stable).contains(&it.start)
+                && it.end >= high_watermark
+                && *written_ms >= started_ms
         };
-        let Range { start, end } = self.completed.iter().find(is_passed)?;
+        let (Range { start, end }, _) = self.completed.iter().find(is_passed)?;
         Some(format!(
             "broker {} reported last stable offset {stable} and high watermark {high_watermark}, but the transaction \
              at offset {start} has its marker at {end}",

@@ -41,7 +41,7 @@ pub const SECOND: Time = 1_000 * MILLISECOND;
 /// The monotonic clock starts here: programs subtract from it.
 const START: Time = 1_000_000 * SECOND;
 /// 2026-01-01 at `START`.
-const WALL_AT_START: Time = 1_767_225_600 * SECOND;
+pub const WALL_AT_START: Time = 1_767_225_600 * SECOND;
 const CLOCK_READS_PER_TURN: u64 = 100_000;
 
 pub struct Kernel {
