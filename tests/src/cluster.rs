@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fmt;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Instant;
@@ -91,9 +92,17 @@ pub fn with_old_cluster(version: &str, test: impl Fn(&Cluster)) {
 
 fn judge(begin: Instant, cluster: Cluster, test: impl FnOnce(&Cluster)) {
     let mode = cluster.mode;
-    test(&cluster);
-    logs::check(&cluster.logs(), &cluster.expected_errors.borrow());
-    drop(cluster);
+    let outcome = catch_unwind(AssertUnwindSafe(move || {
+        test(&cluster);
+        logs::check(&cluster.logs(), &cluster.expected_errors.borrow());
+    }));
+    if let Err(failure) = outcome {
+        // Again after the servers' logs, for readers who see only the end of the output.
+        let message = failure.downcast_ref::<String>().map(String::as_str);
+        let message = message.or(failure.downcast_ref::<&str>().copied()).unwrap_or_default();
+        eprintln!("--- the failure\n{message}");
+        resume_unwind(failure);
+    }
     let name = std::thread::current().name().unwrap_or("test").to_owned();
     report(format!("  {name} in {mode} mode: {:.1} s", begin.elapsed().as_secs_f64()));
 }

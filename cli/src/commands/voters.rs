@@ -24,6 +24,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const ELECTED_WITHIN: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many elections may interrupt one change of the voters.
+const ELECTIONS_MAX: usize = 5;
 /// A new voter first fetches all metadata.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(90);
 
@@ -64,7 +66,7 @@ impl QuorumAddCommand {
         let (id, endpoint) = self.controller;
         let controllers = Controllers::with_active(common).await?;
         controllers.check_that_it_answers(id, &endpoint).await?;
-        controllers.change(id, Change::AddAt(endpoint)).await
+        controllers.change(common, id, Change::AddAt(endpoint)).await
     }
 }
 
@@ -76,7 +78,7 @@ impl QuorumRemoveCommand {
         let member = members.iter().find(|it| it.id == self.id && !it.directory_id.is_empty());
         if let Some(member) = member {
             let disk = member.directory_id.clone();
-            controllers.change(self.id, Change::RemoveDirectoryId(disk)).await?;
+            controllers.change(common, self.id, Change::RemoveDirectoryId(disk)).await?;
         }
         let deadline = Instant::now() + ELECTED_WITHIN;
         let removed = loop {
@@ -113,8 +115,8 @@ impl QuorumReplaceCommand {
         let lost = controllers.member(self.id)?.clone();
         let endpoint = self.at.unwrap_or(lost.endpoint);
         controllers.check_that_it_answers(self.id, &endpoint).await?;
-        controllers.change(self.id, Change::RemoveDirectoryId(lost.directory_id)).await?;
-        let added = controllers.change(self.id, Change::AddAt(endpoint.clone())).await;
+        controllers.change(common, self.id, Change::RemoveDirectoryId(lost.directory_id)).await?;
+        let added = controllers.change(common, self.id, Change::AddAt(endpoint.clone())).await;
         added.with_context(|| {
             format!(
                 "controller {} is no longer a voter; start it, then run `janus quorum add {0}@{endpoint}`",
@@ -270,7 +272,28 @@ impl Controllers {
         }
     }
 
-    pub(super) async fn change(&self, id: i32, change: Change) -> Result<()> {
+    /// An election interrupts a change, which may have been committed all the same. It is then completed with the next
+    /// active controller.
+    async fn change(&self, common: &Common, id: i32, change: Change) -> Result<()> {
+        let (mut result, mut epoch) = (self.request(id, change.clone()).await, self.view()?.epoch);
+        for _ in 0..ELECTIONS_MAX {
+            if result.is_ok() {
+                break;
+            }
+            let Ok(now) = Self::with_active(common).await else { break };
+            let Some(view) = now.view().ok().filter(|it| it.epoch != epoch) else { break };
+            let mut members = view.members.iter().filter(|it| it.id == id);
+            let is_done = match &change {
+                Change::AddAt(endpoint) => members.any(|it| it.voter && it.endpoint == *endpoint),
+                Change::RemoveDirectoryId(disk) => members.all(|it| it.directory_id != *disk),
+            };
+            epoch = view.epoch;
+            result = if is_done { Ok(()) } else { now.request(id, change.clone()).await };
+        }
+        result
+    }
+
+    async fn request(&self, id: i32, change: Change) -> Result<()> {
         let mut client = self.connect_to_active().await?;
         let cluster_id = self.cluster_id.clone();
         let mut request =
