@@ -11,8 +11,8 @@ use indicatif::ProgressBar;
 
 use crate::Usage;
 use crate::commands::{
-    acls, bench, brokers, can_stop, completions, config, console, consume, context, demo, deploy,
-    features, format, groups, lab, metadata, mode, produce, quorum, quotas, roll, security,
+    acls, adopt, bench, brokers, can_stop, completions, config, console, consume, context, demo,
+    deploy, features, format, groups, lab, metadata, mode, produce, quorum, quotas, roll, security,
     servers, status, strays, topics, transactions, up, users,
 };
 use crate::contexts::{Context, Contexts};
@@ -128,6 +128,8 @@ enum Command {
     Security(security::Security),
     #[command(subcommand)]
     Deploy(deploy::Deploy),
+    #[command(subcommand)]
+    Adopt(adopt::Adopt),
     Format(format::FormatCommand),
     #[command(subcommand)]
     Context(context::ContextCommand),
@@ -153,6 +155,7 @@ impl Arguments {
             | Command::Format(_)
             | Command::Security(_)
             | Command::Deploy(_)
+            | Command::Adopt(_)
             | Command::Context(_)
             | Command::Demo(_)
             | Command::Bench(_)
@@ -175,6 +178,7 @@ impl Arguments {
             Command::CanStop(it) => it.run(common).await,
             Command::Roll(it) => it.run(common).await,
             Command::Deploy(it) => it.run(common),
+            Command::Adopt(it) => it.run(common).await,
             Command::Brokers(it) => it.run(common).await,
             Command::Topics(it) => it.run(common).await,
             Command::Produce(it) => it.run(common).await,

@@ -20,7 +20,7 @@ use uuid::Uuid;
 
 use crate::properties;
 
-const META_PROPERTIES: &str = "meta.properties";
+pub(crate) const META_PROPERTIES: &str = "meta.properties";
 const LOCK: &str = ".lock";
 /// What Kafka in KRaft mode has beside `meta.properties`, whose format is the same as ours.
 const KRAFT: [&str; 2] = ["__cluster_metadata-0", "bootstrap.checkpoint"];
@@ -125,7 +125,7 @@ impl Marker {
 
 /// Held while a process uses a directory.
 #[derive(Debug)]
-struct Lock(File);
+pub(crate) struct Lock(File);
 
 impl Drop for Lock {
     /// Unlocks the directory at once. Without this it would stay locked until every process has closed the file, and a child
@@ -173,6 +173,11 @@ pub enum DirectoryError {
          records with a tool such as MirrorMaker", path.display()
     )]
     OfKafka { path: PathBuf, file: &'static str },
+    #[error(
+        "{} belongs to an Apache Kafka broker in ZooKeeper mode; nothing was changed; take it over \
+         with `janus adopt` (docs/operations/migrate-from-kafka.md)", path.display()
+    )]
+    NotAdopted { path: PathBuf },
     #[error(
         "{} or its meta.properties was deleted or replaced while this server was running; see \
          docs/operations/recovery.md, and stop a server before you change its files", path.display()
@@ -268,6 +273,9 @@ fn read(directory: &Path) -> Result<Option<Meta>, DirectoryError> {
         Err(error) => return Err(unreadable(&path, error)),
     };
     let (properties, errors) = properties::parse(&text);
+    if properties.iter().any(|it| it.key == "version" && it.value.trim() == "0") {
+        return Err(DirectoryError::NotAdopted { path: directory.into() });
+    }
     let find = |key: &str| {
         let found = properties.iter().rev().find(|it| it.key == key);
         found.map(|it| it.value.trim()).ok_or_else(|| format!("{key} is missing"))
@@ -293,7 +301,7 @@ fn read(directory: &Path) -> Result<Option<Meta>, DirectoryError> {
 }
 
 /// All or nothing, and on disk before it returns.
-fn write(directory: &Path, text: &str) -> io::Result<()> {
+pub(crate) fn write(directory: &Path, text: &str) -> io::Result<()> {
     let temporary = directory.join("meta.properties.tmp");
     let mut file = File::create(&temporary)?;
     file.write_all(text.as_bytes())?;
@@ -302,7 +310,7 @@ fn write(directory: &Path, text: &str) -> io::Result<()> {
     File::open(directory)?.sync_all()
 }
 
-fn lock(directory: &Path) -> Result<Lock, DirectoryError> {
+pub(crate) fn lock(directory: &Path) -> Result<Lock, DirectoryError> {
     let path = directory.join(LOCK);
     let file = File::options()
         .create(true)
@@ -334,7 +342,7 @@ fn exclude_kafka(lock: Lock, directory: &Path) -> Result<Lock, DirectoryError> {
     }
 }
 
-fn unreadable(path: &Path, error: io::Error) -> DirectoryError {
+pub(crate) fn unreadable(path: &Path, error: io::Error) -> DirectoryError {
     DirectoryError::Unreadable { path: path.into(), reason: error.to_string() }
 }
 

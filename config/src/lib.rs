@@ -19,6 +19,7 @@ pub mod directory;
 mod dynamic;
 mod error;
 pub mod initial_users;
+pub mod kafka_directory;
 mod key;
 mod keys;
 mod listener_keys;

@@ -106,6 +106,10 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "lab",
             "metadata",
             "recovery",
+            // `janus adopt` examines a stopped server's files and ensemble.
+            "metadata-zookeeper",
+            "partition-log",
+            "startup",
         ],
     ),
 ];

@@ -15,6 +15,9 @@ use crate::{
 /// The largest registration, encoded. Listeners and directories are few.
 const REGISTRATION_BYTES_MAX: usize = 64 * 1024;
 
+/// The epoch in the clean shutdown marker of Apache Kafka in ZooKeeper mode.
+const KAFKA_EPOCH: i64 = -1;
+
 /// Registers a broker, fenced. The answer is the [`Record::Broker`] among the records.
 pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
     let before = state.image.brokers.get(&request.id);
@@ -49,7 +52,7 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
         }
         _ => {
             // A directory that is not there any more takes its replicas along, however well it was closed.
-            let clean = before.is_some_and(|it| {
+            let clean = before.map_or(request.previous_epoch == Some(KAFKA_EPOCH), |it| {
                 request.previous_epoch == Some(it.epoch)
                     && it.log_dirs.iter().all(|directory| request.log_dirs.contains(directory))
             });
@@ -149,7 +152,7 @@ pub(super) fn fence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
 /// Lets a broker serve, and gives a leader to partitions that were waiting for it.
 pub(super) fn unfence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
     let broker = registered(state, id, epoch)?;
-    if !broker.fenced {
+    if !broker.fenced && !broker.in_controlled_shutdown {
         return Ok(Vec::new());
     }
     let unfenced = Broker { fenced: false, in_controlled_shutdown: false, ..Broker::clone(broker) };

@@ -51,6 +51,16 @@ pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
             records.push(Record::Topic(Topic { partitions, ..Topic::clone(topic) }));
         }
     }
+    // In metadata from Kafka, leaders and ISRs name brokers that have stopped. They remain eligible.
+    if state.image.brokers.is_empty() {
+        let adopted = state.image.partitions.values();
+        let adopted = adopted.filter(|it| state.image.topics.contains_key(&it.id.topic));
+        let stopped = adopted.filter(|it| it.leader.is_some() || it.isr.len() > 1);
+        let stopped =
+            stopped.filter_map(|it| change(it, Rules::new(state), |after| after.isr.clear()));
+        records.extend(stopped.map(Record::from));
+        return records;
+    }
     let leaderless = state.image.leaderless.iter().filter_map(|id| state.image.partitions.get(id));
     let led = leaderless
         .filter(|it| state.image.topics.contains_key(&it.id.topic))

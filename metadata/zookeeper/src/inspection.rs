@@ -112,7 +112,7 @@ pub(crate) fn explain(error: SessionError, config: &ZooKeeperConfig) -> SessionE
     config.unsupported(reason).into()
 }
 
-fn open_error(error: SessionError, config: &ZooKeeperConfig) -> OpenError {
+pub(crate) fn open_error(error: SessionError, config: &ZooKeeperConfig) -> OpenError {
     match explain(error, config) {
         SessionError::Refused(error) => error,
         error => OpenError::Unreachable {

@@ -323,8 +323,8 @@ impl ZooKeeperStore {
         Ok(())
     }
 
-    /// Raises the level of a tree that only Kafka has used, if it has ACLs, credentials or quotas. This happens before
-    /// the tree is served, so no broker ever runs without them.
+    /// Raises the level of a tree that only Kafka has used, for its transactions, ACLs, credentials and quotas. This
+    /// happens before the tree is served, so no broker ever runs without them.
     async fn adopt_from_kafka(&self, term: &Term, known: &mut Known) -> Result<(), CommitError> {
         let is_unused =
             |it: &Tree| it.image.feature_levels.is_none() && it.image.controllers.is_empty();
@@ -333,17 +333,16 @@ impl ZooKeeperStore {
         }
         let tree = known.tree.take();
         let inherited = self.while_leading(term, load::read_access(&term.client)).await?.records();
+        let has_topics = tree.as_ref().is_some_and(|it| !it.image.topics.is_empty());
         known.tree = tree;
-        if !inherited.is_empty() {
+        if has_topics || !inherited.is_empty() {
             let levels =
                 FeatureLevels { epoch: 1, levels: [(JANUS_VERSION.to_owned(), SECURITY)].into() };
             // A failure must lead to another attempt, and not to serving the tree as it was.
             let written =
                 self.write(term, &[Record::FeatureLevels(levels)], &inherited, known).await;
             written.inspect_err(|_| known.tree = None)?;
-            tracing::info!(
-                "Adopted Kafka's ACLs, credentials and quotas at {JANUS_VERSION} {SECURITY}"
-            );
+            tracing::info!("Adopted Kafka's metadata at {JANUS_VERSION} {SECURITY}");
         }
         Ok(())
     }

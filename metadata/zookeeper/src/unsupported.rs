@@ -25,7 +25,7 @@ const REASSIGNMENTS: Kind = ("reassignments", "a pending partition reassignment"
 const MIGRATION: Kind = ("kraft-migration", "a migration to KRaft");
 const TIERED: Kind = ("tiered-storage", "topics with tiered storage");
 /// The kinds that `janus.version` 3 supports.
-const ACCESS: [Kind; 3] = [ACLS, CREDENTIALS, QUOTAS];
+pub(crate) const ACCESS: [Kind; 3] = [ACLS, CREDENTIALS, QUOTAS];
 
 /// Where entries are, and how many slashes their paths have. Kafka creates the levels above them
 /// even when it has no entry.
@@ -83,7 +83,7 @@ pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(
 }
 
 /// A znode that a Kafka broker or controller owns.
-async fn kafka_session(client: &Client) -> Result<Option<String>, Error> {
+pub(crate) async fn kafka_session(client: &Client) -> Result<Option<String>, Error> {
     let lock = read(client, CONTROLLER).await?;
     if lock
         .is_some_and(|data| signs::parse_lock(CONTROLLER, &data).is_ok_and(|it| it.term.is_none()))
@@ -100,7 +100,7 @@ async fn kafka_session(client: &Client) -> Result<Option<String>, Error> {
 }
 
 /// One example path for each kind that is present.
-async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Error> {
+pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Error> {
     let mut found = BTreeMap::new();
     let janus = read(client, JANUS).await?;
     let format = janus.as_ref().and_then(|data| signs::check_format(JANUS, data).ok());

@@ -21,7 +21,7 @@ use super::{DEFAULT, Znode, decode_name, encode_name};
 const LITERAL: &str = "/kafka-acl";
 const EXTENDED: &str = "/kafka-acl-extended";
 const PREFIXED: &str = "/kafka-acl-extended/prefixed";
-const ENCODED: &str = "/janus/acls";
+pub(crate) const ENCODED: &str = "/janus/acls";
 const USERS: &str = "/config/users";
 const CLIENTS: &str = "/config/clients";
 const IPS: &str = "/config/ips";

@@ -1,0 +1,258 @@
+//! What blocks a handover between Apache Kafka and Janus, and what behaves differently afterwards.
+
+use std::path::Path;
+
+use client::words::plural;
+use config::{Usage, known_key, topic_key, validate_broker_config, validate_topic_config};
+use metadata::features::{GROUP_VERSION, TRANSACTION_VERSION};
+use metadata::{ClusterImage, ConfigResource, Partition};
+use metadata_zookeeper::Handover;
+use partition_log::{PartitionDirectory, checkpoint, find_legacy_segment};
+use serde::Serialize;
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Findings {
+    pub(super) blockers: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// The number of matching partitions and the first of them.
+fn partitions(image: &ClusterImage, matches: impl Fn(&Partition) -> bool) -> Option<String> {
+    let mut found = image.partitions.values().filter(|it| matches(it));
+    let first = found.next()?;
+    Some(format!("{}, such as {}", plural(found.count() + 1, "partition"), first.id))
+}
+
+fn is_moving(partition: &Partition) -> bool {
+    !partition.adding_replicas.is_empty() || !partition.removing_replicas.is_empty()
+}
+
+impl Findings {
+    pub(super) fn of_ensemble_for_janus(&mut self, handover: &Handover, has_authorizer: bool) {
+        let image = &handover.image;
+        if image.cluster_id.is_none() {
+            self.blockers.push(
+                "ZooKeeper has no cluster there; check zookeeper.connect and its chroot".into(),
+            );
+        }
+        for (what, path) in &handover.unsupported {
+            self.blockers
+                .push(format!("ZooKeeper has {what} ({path}); complete or remove that with Kafka"));
+        }
+        if !image.acls.is_empty() && !has_authorizer {
+            self.blockers.push(
+                "ZooKeeper has ACLs, but authorizer.class.name is not set; set it, or delete the ACLs".into(),
+            );
+        }
+        if let Some(moving) = partitions(image, is_moving) {
+            self.blockers.push(format!("reassignments are in progress ({moving}); wait for them"));
+        }
+        if handover.kafka_is_running {
+            if let Some(behind) = partitions(image, |it| it.isr.len() < it.replicas.len()) {
+                self.blockers
+                    .push(format!("replicas are out of sync ({behind}); wait until they catch up"));
+            }
+            if handover.used_by_janus {
+                self.warnings.push(
+                    "Janus has used this ensemble before and will reject Kafka's changes until you accept them; see \
+                     docs/operations/migrate-to-kafka.md"
+                        .into(),
+                );
+            }
+        }
+        for (resource, values) in &image.configs {
+            for (key, value) in values.iter() {
+                self.of_config_for_janus(resource, key, value);
+            }
+        }
+    }
+
+    fn of_config_for_janus(&mut self, resource: &ConfigResource, key: &str, value: &str) {
+        let (owner, checked) = match resource {
+            ConfigResource::Topic(name) => {
+                (format!("topic {name}"), validate_topic_config(key, value))
+            }
+            ConfigResource::Broker(id) => {
+                (format!("broker {id}"), validate_broker_config(key, value, true))
+            }
+            ConfigResource::BrokerDefault => {
+                ("the broker default".to_owned(), validate_broker_config(key, value, false))
+            }
+            _ => return,
+        };
+        let definition = topic_key(key).or(known_key(key));
+        if definition.is_some_and(|it| it.is_sensitive()) {
+            self.blockers.push(format!(
+                "{owner} has the dynamic password {key}, which only Kafka can decrypt; move it into the broker's file"
+            ));
+        } else if let Err(reason) = checked {
+            self.warnings.push(format!("{owner}: {key} will be ignored: {reason}"));
+        } else if definition.is_some_and(|it| it.usage != Usage::Used) {
+            self.warnings.push(format!("{owner}: {key} will have no effect"));
+        }
+    }
+
+    pub(super) fn of_ensemble_for_kafka(&mut self, handover: &Handover) {
+        let image = &handover.image;
+        if handover.was_left {
+            self.blockers.push(
+                "the cluster has left this ensemble; start it and run `janus mode switch --to zookeeper`".into(),
+            );
+            return;
+        }
+        if image.cluster_id.is_none() {
+            self.blockers.push(
+                "ZooKeeper has no cluster there; check zookeeper.connect and its chroot".into(),
+            );
+        }
+        if image.mode.as_ref().is_some_and(|it| it.next.is_some()) {
+            self.blockers
+                .push("a mode switch is in progress; complete it or run `janus mode abort`".into());
+        }
+        if let Some(path) = &handover.janus_session {
+            self.blockers.push(format!(
+                "a Janus server is running (it owns {path}); stop all brokers, then all controllers"
+            ));
+        }
+        if let Some(path) = &handover.encoded_acl {
+            self.blockers.push(format!(
+                "Kafka cannot read ACLs whose resource name ZooKeeper cannot store ({path}); delete them"
+            ));
+        }
+        if let Some(waiting) = partitions(image, Partition::needs_log_reports) {
+            self.blockers.push(format!(
+                "Kafka might elect an incomplete log ({waiting}); start all brokers, wait for a healthy cluster \
+                 and shut them down gracefully"
+            ));
+        }
+        let level = |feature| image.feature_levels.as_ref().map_or(0, |it| it.level(feature));
+        if level(GROUP_VERSION) > 0 {
+            self.warnings.push(
+                "Kafka 3.9 on ZooKeeper has no group.protocol=consumer; such clients need the classic protocol, \
+                 and keep their offsets"
+                    .into(),
+            );
+        }
+        if level(TRANSACTION_VERSION) > 1 {
+            self.warnings.push(
+                "Kafka 3.9 has no transaction.version 2; end all transactions first, and restart their producers"
+                    .into(),
+            );
+        }
+        for (resource, values) in &image.configs {
+            let unknown = match resource {
+                ConfigResource::Group(name) => Some(format!("the configuration of group {name}")),
+                ConfigResource::ClientMetrics(name) => {
+                    Some(format!("the metrics subscription {name}"))
+                }
+                _ => values
+                    .keys()
+                    .find(|it| {
+                        ["janus.", "cordoned.", "group.consumer."]
+                            .iter()
+                            .any(|new| it.starts_with(new))
+                    })
+                    .map(|key| format!("the dynamic setting {key}")),
+            };
+            self.warnings.extend(unknown.map(|it| format!("Kafka 3.9 ignores {it}")));
+        }
+    }
+
+    /// `is_stopped`: no server should be running on the directory.
+    pub(super) fn of_directory(&mut self, directory: &Path, is_stopped: bool) {
+        let entries = match std::fs::read_dir(directory) {
+            Ok(entries) => entries.flatten(),
+            Err(error) => {
+                return self.blockers.push(format!("cannot list {}: {error}", directory.display()));
+            }
+        };
+        for entry in entries {
+            let (name, path) = (entry.file_name().to_string_lossy().into_owned(), entry.path());
+            if name.ends_with("-future") {
+                self.blockers.push(format!(
+                    "{} is an incomplete move between log directories; run the broker until it is gone",
+                    path.display()
+                ));
+            } else if let Some(PartitionDirectory::Partition { .. }) =
+                PartitionDirectory::parse(&name)
+            {
+                match find_legacy_segment(&path) {
+                    Ok(None) => {}
+                    Ok(Some(old)) => self.blockers.push(format!(
+                        "{} is in message format v{}; wait for retention, or copy the topic with a client",
+                        old.path.display(),
+                        old.magic
+                    )),
+                    // Retention may have removed it meanwhile.
+                    Err(error) if error.source.kind() == std::io::ErrorKind::NotFound => {}
+                    Err(error) => self.blockers.push(error.to_string()),
+                }
+            }
+        }
+        if is_stopped && matches!(checkpoint::clean_shutdown(directory), Ok(None)) {
+            self.warnings.push(format!(
+                "{} was not shut down gracefully, so its logs will be recovered",
+                directory.display()
+            ));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::contract::partition;
+    use metadata::{Cluster, Config, Record};
+
+    use super::*;
+
+    fn handover(records: &[Record]) -> Handover {
+        let cluster = Record::Cluster(Cluster { id: "5L6g3nShT-eMCtK--X86sw".into() });
+        Handover {
+            image: ClusterImage::from_records(records.iter().chain([&cluster])),
+            unsupported: Vec::new(),
+            kafka_is_running: true,
+            janus_session: None,
+            used_by_janus: false,
+            was_left: false,
+            encoded_acl: None,
+        }
+    }
+
+    fn config(resource: ConfigResource, key: &str, value: &str) -> Record {
+        Record::Config(Config { resource, values: [(key.into(), value.into())].into() })
+    }
+
+    #[test]
+    fn each_obstacle_to_janus_is_named() {
+        let behind = Partition { isr: vec![1].into(), ..partition("orders", 0, &[1, 2]) };
+        let mut findings = Findings::default();
+        findings.of_ensemble_for_janus(
+            &handover(&[
+                behind.into(),
+                config(ConfigResource::Broker(1), "listener.name.a.ssl.key.password", "encrypted"),
+                config(ConfigResource::Topic("orders".into()), "segment.bytes", "4096"),
+            ]),
+            false,
+        );
+        let [out_of_sync, password] = &findings.blockers[..] else { panic!("{findings:?}") };
+        assert!(out_of_sync.contains("orders-0") && password.contains("ssl.key.password"));
+        assert!(!password.contains("encrypted"));
+        assert!(findings.warnings[0].starts_with("topic orders: segment.bytes will be ignored"));
+    }
+
+    #[test]
+    fn each_obstacle_to_kafka_is_named() {
+        let recovering = partition("orders", 0, &[1, 2]).without_isr();
+        let group =
+            config(ConfigResource::Group("billing".into()), "consumer.session.timeout.ms", "50000");
+        let mut findings = Findings::default();
+        let encoded_acl = Some("/janus/acls/x".to_owned());
+        findings.of_ensemble_for_kafka(&Handover {
+            encoded_acl,
+            ..handover(&[recovering.into(), group])
+        });
+        let [acl, log] = &findings.blockers[..] else { panic!("{findings:?}") };
+        assert!(acl.contains("/janus/acls/x") && log.contains("orders-0"));
+        assert_eq!(findings.warnings, ["Kafka 3.9 ignores the configuration of group billing"]);
+    }
+}

@@ -1,0 +1,388 @@
+//! `janus adopt`: takes over a Kafka cluster on ZooKeeper in place, and gives it back.
+
+mod findings;
+mod translation;
+mod verify;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+use clap::{Args, Subcommand};
+use client::words::plural;
+use cluster::secure::write_private;
+use config::directory::{self, DirectoryError};
+use config::kafka_directory::{self, Identity, Owner};
+use config::{Role, Server};
+use metadata_zookeeper::{Handover, ZooKeeperConfig, inspect_handover};
+use serde_json::json;
+use startup::Security;
+use uuid::Uuid;
+
+use self::findings::Findings;
+use self::translation::{Additions, Properties, Translation, render};
+use super::voters::parse_voter;
+use crate::arguments::Common;
+use crate::{Told, Usage};
+
+const UNPROTECTED: &str = "janus.zookeeper.allow.unprotected.credentials";
+const ZOOKEEPER_TIMEOUT_MS: u32 = 10_000;
+
+/// Take over an Apache Kafka cluster that runs on ZooKeeper, or give it back
+#[derive(Debug, Subcommand)]
+pub(crate) enum Adopt {
+    Plan(Plan),
+    Prepare(Prepare),
+    Verify(verify::Verify),
+    Undo(Undo),
+}
+
+/// Check whether Janus can replace the Kafka broker on this machine; changes nothing
+///
+/// The exit status is 1 if something blocks it.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  janus adopt plan --config /etc/kafka/server.properties")]
+pub(crate) struct Plan {
+    /// The Kafka broker's configuration file
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// Add or replace a setting of that file; an empty value removes it
+    #[arg(long, value_name = "KEY=VALUE")]
+    set: Vec<String>,
+}
+
+/// Write this machine's configuration files, and give the stopped Kafka broker's directories to Janus
+///
+/// Needs the cluster secret as --secret-file, at the path where the servers will read it.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Example:\n  janus adopt prepare --config /etc/kafka/server.properties \\\n    \
+    --controllers 101@node1:9093,102@node2:9093,103@node3:9093 --controller 101 \\\n    \
+    --secret-file /etc/janus/secret"
+)]
+pub(crate) struct Prepare {
+    #[command(flatten)]
+    source: Plan,
+    /// All controllers of the cluster, with IDs that no broker has; must be the same on all machines
+    #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', required = true, value_parser = parse_voter)]
+    controllers: Vec<(i32, String)>,
+    /// The one of them that runs on this machine, if any
+    #[arg(long, value_name = "ID")]
+    controller: Option<i32>,
+    /// Data directory of that controller
+    #[arg(long, value_name = "DIR", default_value = "/var/lib/janus/controller")]
+    controller_dir: PathBuf,
+    /// Directory for broker.properties and controller.properties
+    #[arg(long, value_name = "DIR", default_value = "/etc/janus")]
+    out: PathBuf,
+}
+
+/// Give the stopped Janus broker's directories to Apache Kafka 3.9
+///
+/// Names whatever Kafka could not read. The exit status is 1, and nothing is changed, if something blocks it.
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  janus adopt undo --config /etc/janus/broker.properties")]
+pub(crate) struct Undo {
+    /// The Janus broker's configuration file
+    #[arg(long, value_name = "FILE")]
+    config: PathBuf,
+    /// The ensemble and chroot [default: zookeeper.connect in that file]
+    #[arg(long, value_name = "HOST:PORT,.../CHROOT")]
+    zookeeper: Option<String>,
+    /// Only check, which also works while the cluster is running
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Adopt {
+    pub(crate) async fn run(self, common: &Common) -> Result<()> {
+        match self {
+            Self::Plan(it) => it.run(common).await,
+            Self::Prepare(it) => it.run(common).await,
+            Self::Verify(it) => it.run(common).await,
+            Self::Undo(it) => it.run(common).await,
+        }
+    }
+}
+
+/// One Kafka broker, as Janus would run it.
+struct Examined {
+    identity: Identity,
+    directories: Vec<PathBuf>,
+    translation: Translation,
+    /// `None` if the configuration or the ensemble cannot be read.
+    handover: Option<Handover>,
+    findings: Findings,
+}
+
+impl Plan {
+    async fn run(self, common: &Common) -> Result<()> {
+        let scratch = tempfile::tempdir()?;
+        let secret = scratch.path().join("secret");
+        write_private(&secret, &Uuid::new_v4().to_string())?;
+        let examined = self.examine(&[(i32::MAX, "localhost:9093".into())], &secret).await?;
+        report(common, &examined.findings, || {
+            let image = examined.handover.as_ref().map(|it| it.image.clone()).unwrap_or_default();
+            format!(
+                "broker {} of cluster {} can be adopted, with {} and {}",
+                examined.identity.node_id,
+                examined.identity.cluster_id,
+                plural(image.topics.len(), "topic"),
+                plural(image.partitions.len(), "partition"),
+            )
+        })
+    }
+
+    async fn examine(&self, controllers: &[(i32, String)], secret_file: &Path) -> Result<Examined> {
+        let kafka = self.properties()?;
+        let listed = kafka.get("log.dirs").or(kafka.get("log.dir"));
+        let listed = listed.map_or("/tmp/kafka-logs", String::as_str).split(',');
+        let directories = Vec::from_iter(listed.map(|it| PathBuf::from(it.trim())));
+        let identity = identify(&directories)?;
+        let mut findings = Findings::default();
+        let configured = kafka.get("broker.id").and_then(|it| it.parse::<i32>().ok());
+        if let Some(id) = configured.filter(|it| *it >= 0 && *it != identity.node_id) {
+            let found = identity.node_id;
+            findings
+                .blockers
+                .push(format!("broker.id is {id}, but log.dirs belongs to broker {found}"));
+        }
+        let additions = Additions { broker_id: identity.node_id, controllers, secret_file };
+        let mut translation = Translation::new(kafka, &additions);
+        if !translation.dropped.is_empty() {
+            let keys = translation.dropped.join(", ");
+            findings.warnings.push(format!("these keys have no effect and are left out: {keys}"));
+        }
+        let handover = match inspect(&translation.broker(), None, identity).await {
+            Ok((server, handover)) => {
+                findings.of_ensemble_for_janus(&handover, server.settings.authorizer().is_some());
+                let is_exposed = !handover.image.credentials.is_empty()
+                    && !server.settings.bool("zookeeper.set.acl");
+                if is_exposed && translation.add(UNPROTECTED, "true") {
+                    findings.warnings.push(format!(
+                        "without zookeeper.set.acl, any ZooKeeper client can read the SCRAM credentials; \
+                         {UNPROTECTED}=true is added to keep it that way"
+                    ));
+                }
+                Some(handover)
+            }
+            Err(error) => {
+                findings.blockers.push(format!("{error:#}"));
+                None
+            }
+        };
+        let (id, endpoint) = &controllers[0];
+        let controller = translation.controller(*id, endpoint, Path::new("/nonexistent"));
+        if let Some(error) =
+            handover.as_ref().and_then(|_| load(Role::Controller, &controller).err())
+        {
+            findings.blockers.push(format!("for the controller: {error:#}"));
+        }
+        let is_stopped = handover.as_ref().is_some_and(|it| !it.kafka_is_running);
+        directories.iter().for_each(|it| findings.of_directory(it, is_stopped));
+        Ok(Examined { identity, directories, translation, handover, findings })
+    }
+
+    fn properties(&self) -> Result<Properties> {
+        let mut properties = read(&self.config)?;
+        for setting in &self.set {
+            match setting.split_once('=').ok_or_else(|| Usage::new("--set takes KEY=VALUE"))? {
+                (key, "") => properties.remove(key.trim()),
+                (key, value) => properties.insert(key.trim().into(), value.trim().into()),
+            };
+        }
+        if properties.contains_key("process.roles") || !properties.contains_key("zookeeper.connect")
+        {
+            return Err(Usage::new(format!(
+                "{} does not configure a Kafka broker in ZooKeeper mode; only those can be adopted",
+                self.config.display()
+            ))
+            .into());
+        }
+        Ok(properties)
+    }
+}
+
+impl Prepare {
+    async fn run(self, common: &Common) -> Result<()> {
+        let secret_file = common.named_secret_file()?.ok_or_else(|| {
+            Usage::new(
+                "--secret-file is required; generate one with `head -c 32 /dev/urandom | base64`, and copy it to \
+                 every machine",
+            )
+        })?;
+        let own = self.own_controller()?;
+        let Examined { identity, directories, translation, handover, mut findings } =
+            self.source.examine(&self.controllers, &secret_file).await?;
+        if handover.as_ref().is_some_and(|it| it.kafka_is_running) {
+            findings.blockers = vec![
+                "Apache Kafka is running on this ensemble; stop all of its brokers, and let their sessions expire".into(),
+            ];
+        }
+        for (id, _) in &self.controllers {
+            if *id == identity.node_id
+                || handover.as_ref().is_some_and(|it| it.image.by_broker.contains_key(id))
+            {
+                findings.blockers.push(format!("--controllers: {id} is the ID of a broker"));
+            }
+        }
+        check_unused(&directories, &mut findings);
+        let controller_dir = std::path::absolute(&self.controller_dir)?;
+        let mut files = vec![(self.out.join("broker.properties"), render(&translation.broker()))];
+        if let Some((id, endpoint)) = own {
+            if directories.iter().any(|it| controller_dir.starts_with(it)) {
+                findings.blockers.push("--controller-dir must be outside of log.dirs".into());
+            }
+            let properties = translation.controller(*id, endpoint, &controller_dir);
+            files.push((self.out.join("controller.properties"), render(&properties)));
+        }
+        for (path, text) in &files {
+            if std::fs::read(path).is_ok_and(|it| it != text.as_bytes()) {
+                findings
+                    .blockers
+                    .push(format!("{} exists and differs; move it aside", path.display()));
+            }
+        }
+        if findings.blockers.is_empty() {
+            if let Some((id, _)) = own {
+                match directory::format(&controller_dir, identity.cluster_id, *id, Uuid::new_v4()) {
+                    Err(DirectoryError::AlreadyFormatted { cluster_id, node_id, .. })
+                        if (cluster_id, node_id) == (identity.cluster_id, *id) => {}
+                    formatted => formatted?,
+                }
+            }
+            files.iter().try_for_each(|(path, text)| write_private(path, text))?;
+            for directory in &directories {
+                kafka_directory::hand_over(directory, Owner::Janus, Uuid::new_v4())?;
+            }
+        }
+        report(common, &findings, || {
+            let paths = Vec::from_iter(files.iter().map(|(path, _)| path.display().to_string()));
+            format!("broker {} is ready for Janus; wrote {}", identity.node_id, paths.join(" and "))
+        })
+    }
+
+    fn own_controller(&self) -> Result<Option<&(i32, String)>, Usage> {
+        let Some(id) = self.controller else { return Ok(None) };
+        match Vec::from_iter(self.controllers.iter().filter(|it| it.0 == id))[..] {
+            [own] => Ok(Some(own)),
+            _ => Err(Usage::new(format!("--controllers must list controller {id} once"))),
+        }
+    }
+}
+
+impl Undo {
+    async fn run(self, common: &Common) -> Result<()> {
+        let properties = read(&self.config)?;
+        let directories = cluster::format::load(&self.config)?.log_dirs();
+        let identity = identify(&directories)?;
+        let (_, mut handover) = inspect(&properties, self.zookeeper.as_deref(), identity).await?;
+        let mut findings = Findings::default();
+        if self.dry_run {
+            handover.janus_session = None;
+        } else {
+            check_unused(&directories, &mut findings);
+        }
+        findings.of_ensemble_for_kafka(&handover);
+        if !handover.image.brokers.contains_key(&identity.node_id) && handover.used_by_janus {
+            findings.warnings.push(format!("node {} is not a registered broker", identity.node_id));
+        }
+        directories.iter().for_each(|it| findings.of_directory(it, !self.dry_run));
+        if findings.blockers.is_empty() && !self.dry_run {
+            for directory in &directories {
+                kafka_directory::hand_over(directory, Owner::Kafka, Uuid::new_v4())?;
+            }
+        }
+        report(common, &findings, || match self.dry_run {
+            true => format!("broker {} can return to Apache Kafka 3.9", identity.node_id),
+            false => format!("broker {} is ready for Apache Kafka 3.9", identity.node_id),
+        })
+    }
+}
+
+fn read(path: &Path) -> Result<Properties, Usage> {
+    config::client_properties::read(path)
+        .map_err(|error| Usage::new(format!("{}: {error}", path.display())))
+}
+
+/// The broker and cluster that all directories belong to.
+fn identify(directories: &[PathBuf]) -> Result<Identity> {
+    let first = kafka_directory::identify(directories.first().context("log.dirs is empty")?)?;
+    for directory in directories {
+        let other = kafka_directory::identify(directory)?;
+        if (other.cluster_id, other.node_id) != (first.cluster_id, first.node_id) {
+            bail!(
+                "{} belongs to broker {} of cluster {}, unlike {}; correct log.dirs",
+                directory.display(),
+                other.node_id,
+                other.cluster_id,
+                directories[0].display()
+            );
+        }
+    }
+    Ok(first)
+}
+
+fn check_unused(directories: &[PathBuf], findings: &mut Findings) {
+    let errors = directories.iter().filter_map(|it| kafka_directory::check_unused(it).err());
+    findings.blockers.extend(errors.map(|it| it.to_string()));
+}
+
+/// Checks a configuration as the server does at startup, including its key stores and JAAS entries.
+fn load(role: Role, properties: &Properties) -> Result<(Server, Security)> {
+    let file = tempfile::NamedTempFile::new()?;
+    write_private(file.path(), &render(properties))?;
+    // The lines of the translation mean nothing to the user.
+    let explain = |errors: config::ConfigErrors| {
+        let errors = errors.errors.iter().map(|it| format!("{}; {}", it.reason, it.suggestion));
+        anyhow::anyhow!(Vec::from_iter(errors).join("\n"))
+    };
+    let server = Server::load(role, file.path(), &[], config::environment()).map_err(explain)?;
+    let security = Security::load(role, &server).map_err(explain)?;
+    for listener in server.listeners.listeners.iter().filter(|_| role == Role::Broker) {
+        security.listener(&server.settings, listener, None).map_err(|it| explain(it.into()))?;
+    }
+    Ok((server, security))
+}
+
+async fn inspect(
+    broker: &Properties,
+    connect: Option<&str>,
+    identity: Identity,
+) -> Result<(Server, Handover)> {
+    let ignored = broker.get("janus.zookeeper.ignored.metadata").cloned().unwrap_or_default();
+    let broker = broker.clone();
+    // Loading a listener may block on the network.
+    let (server, security) =
+        tokio::task::spawn_blocking(move || load(Role::Broker, &broker)).await??;
+    let connect = connect.or(server.settings.string("zookeeper.connect"));
+    let config = ZooKeeperConfig {
+        connect: connect.ok_or_else(|| Usage::new("name the ensemble with --zookeeper"))?.into(),
+        session_timeout_ms: ZOOKEEPER_TIMEOUT_MS,
+        controller_id: -1,
+        endpoint: String::new(),
+        cluster_id: identity.cluster_id.to_string(),
+        directory_id: Uuid::nil(),
+        ignored_metadata: ignored.split(',').map(|it| it.trim().to_owned()).collect(),
+        adopted_metadata: Vec::new(),
+        allow_credentials: false,
+        generation: metadata::switch::FIRST_GENERATION,
+        fast_failover: false,
+        address_map: Default::default(),
+        server_address_map: server.settings.zookeeper_addresses(),
+        security: security.zookeeper,
+    };
+    Ok((server, inspect_handover(&config).await?))
+}
+
+fn report(common: &Common, findings: &Findings, success: impl FnOnce() -> String) -> Result<()> {
+    let is_ready = findings.blockers.is_empty();
+    let document =
+        json!({ "ready": is_ready, "blockers": findings.blockers, "warnings": findings.warnings });
+    common.output().say(&document, || {
+        let warnings = findings.warnings.iter().map(|it| format!("warning: {it}"));
+        let blockers = findings.blockers.iter().map(|it| format!("blocked: {it}"));
+        let last = if is_ready { success() } else { "nothing was changed".to_owned() };
+        Vec::from_iter(warnings.chain(blockers).chain([last])).join("\n")
+    })?;
+    if is_ready { Ok(()) } else { Err(Told.into()) }
+}

@@ -1,0 +1,308 @@
+//! `janus adopt verify`: compares what clients see before and after a handover.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result, anyhow};
+use clap::Args;
+use client::words::plural;
+use client::{Client, EARLIEST, LATEST, Resource, check};
+use kafka::ErrorCode;
+use kafka::messages::fetch::{FetchPartition, FetchTopic};
+use kafka::messages::{
+    DescribeAclsRequest, DescribeClientQuotasRequest, DescribeUserScramCredentialsRequest,
+    FetchRequest, MetadataResponse,
+};
+use security::AclFilter;
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use crate::arguments::Common;
+use crate::{Told, Usage};
+
+/// `ConfigSource` of a topic's own value, and of the dynamic values of one broker and of all.
+const DYNAMIC_SOURCES: [i8; 3] = [1, 2, 3];
+const DIFFERENCES_SHOWN: usize = 50;
+
+/// Record what clients see of a running cluster, or compare it with such a record
+///
+/// Compares topics, assignments, dynamic configuration, ACLs, users and quotas, and the checksum of the last recorded
+/// batch of each partition. Log ends and committed offsets may have advanced. The exit status is 1 if anything differs.
+#[derive(Debug, Args)]
+#[command(
+    after_help = "Examples:\n  janus adopt verify --save before.json\n  janus adopt verify --against before.json"
+)]
+#[group(required = true, multiple = false)]
+pub(crate) struct Verify {
+    /// Write the record to this new file
+    #[arg(long, value_name = "FILE")]
+    save: Option<PathBuf>,
+    /// Compare with the record in this file
+    #[arg(long, value_name = "FILE")]
+    against: Option<PathBuf>,
+}
+
+/// All maps are keyed by a description of the entry.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+struct Snapshot {
+    /// These must stay equal.
+    values: BTreeMap<String, String>,
+    /// These may only grow.
+    offsets: BTreeMap<String, i64>,
+    /// The last offset and the CRC of its batch. Compacted topics have none, because compaction rewrites batches.
+    batches: BTreeMap<String, (i64, u32)>,
+}
+
+impl Verify {
+    pub(super) async fn run(self, common: &Common) -> Result<()> {
+        let read = |path: &PathBuf| -> Result<Snapshot> {
+            serde_json::from_str(&text::read(path)?).map_err(|error| {
+                let path = path.display();
+                Usage::new(format!("{path} is not from `janus adopt verify --save`: {error}"))
+                    .into()
+            })
+        };
+        let before = self.against.as_ref().map(read).transpose()?;
+        common.install_credentials()?;
+        let now = Snapshot::take(&mut common.client().await?, before.as_ref()).await?;
+        let counts = format!(
+            "{}, {} and {}",
+            plural(now.values.len(), "value"),
+            plural(now.offsets.len(), "offset"),
+            plural(now.batches.len(), "checksum")
+        );
+        if let Some(path) = &self.save {
+            let file = std::fs::File::create_new(path);
+            let file = file.with_context(|| format!("cannot create {}", path.display()))?;
+            serde_json::to_writer_pretty(file, &now)?;
+            return Ok(common
+                .output()
+                .say(&json!({ "saved": path }), || format!("saved {counts}"))?);
+        }
+        let differences = before.unwrap_or_default().differences(&now);
+        let document = json!({ "equal": differences.is_empty(), "differences": differences });
+        common.output().say(&document, || match differences.len() {
+            0 => format!("no differences in {counts}"),
+            count => {
+                let shown = differences[..count.min(DIFFERENCES_SHOWN)].join("\n");
+                format!("{shown}\n{}", plural(count, "difference"))
+            }
+        })?;
+        if differences.is_empty() { Ok(()) } else { Err(Told.into()) }
+    }
+}
+
+impl Snapshot {
+    /// Reads the same batches as `before`, if there is one.
+    async fn take(client: &mut Client, before: Option<&Self>) -> Result<Self> {
+        let mut snapshot = Self::default();
+        let metadata = client.metadata(None).await?;
+        snapshot.values.insert("cluster ID".into(), client.cluster_id.clone().unwrap_or_default());
+        snapshot.add_topics(client, &metadata, before).await?;
+        snapshot.add_configs(client, "the broker default", Resource::broker_default()).await?;
+        for broker in Vec::from_iter(client.brokers()) {
+            snapshot
+                .add_configs(client, &format!("broker {broker}"), Resource::broker(broker))
+                .await?;
+            for group in client.list_groups(broker).await? {
+                let group = &group.group_id;
+                for ((topic, index), offset) in client.committed_offsets(broker, group).await? {
+                    snapshot
+                        .offsets
+                        .insert(format!("offset of group {group} in {topic}-{index}"), offset);
+                }
+            }
+        }
+        snapshot.add_access(client).await?;
+        Ok(snapshot)
+    }
+
+    async fn add_topics(
+        &mut self,
+        client: &mut Client,
+        metadata: &MetadataResponse,
+        before: Option<&Self>,
+    ) -> Result<()> {
+        let starts = client.offsets(metadata, EARLIEST).await?;
+        let ends = client.offsets(metadata, LATEST).await?;
+        for topic in &metadata.topics {
+            let name = topic.name.as_deref().unwrap_or_default();
+            self.values.insert(format!("ID of topic {name}"), topic.topic_id.to_string());
+            let is_compacted =
+                self.add_configs(client, &format!("topic {name}"), Resource::topic(name)).await?;
+            for partition in &topic.partitions {
+                let index = partition.partition_index;
+                let offset = |offsets: &client::Offsets| {
+                    let found = offsets.get(&(name.to_owned(), index)).copied();
+                    found.unwrap_or(Err(ErrorCode::LeaderNotAvailable)).map_err(|code| {
+                        anyhow!("cannot read the offsets of {name}-{index}: {code}; wait for a healthy cluster")
+                    })
+                };
+                let (start, end) = (offset(&starts)?, offset(&ends)?);
+                self.values.insert(
+                    format!("replicas of {name}-{index}"),
+                    format!("{:?}", partition.replica_nodes),
+                );
+                self.offsets.insert(format!("log end of {name}-{index}"), end);
+                let key = format!("batch of {name}-{index}");
+                let last = before.map_or(Some(end - 1), |it| Some(it.batches.get(&key)?.0));
+                let Some(last) = last.filter(|it| !is_compacted && (start..end).contains(it))
+                else {
+                    continue;
+                };
+                let wanted = FetchPartition {
+                    partition: index,
+                    fetch_offset: last,
+                    partition_max_bytes: 1,
+                    ..Default::default()
+                };
+                let topic = FetchTopic {
+                    topic: name.into(),
+                    topic_id: topic.topic_id,
+                    partitions: vec![wanted],
+                };
+                let crc = fetch_crc(client, partition.leader_id, topic).await;
+                self.batches.insert(
+                    key,
+                    (last, crc.with_context(|| format!("cannot read {name}-{index}"))?),
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the resource is a compacted topic.
+    async fn add_configs(
+        &mut self,
+        client: &mut Client,
+        owner: &str,
+        resource: Resource,
+    ) -> Result<bool> {
+        let configs = client.describe_configs(&resource).await?;
+        let is_topic = owner.starts_with("topic ");
+        for config in &configs {
+            let sources = if is_topic { &DYNAMIC_SOURCES[..1] } else { &DYNAMIC_SOURCES[1..] };
+            if sources.contains(&config.config_source) {
+                let value = config.value.as_deref().unwrap_or_default().to_owned();
+                self.values.insert(format!("{} of {owner}", config.name), value);
+            }
+        }
+        let policy = configs.iter().find(|it| &*it.name == "cleanup.policy");
+        Ok(policy.and_then(|it| it.value.as_deref()).is_some_and(|it| it.contains("compact")))
+    }
+
+    async fn add_access(&mut self, client: &mut Client) -> Result<()> {
+        let any = AclFilter::ANY;
+        let probe = DescribeAclsRequest {
+            resource_type_filter: any,
+            pattern_type_filter: any,
+            operation: any,
+            permission_type: any,
+            ..Default::default()
+        };
+        if client.call(&probe).await?.error_code != ErrorCode::SecurityDisabled.code() {
+            for acl in client.describe_acls(&AclFilter::default()).await? {
+                self.values.insert(format!("ACL {acl}"), "present".into());
+            }
+        }
+        let users = client.call(&DescribeUserScramCredentialsRequest { users: None }).await?;
+        check("cannot list users", users.error_code, users.error_message.as_deref())?;
+        for user in &users.results {
+            for it in &user.credential_infos {
+                let key = format!(
+                    "SCRAM iterations of user {} for mechanism {}",
+                    user.user, it.mechanism
+                );
+                self.values.insert(key, it.iterations.to_string());
+            }
+        }
+        let quotas = client.call(&DescribeClientQuotasRequest::default()).await?;
+        check("cannot list quotas", quotas.error_code, quotas.error_message.as_deref())?;
+        for entry in quotas.entries.iter().flatten() {
+            let parts = entry.entity.iter().map(|it| {
+                format!("{}={}", it.entity_type, it.entity_name.as_deref().unwrap_or("<default>"))
+            });
+            let mut entity = Vec::from_iter(parts);
+            entity.sort();
+            for it in &entry.values {
+                self.values
+                    .insert(format!("{} of {}", it.key, entity.join(",")), it.value.to_string());
+            }
+        }
+        Ok(())
+    }
+
+    fn differences(&self, now: &Self) -> Vec<String> {
+        let mut differences = Vec::new();
+        for (key, before) in &self.values {
+            match now.values.get(key) {
+                Some(after) if after == before => {}
+                Some(after) => differences.push(format!("{key}: was {before}, is {after}")),
+                None => differences.push(format!("{key}: was {before}, is missing")),
+            }
+        }
+        let new = now.values.iter().filter(|(key, _)| !self.values.contains_key(*key));
+        differences.extend(new.map(|(key, after)| format!("{key}: was missing, is {after}")));
+        for (key, before) in &self.offsets {
+            match now.offsets.get(key) {
+                Some(after) if after >= before => {}
+                Some(after) => {
+                    differences.push(format!("{key}: went back from {before} to {after}"))
+                }
+                None => differences.push(format!("{key}: was {before}, is missing")),
+            }
+        }
+        // Retention may have removed a batch.
+        for (key, after) in
+            now.batches.iter().filter(|(key, it)| self.batches.get(*key) != Some(it))
+        {
+            differences.push(format!("{key} at offset {}: the checksum differs", after.0));
+        }
+        differences
+    }
+}
+
+async fn fetch_crc(client: &mut Client, leader: i32, topic: FetchTopic) -> Result<u32> {
+    const CRC: std::ops::Range<usize> = 17..21;
+    let request = FetchRequest { topics: vec![topic], ..Default::default() };
+    let response = client.call_broker(leader, &request).await?;
+    check("the fetch failed", response.error_code, None)?;
+    let mut partitions = response.responses.iter().flat_map(|it| &it.partitions);
+    let partition = partitions.next().context("the response is empty")?;
+    check("the fetch failed", partition.error_code, None)?;
+    let bytes = partition.records.iter().flat_map(|it| &it.0).flat_map(|it| it.iter().copied());
+    let crc = Vec::from_iter(bytes.take(CRC.end).skip(CRC.start));
+    Ok(u32::from_be_bytes(crc.try_into().ok().context("the response has no batch")?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn offsets_may_advance_and_nothing_else_may_change() {
+        let before = Snapshot {
+            values: [("a".into(), "1".into()), ("b".into(), "1".into())].into(),
+            offsets: [("end".into(), 5), ("group".into(), 5)].into(),
+            batches: [("kept".into(), (4, 7)), ("expired".into(), (4, 7))].into(),
+        };
+        let mut after = before.clone();
+        after.offsets.insert("end".into(), 9);
+        after.batches.remove("expired");
+        assert_eq!(before.differences(&after), [""; 0]);
+        after.values = [("a".into(), "2".into()), ("c".into(), "1".into())].into();
+        after.offsets = [("end".into(), 4)].into();
+        after.batches.insert("kept".into(), (4, 8));
+        assert_eq!(
+            before.differences(&after),
+            [
+                "a: was 1, is 2",
+                "b: was 1, is missing",
+                "c: was missing, is 1",
+                "end: went back from 5 to 4",
+                "group: was 5, is missing",
+                "kept at offset 4: the checksum differs",
+            ]
+        );
+    }
+}

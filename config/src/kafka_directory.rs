@@ -1,0 +1,129 @@
+//! Passes a log directory between Apache Kafka in ZooKeeper mode and Janus.
+//!
+//! Only `meta.properties` differs: Kafka reads version 0, and Janus version 1. Each side's file is kept beside the
+//! other's, so that a directory keeps its id.
+
+use std::fs;
+use std::io;
+use std::os::unix::fs::{MetadataExt, chown};
+use std::path::Path;
+
+use uuid::Uuid;
+
+use crate::client_properties;
+use crate::directory::{
+    ClusterId, DirectoryError, META_PROPERTIES, format_uuid, lock, parse_uuid, refuse_kafka,
+    unreadable, write,
+};
+
+/// The program that can open a directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Owner {
+    Kafka,
+    Janus,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Identity {
+    pub owner: Owner,
+    pub cluster_id: ClusterId,
+    pub node_id: i32,
+    directory_id: Option<Uuid>,
+}
+
+/// Works while a server is running.
+pub fn identify(directory: &Path) -> Result<Identity, DirectoryError> {
+    refuse_kafka(directory)?;
+    read(&directory.join(META_PROPERTIES))
+}
+
+/// Fails if a server is running on the directory.
+pub fn check_unused(directory: &Path) -> Result<(), DirectoryError> {
+    lock(directory).map(drop)
+}
+
+/// Does nothing if `to` has it already. `new_id` is used if the directory has never had an id.
+pub fn hand_over(directory: &Path, to: Owner, new_id: Uuid) -> Result<(), DirectoryError> {
+    let _lock = lock(directory)?;
+    let Identity { owner, cluster_id, node_id, directory_id } = identify(directory)?;
+    if owner == to {
+        return Ok(());
+    }
+    let saved = |owner| match owner {
+        Owner::Kafka => directory.join("meta.properties.kafka"),
+        Owner::Janus => directory.join("meta.properties.janus"),
+    };
+    let earlier = read(&saved(to)).ok();
+    let earlier = earlier.filter(|it| (it.cluster_id, it.node_id) == (cluster_id, node_id));
+    let id = match (to, earlier) {
+        (Owner::Kafka, Some(earlier)) => earlier.directory_id,
+        (Owner::Kafka, None) => None,
+        (Owner::Janus, _) => {
+            earlier.and_then(|it| it.directory_id).or(directory_id).or(Some(new_id))
+        }
+    };
+    let id = id.map(|it| format!("directory.id={}\n", format_uuid(&it))).unwrap_or_default();
+    let text = match to {
+        Owner::Kafka => format!("version=0\ncluster.id={cluster_id}\nbroker.id={node_id}\n{id}"),
+        Owner::Janus => format!("version=1\ncluster.id={cluster_id}\nnode.id={node_id}\n{id}"),
+    };
+    let replace = || -> io::Result<()> {
+        let (current, backup) = (directory.join(META_PROPERTIES), saved(owner));
+        fs::copy(&current, &backup)?;
+        fs::File::open(&backup)?.sync_all()?;
+        write(directory, &text)?;
+        // Root may run this for the server's user. Anyone else has no need to, and may not.
+        let user = directory.metadata()?;
+        for path in [current, backup, directory.join(".lock")] {
+            chown(path, Some(user.uid()), Some(user.gid())).ok();
+        }
+        Ok(())
+    };
+    replace().map_err(|error| unreadable(directory, error))
+}
+
+fn read(path: &Path) -> Result<Identity, DirectoryError> {
+    let invalid = |reason: String| DirectoryError::Unreadable { path: path.into(), reason };
+    let values = client_properties::read(path).map_err(|error| invalid(error.to_string()))?;
+    let value = |key: &str| values.get(key).ok_or_else(|| invalid(format!("{key} is missing")));
+    let (owner, id_key) = match value("version")?.as_str() {
+        "0" => (Owner::Kafka, "broker.id"),
+        "1" => (Owner::Janus, "node.id"),
+        other => return Err(invalid(format!("unsupported version {other}"))),
+    };
+    Ok(Identity {
+        owner,
+        cluster_id: ClusterId::parse(value("cluster.id")?).map_err(invalid)?,
+        node_id: value(id_key)?
+            .parse()
+            .map_err(|_| invalid(format!("{id_key} is not a number")))?,
+        directory_id: values.get("directory.id").and_then(|it| parse_uuid(it)),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::directory;
+
+    #[test]
+    fn a_directory_passes_back_and_forth_and_keeps_its_id() {
+        let temporary = tempfile::tempdir().unwrap();
+        let (path, id) = (temporary.path(), Uuid::from_u128(7));
+        let kafkas = "version=0\ncluster.id=5L6g3nShT-eMCtK--X86sw\nbroker.id=3\n";
+        fs::write(path.join(META_PROPERTIES), kafkas).unwrap();
+        let error = directory::open(path, 3, None).unwrap_err();
+        assert!(error.to_string().contains("janus adopt"), "{error}");
+        for new_id in [id, Uuid::from_u128(8)] {
+            hand_over(path, Owner::Janus, new_id).unwrap();
+            hand_over(path, Owner::Janus, Uuid::nil()).unwrap();
+            let open = directory::open(path, 3, None).unwrap();
+            assert_eq!(open.directory_id, id);
+            let error = hand_over(path, Owner::Kafka, new_id).unwrap_err();
+            assert!(matches!(error, DirectoryError::Locked { .. }), "{error}");
+            drop(open);
+            hand_over(path, Owner::Kafka, new_id).unwrap();
+            assert_eq!(fs::read_to_string(path.join(META_PROPERTIES)).unwrap(), kafkas);
+        }
+    }
+}

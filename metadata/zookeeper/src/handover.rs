@@ -1,0 +1,72 @@
+//! What an ensemble holds before a cluster passes from Apache Kafka to Janus, or back. Only reads.
+
+use metadata::ClusterImage;
+
+use crate::config::{OpenError, ZooKeeperConfig};
+use crate::inspection::{connect, open_error};
+use crate::session::{SessionError, children, chrooted, read};
+use crate::znodes::access::ENCODED;
+use crate::znodes::{BROKER_IDS, CANDIDATES, CONTROLLER, JANUS, signs};
+use crate::{capabilities, commit, load, unsupported};
+
+#[derive(Debug)]
+pub struct Handover {
+    /// Includes ACLs, credentials and quotas at every feature level.
+    pub image: ClusterImage,
+    /// Kafka metadata that Janus would not apply: a description and an example znode.
+    pub unsupported: Vec<(&'static str, String)>,
+    pub kafka_is_running: bool,
+    /// A znode of a running Janus server.
+    pub janus_session: Option<String>,
+    pub used_by_janus: bool,
+    /// The cluster has switched to another store, so this one is outdated.
+    pub was_left: bool,
+    /// A znode with ACLs that Kafka does not read.
+    pub encoded_acl: Option<String>,
+}
+
+pub async fn inspect_handover(config: &ZooKeeperConfig) -> Result<Handover, OpenError> {
+    inspect(config).await.map_err(|error| open_error(error, config))
+}
+
+async fn inspect(config: &ZooKeeperConfig) -> Result<Handover, SessionError> {
+    let (root, ensemble) = connect(config).await?;
+    capabilities::check_operations(&root, &ensemble, config).await?;
+    let client = chrooted(root, &ensemble)?;
+    let unreadable = |error: commit::WriteError| OpenError::Unreadable {
+        connect: config.connect.clone(),
+        reason: error.to_string(),
+    };
+    let mut image = load::read_tree(&client).await.map_err(unreadable)?.image;
+    let access = load::read_access(&client).await.map_err(unreadable)?;
+    access.records().iter().for_each(|record| image.apply(record));
+
+    let mut unsupported = unsupported::find(&client).await?;
+    unsupported.retain(|kind, _| {
+        !unsupported::ACCESS.contains(kind)
+            && !config.ignored_metadata.iter().any(|it| it == kind.0)
+    });
+    let kafka_is_running = unsupported::kafka_session(&client).await?.is_some();
+    let mut janus_session = None;
+    for directory in [BROKER_IDS, CANDIDATES].into_iter().skip(kafka_is_running.into()) {
+        let first = children(&client, directory).await?.into_iter().min();
+        janus_session = janus_session.or(first.map(|name| format!("{directory}/{name}")));
+    }
+    let lock = read(&client, CONTROLLER).await?;
+    let lock = lock.and_then(|data| signs::parse_lock(CONTROLLER, &data).ok());
+    let mut encoded_acl = None;
+    for path in commit::descendants(&client, ENCODED).await? {
+        if read(&client, &path).await?.is_some_and(|data| !data.is_empty()) {
+            encoded_acl = Some(path);
+        }
+    }
+    Ok(Handover {
+        image,
+        unsupported: unsupported.into_iter().map(|(kind, path)| (kind.1, path)).collect(),
+        kafka_is_running,
+        janus_session,
+        used_by_janus: read(&client, JANUS).await?.is_some(),
+        was_left: lock.is_some_and(|it| it.left.is_some()),
+        encoded_acl,
+    })
+}
