@@ -1,4 +1,4 @@
-//! Serves `/metrics`, `/events`, `/healthz`, `/readyz` and `/can-stop` over HTTP/1.1.
+//! Serves `/metrics`, `/events`, `/healthz`, `/readyz`, `/in-sync` and `/can-stop` over HTTP/1.1.
 //!
 //! The number of connections, the request size and the duration of an exchange are bounded. A connection is
 //! closed after one response.
@@ -35,6 +35,11 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 pub trait Observed: Send + Sync + 'static {
     /// Whether it should be given work, or why not.
     fn ready(&self) -> Result<(), String>;
+
+    /// Whether it is ready and has caught up after a restart, or why not.
+    fn in_sync(&self) -> Result<(), String> {
+        self.ready()
+    }
 
     /// Whether it can stop without an outage, or why not. `allow_downtime` exempts what has no redundancy.
     fn can_stop(&self, allow_downtime: bool) -> Check;
@@ -107,7 +112,8 @@ struct Site {
 }
 
 fn router(observed: Arc<dyn Observed>, extra_metrics: Measure) -> Router {
-    let not_found = "not found; available paths: /metrics, /events, /healthz, /readyz, /can-stop\n";
+    let not_found =
+        "not found; available paths: /metrics, /events, /healthz, /readyz, /in-sync, /can-stop\n";
     Router::new()
         .route("/metrics", get(metrics))
         .route(
@@ -116,6 +122,7 @@ fn router(observed: Arc<dyn Observed>, extra_metrics: Measure) -> Router {
         )
         .route("/healthz", get("ok\n"))
         .route("/readyz", get(readiness))
+        .route("/in-sync", get(in_sync))
         .route("/can-stop", get(can_stop))
         .fallback((StatusCode::NOT_FOUND, not_found))
         .with_state(Site { observed, extra_metrics, scraping: Arc::default() })
@@ -141,6 +148,13 @@ async fn metrics(State(Site { observed, extra_metrics, scraping }): State<Site>)
 async fn readiness(State(site): State<Site>) -> (StatusCode, String) {
     match site.observed.ready() {
         Ok(()) => (StatusCode::OK, "ready\n".into()),
+        Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"),
+    }
+}
+
+async fn in_sync(State(site): State<Site>) -> (StatusCode, String) {
+    match site.observed.in_sync() {
+        Ok(()) => (StatusCode::OK, "in sync\n".into()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"),
     }
 }
@@ -191,7 +205,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn five_pages_and_nothing_else() {
+    async fn only_the_known_paths_are_served() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let endpoint = Endpoint { listener, tls: None, extra_metrics: Arc::new(|_| {}) };
@@ -212,6 +226,7 @@ mod tests {
             let response = get(&format!("/can-stop{query}")).await;
             assert!(response.starts_with(&format!("HTTP/1.1 {status} ")), "{response}");
         }
+        assert!(get("/in-sync").await.starts_with("HTTP/1.1 503 "));
         assert!(get("/").await.starts_with("HTTP/1.1 404 "));
         let head = ask(address, "HEAD /healthz HTTP/1.1\r\n\r\n").await;
         assert!(head.ends_with("\r\n\r\n"), "{head}");

@@ -171,6 +171,14 @@ impl DiskFile {
         Ok(copy)
     }
 
+    /// Allocates blocks without writing them. Does nothing where the file system cannot.
+    pub(crate) fn allocate(&self, len: u64) -> Result<()> {
+        match rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len) {
+            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
+            Err(error) => Err(StorageError::new("allocate", &self.path, error.into())),
+        }
+    }
+
     /// Sets when the file counts as written last.
     pub(crate) fn set_modified_ms(&self, modified_ms: i64) -> Result<()> {
         let since = Duration::from_millis(u64::try_from(modified_ms).unwrap_or(0));
@@ -242,7 +250,7 @@ pub(crate) struct DirectoryEntry {
 }
 
 /// Takes `bytes` on the disk of a directory and gives them back: an error where there is no room.
-pub fn claim_room(directory: &Path, bytes: usize) -> Result<()> {
+pub(crate) fn claim_room(directory: &Path, bytes: usize) -> Result<()> {
     // In few writes: a slow disk takes its time for each.
     static BLOCK: [u8; 1 << 20] = [0; 1 << 20];
     let path = directory.join("room.tmp");

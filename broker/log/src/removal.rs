@@ -32,6 +32,8 @@ pub enum Reason {
     Restored,
     TopicDeleted,
     Reassigned,
+    /// A durable copy exists in another log directory.
+    Moved,
     /// `janus strays delete`
     Operator,
     /// The directory contains no record.
@@ -66,6 +68,7 @@ impl fmt::Display for Reason {
             Self::Restored => "restored to its partition",
             Self::TopicDeleted => "the topic was deleted",
             Self::Reassigned => "the replica was reassigned",
+            Self::Moved => "moved to another log directory",
             Self::Operator => "requested by an operator",
             Self::Empty => "it contains no records",
             Self::Interrupted => "left by an interrupted deletion or copy",

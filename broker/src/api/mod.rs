@@ -14,6 +14,7 @@ mod access;
 mod acls;
 mod alter_configs;
 mod alter_partition_reassignments;
+mod alter_replica_log_dirs;
 mod api_versions;
 mod caller;
 mod client_quotas;
@@ -170,6 +171,9 @@ impl Asked {
             ApiKey::DeleteAcls => self.answer(acls::delete_acls),
             ApiKey::DescribeConfigs => self.answer(describe_configs::describe_configs),
             ApiKey::AlterConfigs => self.answer(alter_configs::alter_configs),
+            ApiKey::AlterReplicaLogDirs => {
+                self.answer(alter_replica_log_dirs::alter_replica_log_dirs)
+            }
             ApiKey::DescribeLogDirs => self.answer(describe_log_dirs::describe_log_dirs),
             ApiKey::SaslAuthenticate => self.answer(sasl::authenticate),
             ApiKey::CreatePartitions => self.answer(create_partitions::create_partitions),

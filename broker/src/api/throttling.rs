@@ -149,7 +149,8 @@ macro_rules! with_throttle_time {
 
 with_throttle_time! {
     AddOffsetsToTxnResponse AddPartitionsToTxnResponse AlterClientQuotasResponse
-    AlterConfigsResponse AlterPartitionReassignmentsResponse AlterUserScramCredentialsResponse
+    AlterConfigsResponse AlterPartitionReassignmentsResponse AlterReplicaLogDirsResponse
+    AlterUserScramCredentialsResponse
     ApiVersionsResponse ConsumerGroupDescribeResponse ConsumerGroupHeartbeatResponse
     CreateAclsResponse CreatePartitionsResponse CreateTopicsResponse DeleteAclsResponse
     DeleteGroupsResponse DeleteRecordsResponse DeleteTopicsResponse DescribeAclsResponse

@@ -57,8 +57,10 @@ pub struct SessionOptions {
 /// What the broker wants of the controller; sent with every heartbeat, at once when it changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
-    /// Recovering, or a disk is full: registered, but not to be used.
+    /// Recovering, or a disk has failed: registered, but not to be used.
     StayFenced,
+    /// A disk is full: fenced, unless no other broker can lead one of its partitions.
+    ReadOnly,
     Serve,
     ShutDown,
 }
@@ -313,7 +315,7 @@ impl Session {
                     let wants_more = match *self.intent.borrow() {
                         Intent::Serve => reply.fenced,
                         Intent::ShutDown => !reply.may_shutdown,
-                        Intent::StayFenced => false,
+                        Intent::StayFenced | Intent::ReadOnly => false,
                     };
                     // A change is under way: ask again soon rather than a whole interval later. Metadata
                     // that must be applied first brings the next heartbeat itself.
@@ -354,7 +356,8 @@ impl Session {
             broker_epoch,
             image_epoch: Some(epoch::to_wire(published.epoch)),
             image_offset: published.offset,
-            want_fence: intent == Intent::StayFenced,
+            want_fence: matches!(intent, Intent::StayFenced | Intent::ReadOnly),
+            read_only: intent == Intent::ReadOnly,
             want_shutdown: intent == Intent::ShutDown,
         });
         request.set_timeout(Duration::from_millis(u64::from(leases.session_timeout_ms.max(500))));

@@ -15,10 +15,12 @@ pub(super) fn check(broker: &Broker, allow_downtime: bool) -> Result<(), String>
     }
     let (image, me) = (broker.image(), broker.options.id);
     let settings = dynamic_settings(&broker.settings, &image, me);
-    let default = TopicSettings::resolve(&settings, &BTreeMap::new()).min_insync_replicas;
+    let (mut min_isr, none) = (BTreeMap::new(), BTreeMap::new());
     let blocker = image.partitions_on(me).filter(|it| it.isr.contains(&me)).find_map(|partition| {
-        let config = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));
-        let own = config.and_then(|it| it.get("min.insync.replicas")?.parse().ok());
+        let required = *min_isr.entry(&partition.id.topic).or_insert_with(|| {
+            let config = image.configs.get(&ConfigResource::Topic(partition.id.topic.clone()));
+            TopicSettings::resolve(&settings, config.map_or(&none, |it| it)).min_insync_replicas
+        });
         let redundancy = Redundancy {
             members: partition.replicas.len(),
             remaining: partition
@@ -26,7 +28,7 @@ pub(super) fn check(broker: &Broker, allow_downtime: bool) -> Result<(), String>
                 .iter()
                 .filter(|id| **id != me && image.is_active(**id))
                 .count(),
-            required: own.unwrap_or(default).max(1) as usize,
+            required: required.max(1) as usize,
         };
         redundancy.check(allow_downtime, format_args!("partition {}", partition.id))
     });

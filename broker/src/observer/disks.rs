@@ -12,6 +12,11 @@ pub(super) fn write(page: &mut Page, replicas: &Replicas) {
         .iter()
         .filter_map(|it| Some((it.path.display().to_string(), statvfs(&it.path).ok()?)))
         .collect();
+    page.gauge(
+        "kafka_log_logmanager_offlinelogdirectorycount",
+        "Number of log directories that are not in use because their disk has failed",
+        replicas.disks().offline().len(),
+    );
     let mut gauge = |name: &str, help: &str, blocks: fn(&StatVfs) -> u64| {
         let mut family = page.family(name, Kind::Gauge, help);
         for (directory, disk) in &disks {

@@ -54,7 +54,8 @@ impl Observed for Observer {
             return Err(conflict);
         }
         match *self.broker.membership.intent.borrow() {
-            Intent::StayFenced => return Err("logs are still loading, or a disk is full".into()),
+            Intent::StayFenced => return Err("logs are still loading".into()),
+            Intent::ReadOnly => return Err("a disk is full".into()),
             Intent::ShutDown => return Err("stopping".into()),
             Intent::Serve => {}
         }
@@ -73,6 +74,15 @@ impl Observed for Observer {
 
     fn can_stop(&self, allow_downtime: bool) -> Check {
         Box::pin(std::future::ready(can_stop::check(&self.broker, allow_downtime)))
+    }
+
+    fn in_sync(&self) -> Result<(), String> {
+        self.ready()?;
+        let (image, me) = (self.broker.image(), self.broker.options.id);
+        let mut behind = image.partitions_on(me).filter(|it| {
+            it.leader.is_some() && !it.isr.contains(&me) && !it.adding_replicas.contains(&me)
+        });
+        behind.next().map_or(Ok(()), |it| Err(format!("not in the ISR of {}", it.id)))
     }
 
     fn measure(&self, page: &mut Page) {
@@ -155,7 +165,7 @@ impl Observer {
 
     fn state(&self) -> BrokerState {
         match *self.broker.membership.intent.borrow() {
-            Intent::StayFenced => BrokerState::Recovery,
+            Intent::StayFenced | Intent::ReadOnly => BrokerState::Recovery,
             Intent::ShutDown => BrokerState::PendingControlledShutdown,
             Intent::Serve if self.is_active() => BrokerState::Running,
             Intent::Serve => BrokerState::Starting,

@@ -88,7 +88,7 @@ impl Replicas {
     }
 
     /// Whether the broker last ran without this directory.
-    fn was_left_out(&self, directory: &LogDirectory) -> bool {
+    pub(super) fn was_left_out(&self, directory: &LogDirectory) -> bool {
         let mut lists = self.directories().iter().filter_map(|it| it.last_log_dirs.as_ref());
         lists.any(|ids| !ids.contains(&directory.id))
     }

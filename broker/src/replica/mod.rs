@@ -6,6 +6,7 @@
 //!                       | locating, opening: from a directory to a log, or to an offline replica
 //!                       | disposal: logs that are no longer assigned are deleted on proof, or become strays
 //!                       | stray_store, restoring, halted: strays, and followers that must not truncate
+//!                       | moving: from one log directory to another
 //!                                    |  waiting: producers and fetches that wait for the partition
 //!                      fetcher ------+  follower side: one task per leader broker
 //!                      throttles ----+  rate limits for replicas that are out of sync
@@ -28,6 +29,7 @@ mod inventory;
 mod isr;
 mod locating;
 mod maintenance;
+mod moving;
 mod opening;
 mod partition;
 mod replicas;
@@ -50,6 +52,7 @@ pub use fetch_session::FetchSessions;
 pub use fetcher::{FetcherOptions, Fetchers, ReplicaKey};
 pub use isr::{IsrChanges, IsrOptions};
 pub use maintenance::{Maintenance, MaintenanceOptions};
+pub use moving::MoveError;
 pub use partition::{Fetch, Fetched, Measured, Partition, Reader};
 pub(crate) use replicas::is_internal;
 pub use replicas::{LeadershipChange, Replicas, ReplicasOptions};

@@ -1,5 +1,6 @@
 //! Puts a broker together: which part is given which settings and which other parts.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -107,7 +108,7 @@ pub(super) fn assemble(
         addresses: settings.peer_addresses(),
     };
     let replicas = Arc::new(Replicas::new(
-        replicas_options(&settings, directories, metrics.clone()),
+        replicas_options(&settings, directories, storage.offline.clone(), metrics.clone()),
         Fetchers::new(fetcher_options(&settings, peer.clone(), &membership)),
         isr_wanted.clone(),
         leadership_changes,
@@ -170,10 +171,9 @@ pub(super) fn assemble(
         },
         maintenance: Maintenance {
             options: MaintenanceOptions {
-                checkpoint_interval: interval(
-                    settings,
-                    "replica.high.watermark.checkpoint.interval.ms",
-                ),
+                checkpoint_interval: interval(settings, "log.flush.offset.checkpoint.interval.ms")
+                    .min(interval(settings, "log.flush.start.offset.checkpoint.interval.ms"))
+                    .min(interval(settings, "replica.high.watermark.checkpoint.interval.ms")),
                 retention_interval: interval(settings, "log.retention.check.interval.ms"),
                 rest_ms: settings.i64("janus.log.rest.ms"),
             },
@@ -192,9 +192,12 @@ pub(super) fn assemble(
 fn replicas_options(
     settings: &Arc<Settings>,
     directories: Vec<LogDirectory>,
+    offline: Vec<PathBuf>,
     metrics: Arc<Metrics>,
 ) -> ReplicasOptions {
-    let disks = Disks::new(directories.iter().map(|it| it.path.clone()).collect());
+    let disks = Disks::new(directories.iter().map(|it| it.path.clone()).collect())
+        .with_offline(offline)
+        .with_reserve(settings.i64("janus.log.dir.reserved.bytes").unsigned_abs());
     ReplicasOptions {
         me: settings.node_id(),
         settings: settings.clone(),

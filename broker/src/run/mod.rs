@@ -9,9 +9,11 @@ mod ports;
 mod reporter;
 mod storage;
 
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use config::directory::DirectoryError;
 use config::{Role, Server};
 use metadata::features::Build;
 use startup::Security;
@@ -30,6 +32,9 @@ use crate::server;
 /// How long a stopping broker waits for its leaderships to be moved away.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// How long a broker with a failed log directory waits to be fenced.
+const FENCE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Why a broker did not start, or did not stop in order.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
@@ -38,6 +43,9 @@ pub enum RunError {
     Configuration(String),
     #[error("{0}")]
     Failed(String),
+    /// One of several log directories has failed. A new process can continue with the others.
+    #[error("{reason}")]
+    DirectoryFailed { directory: PathBuf, reason: String },
 }
 
 fn configuration(error: impl std::fmt::Display) -> RunError {
@@ -48,17 +56,18 @@ fn failed(error: impl std::fmt::Display) -> RunError {
     RunError::Failed(error.to_string())
 }
 
-/// Runs until `stop` resolves.
+/// Runs until `stop` resolves, without the log directories in `offline`.
 pub async fn run(
     config: Server,
     build: Build,
+    offline: Vec<PathBuf>,
     stop: impl Future<Output = ()>,
 ) -> Result<(), RunError> {
     tracing::info!("starting broker {}, version {build}", config.settings.node_id());
     config.settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     let security = Security::load(Role::Broker, &config).map_err(configuration)?;
     let Server { settings, listeners } = config;
-    let mut storage = Storage::open(&settings)?;
+    let mut storage = Storage::open(&settings, offline)?;
     let ports = Ports::bind(&settings, &listeners).await?;
     let assembly =
         assemble(settings, build, &listeners, &security, ports.advertised, &mut storage)?;
@@ -98,11 +107,17 @@ pub async fn run(
             Err(error) => failed(format!("the controller session failed: {error}")),
         }),
         // Nothing is closed in order: the next start finds out what the disk holds.
-        error = broker.replicas.disks().failed() => {
-            let next = "repair the disk and restart this broker";
-            return Err(failed(format!("{error}; {next}")));
+        (path, error) = broker.replicas.disks().failed() => {
+            let reason = format!("{error}; repair the disk and restart this broker");
+            return Err(disk_failed(&broker, Some(&path), reason).await);
         }
-        error = storage.replaced() => return Err(failed(error)),
+        error = storage.replaced() => {
+            let path = match &error {
+                DirectoryError::Replaced { path } => Some(path.as_path()),
+                _ => None,
+            };
+            return Err(disk_failed(&broker, path, error.to_string()).await);
+        }
     }
     leave(&broker).await;
     maintenance.abort();
@@ -112,6 +127,22 @@ pub async fn run(
     drop((membership, storage));
     tracing::info!("stopped");
     Ok(())
+}
+
+/// `path`: the file or directory that could not be used.
+async fn disk_failed(broker: &Broker, path: Option<&Path>, reason: String) -> RunError {
+    let directories = broker.replicas.directories();
+    let containing = directories.iter().filter(|it| path.is_some_and(|p| p.starts_with(&it.path)));
+    let directory = containing.map(|it| it.path.clone()).max().filter(|_| directories.len() > 1);
+    let Some(directory) = directory else { return RunError::Failed(reason) };
+    // The ports reopen too soon for the controller to notice an exit, and it would reject the next registration
+    // until this session has expired.
+    broker.replicas.disks().fail_at(&directory, &reason);
+    let mut images = broker.membership.images.changes();
+    let is_fenced = || broker.image().brokers.get(&broker.options.id).is_none_or(|it| it.fenced);
+    let fenced = async { while !is_fenced() && images.changed().await.is_ok() {} };
+    tokio::time::timeout(FENCE_TIMEOUT, fenced).await.ok();
+    RunError::DirectoryFailed { directory, reason }
 }
 
 /// Controlled shutdown: the controller moves leaderships away first, within a bound.

@@ -20,17 +20,26 @@ pub(super) struct Storage {
     /// Other processes are kept out for as long as this lives.
     pub(super) locks: Vec<FormattedDirectory>,
     pub(super) directories: Vec<LogDirectory>,
+    /// The entries of `log.dirs` whose disk has failed.
+    pub(super) offline: Vec<PathBuf>,
     pub(super) cluster_id: ClusterId,
     /// The broker epoch that ended with a clean stop; `None`: logs may lack what was acknowledged.
     pub(super) previous_epoch: Option<i64>,
 }
 
 impl Storage {
-    pub(super) fn open(settings: &Settings) -> Result<Self, RunError> {
+    pub(super) fn open(settings: &Settings, offline: Vec<PathBuf>) -> Result<Self, RunError> {
         let mut locks = Vec::new();
         let mut directories = Vec::new();
         let mut cluster_id = None;
         for path in settings.log_dirs() {
+            if offline.contains(&path) {
+                tracing::error!(
+                    "log directory {} is offline; repair or replace its disk and restart this broker",
+                    path.display()
+                );
+                continue;
+            }
             let open =
                 directory::open(&path, settings.node_id(), cluster_id).map_err(configuration)?;
             super::message_format::check(&path)?;
@@ -41,7 +50,7 @@ impl Storage {
         let cluster_id = cluster_id.ok_or_else(|| configuration("log.dirs is empty"))?;
         // Clean is only what every directory says is clean.
         let previous_epoch = directories.iter().map(|it| it.clean_epoch).min().flatten();
-        Ok(Self { locks, directories, cluster_id, previous_epoch })
+        Ok(Self { locks, directories, offline, cluster_id, previous_epoch })
     }
 
     /// Returns when a directory is no longer the one that was opened.

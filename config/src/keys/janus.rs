@@ -36,6 +36,9 @@ table! {
     /// Idle time after which a partition is flushed to disk, so that it does not need log recovery
     /// at the next startup.
     "janus.log.rest.ms": long = "15000", at_least(0), broker;
+    /// Space that the broker reserves in each log directory and releases when the disk is full, so that
+    /// deletions still work. At most 1/32 of the disk is reserved.
+    "janus.log.dir.reserved.bytes": long = "16777216", at_least(0), broker;
     /// Whether the leader decompresses produced batches to validate every record. If false, it trusts the
     /// header of a compressed batch, so a faulty producer can store records that consumers cannot read or
     /// that retention deletes early.

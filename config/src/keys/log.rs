@@ -60,10 +60,10 @@ table! {
     "log.flush.interval.ms": long, broker, cluster_wide;
     /// Interval between checks for partitions that need to be flushed.
     "log.flush.scheduler.interval.ms": long = "9223372036854775807", broker;
-    /// Interval between recovery point checkpoints.
-    "log.flush.offset.checkpoint.interval.ms": int = "60000", at_least(0), broker, unused;
-    /// Interval between log start offset checkpoints.
-    "log.flush.start.offset.checkpoint.interval.ms": int = "60000", at_least(0), broker, unused;
+    /// Maximum interval between recovery point checkpoints. They are also written with the high watermarks.
+    "log.flush.offset.checkpoint.interval.ms": int = "60000", at_least(0), broker;
+    /// Maximum interval between log start offset checkpoints. They are also written with the high watermarks.
+    "log.flush.start.offset.checkpoint.interval.ms": int = "60000", at_least(0), broker;
     /// Whether record timestamps are set by the producer (CreateTime) or by the broker
     /// (LogAppendTime).
     "log.message.timestamp.type": string = "CreateTime",

@@ -43,5 +43,5 @@ table! {
         at_least(0), broker, cluster_wide;
     /// Maximum rate of replica moves between log directories, in bytes per second.
     "replica.alter.log.dirs.io.max.bytes.per.second": long = "9223372036854775807",
-        at_least(0), broker, cluster_wide, unused;
+        at_least(0), broker, cluster_wide;
 }

@@ -27,6 +27,8 @@ pub struct Beat {
     /// The broker is not ready to serve.
     pub want_fence: bool,
     pub want_shutdown: bool,
+    /// Its disk is full, so it should lead only what no other broker can.
+    pub read_only: bool,
 }
 
 /// What must happen before a heartbeat is answered.
@@ -196,15 +198,15 @@ impl Sessions {
     /// What a heartbeat asks for, given the image and the live set.
     pub fn wish(&self, beat: &Beat, image: &ClusterImage, live: &BTreeSet<BrokerId>) -> Wish {
         let Some(broker) = image.brokers.get(&beat.id) else { return Wish::Nothing };
+        // Where something else counts as well, the broker must hold that, too: it would be fenced again at once.
+        let is_ready = || self.is_caught_up(beat.id) && live.contains(&beat.id);
         match beat {
             Beat { want_shutdown: true, .. } if broker.fenced => Wish::Leave,
             Beat { want_shutdown: true, .. } => self.wish_to_shut_down(broker, image),
+            Beat { read_only: true, .. } => wish_to_read(broker, image, is_ready()),
             Beat { want_fence: true, .. } if !broker.fenced => Wish::Fence,
-            Beat { want_fence: false, .. } if broker.fenced => {
-                // Where something else counts as well, the broker must hold that, too: it would be
-                // fenced again at once.
-                let ready = self.is_caught_up(beat.id) && live.contains(&beat.id);
-                if ready { Wish::Unfence } else { Wish::Nothing }
+            Beat { want_fence: false, .. } if !image.is_active(beat.id) && is_ready() => {
+                Wish::Unfence
             }
             _ => Wish::Nothing,
         }
@@ -224,6 +226,28 @@ impl Sessions {
             .filter(|(id, session)| session.alive && image.is_active(**id))
             .all(|(_, session)| session.applied >= Some(shutdown_at));
         if known_to_all { Wish::Leave } else { Wish::Nothing }
+    }
+}
+
+/// A read-only broker is fenced unless a partition needs it. Then it stays in controlled shutdown, in which it leads
+/// only as a last resort, joins no ISR and gets no new replicas.
+fn wish_to_read(broker: &Broker, image: &ClusterImage, is_ready: bool) -> Wish {
+    let id = broker.id;
+    if broker.fenced {
+        let is_needed = image.partitions_on(id).any(|it| {
+            let is_eligible =
+                it.isr.is_empty() && it.elr.contains(&id) && it.unverified_replica().is_none();
+            it.leader.is_none() && (it.isr.contains(&id) || is_eligible)
+        });
+        return if is_needed && is_ready { Wish::Unfence } else { Wish::Nothing };
+    }
+    if !broker.in_controlled_shutdown || leads_movable(id, image) {
+        return Wish::BeginControlledShutdown;
+    }
+    if image.partitions_on(id).any(|it| it.leader == Some(id)) {
+        Wish::Nothing
+    } else {
+        Wish::Fence
     }
 }
 

@@ -222,6 +222,17 @@ impl Observer {
             "Duration of the metadata write pause in the last mode switch that this controller completed",
             frozen,
         );
+        page.gauge(
+            "janus_controller_switch_freeze_seconds",
+            "The same as janus_controller_switch_freeze_milliseconds, in the base unit",
+            frozen as f64 / 1000.0,
+        );
+        let mode = self.publication.current().and_then(|it| it.image.mode.clone());
+        page.gauge(
+            "janus_controller_switch_in_progress",
+            "Whether this controller is active and a mode switch has not reached its commit point",
+            u8::from(mode.is_some_and(|it| it.next.is_some())),
+        );
         page.counter(
             "janus_controller_switch_records_copied_total",
             "Metadata records copied to the target store of a mode switch",

@@ -27,13 +27,13 @@ use crate::zombies::{answer_of, one_record};
 const DISK_MEGABYTES: usize = 128;
 
 /// A file system that is mounted for as long as this lives.
-struct Mount {
+pub(crate) struct Mount {
     directory: PathBuf,
 }
 
 impl Mount {
     /// An empty one over `directory`, with these options.
-    fn over(directory: &Path, options: &str) -> Self {
+    pub(crate) fn over(directory: &Path, options: &str) -> Self {
         let mounted = Program::new("mount")
             .words(&format!("-t tmpfs -o {options} janus-test"))
             .argument(directory)
@@ -43,13 +43,13 @@ impl Mount {
     }
 
     /// The same files, read-only.
-    fn read_only(directory: &Path) -> Self {
+    pub(crate) fn read_only(directory: &Path) -> Self {
         Program::new("mount").words("-o bind,ro").argument(directory).argument(directory).success();
         Self { directory: directory.to_owned() }
     }
 
     /// Gives a broker that is stopped a small disk, with everything that it had on the large one.
-    fn small_disk_of(cluster: &Cluster, broker: i64) -> Self {
+    pub(crate) fn small_disk_of(cluster: &Cluster, broker: i64) -> Self {
         let directory = cluster.log_dir(broker);
         let large = directory.with_file_name("large");
         fs::rename(&directory, &large).unwrap();
@@ -71,7 +71,7 @@ impl Drop for Mount {
 }
 
 /// Writes a file until nothing more fits on its disk.
-fn fill(path: &Path) {
+pub(crate) fn fill(path: &Path) {
     let mut file = File::create(path).unwrap();
     for block in [1 << 20, 4096, 1] {
         let block = vec![0; block];
@@ -95,7 +95,7 @@ fn log_of(cluster: &Cluster, broker: i64, partition: &str) -> Vec<u8> {
 }
 
 /// Of brokers that have stopped.
-fn assert_logs_are_equal(cluster: &Cluster, partitions: &[&str]) {
+pub(crate) fn assert_logs_are_equal(cluster: &Cluster, partitions: &[&str]) {
     for partition in partitions {
         let first = log_of(cluster, 1, partition);
         assert!(!first.is_empty(), "{partition} is empty");
@@ -146,12 +146,12 @@ fn as_root_a_broker_with_a_full_disk_steps_back_and_returns_when_there_is_space(
 }
 
 /// Lines whose contents say where they stand.
-fn lines(topic: &str, count: usize) -> String {
+pub(crate) fn lines(topic: &str, count: usize) -> String {
     (0..count).map(|number| format!("{topic} {number} {}\n", "x".repeat(100))).collect()
 }
 
 /// Writes lines in many small batches.
-fn produce(cluster: &Cluster, lines: &str) {
+pub(crate) fn produce(cluster: &Cluster, lines: &str) {
     let words = "-P -t orders -X acks=all -X batch.num.messages=500";
     cluster.kcat(words).input(lines).success();
 }

@@ -30,6 +30,7 @@ mod lab;
 mod lab_evidence;
 mod load;
 mod local_cluster;
+mod log_dirs;
 mod machines;
 mod manual;
 mod metadata;

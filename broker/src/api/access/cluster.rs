@@ -148,6 +148,14 @@ impl Access for AlterPartitionReassignmentsRequest {
     }
 }
 
+impl Access for AlterReplicaLogDirsRequest {
+    fn authorize(&mut self, gate: &Gate) -> Verdict<AlterReplicaLogDirsResponse> {
+        require(gate.cluster(Alter), |error| {
+            crate::api::alter_replica_log_dirs::respond(self, |_, _, _| error)
+        })
+    }
+}
+
 impl Access for StraysRequest {
     fn authorize(&mut self, gate: &Gate) -> Verdict<StraysResponse> {
         let operation = if matches!(self, Self::List | Self::Status) { Describe } else { Alter };

@@ -10,7 +10,7 @@ use replica::{FollowerLog, Halt};
 use strays::Halted;
 
 use super::Partition;
-use super::state::{State, append_failed, change_failed, gone, perform};
+use super::state::{State, append_failed, change_failed, gone, perform, unwritable};
 use crate::replica::ReplicaError;
 
 /// What a follower's next fetch reports.
@@ -76,6 +76,11 @@ impl Partition {
             follow_offsets(log)?;
         }
         for chunk in record_set.into_iter().filter(|it| !it.is_empty()) {
+            // The space that a full disk has released is for deletions.
+            if !self.disks.are_sound() {
+                follow_offsets(log)?;
+                return Err(unwritable());
+            }
             self.traffic.replication_bytes_in.add(chunk.len() as u64);
             self.disks
                 .wait(|| log.append_as_follower(chunk, now_ms))

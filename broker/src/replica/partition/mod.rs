@@ -37,6 +37,10 @@ pub struct Partition {
     /// What the checkpoint files say of this replica.
     kept: Mutex<Option<Kept>>,
     rests: Rests,
+    /// Held by the cleaner, and by a move to another log directory, which needs segments that only grow.
+    pub(super) rewriting: Mutex<()>,
+    /// Held while files are synced by path, and while a move changes their paths.
+    pub(super) syncing: Mutex<()>,
 }
 
 /// What need not be looked at again before something happens to the replica, however much time passes. Most of
@@ -120,6 +124,8 @@ impl Partition {
             state: Mutex::new(state),
             kept: Mutex::default(),
             rests: Rests::default(),
+            rewriting: Mutex::default(),
+            syncing: Mutex::default(),
         }
     }
 
@@ -127,6 +133,17 @@ impl Partition {
     pub(super) fn with_slot(self, slot: HighWatermarkSlot) -> Self {
         self.look().slot = Some(slot);
         self
+    }
+
+    /// Lets `switch` move the log, given the high watermark, and takes the slot that it returns. `None` if the
+    /// replica is halted or its log is gone.
+    pub(super) fn relocate<E>(
+        &self,
+        switch: impl FnOnce(&mut Log, i64) -> Result<HighWatermarkSlot, E>,
+    ) -> Option<Result<(), E>> {
+        let State { log, replica, slot, halt: None, .. } = &mut *self.lock() else { return None };
+        *self.kept.lock().expect("no panic under this lock") = None;
+        Some(switch(log.as_mut()?, replica.high_watermark()).map(|new| *slot = Some(new)))
     }
 
     pub(super) fn leader_epoch(&self) -> i32 {
@@ -188,7 +205,7 @@ impl Partition {
                                 self.id
                             );
                         }
-                        Err(error) => self.disks.fail(&error),
+                        Err(error) => self.disks.fail_at(log.directory(), &error),
                     }
                 }
             }

@@ -118,9 +118,7 @@ impl State {
         // On a full disk a small batch may still fit after a larger one was refused. That would break the
         // producer's order.
         if !disks.are_sound() {
-            return Err(ReplicaError::Storage(
-                "a disk of this broker has failed or is full".into(),
-            ));
+            return Err(unwritable());
         }
         let log = self.log.as_mut().ok_or_else(gone)?;
         let appended =
@@ -184,6 +182,10 @@ pub(super) fn unreadable(
             ReplicaError::Corrupt(reason)
         }
     }
+}
+
+pub(super) fn unwritable() -> ReplicaError {
+    ReplicaError::Storage("a disk of this broker has failed or is full".into())
 }
 
 pub(super) fn gone() -> ReplicaError {

@@ -445,6 +445,7 @@ impl ControllerService {
             applied: is_current.then_some(request.image_offset),
             want_fence: request.want_fence,
             want_shutdown: request.want_shutdown,
+            read_only: request.read_only,
         };
         if let Some(revival) = self.heartbeats.beat(&beat, published.offset) {
             // The answer vouches for the broker up to the offset that it names. If the broker is

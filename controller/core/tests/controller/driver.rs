@@ -105,6 +105,7 @@ impl Running {
             applied: Some(published.offset),
             want_fence: false,
             want_shutdown: false,
+            read_only: false,
         };
         self.heartbeats.beat(&beat, published.offset);
     }

@@ -21,7 +21,7 @@ fn image(brokers: impl IntoIterator<Item = Broker>) -> ClusterImage {
 
 fn beat(id: i32, broker_epoch: i64, applied: u64) -> Beat {
     let applied = Some(applied);
-    Beat { id, broker_epoch, applied, want_fence: false, want_shutdown: false }
+    Beat { id, broker_epoch, applied, want_fence: false, want_shutdown: false, read_only: false }
 }
 
 fn sessions() -> Sessions {
@@ -188,4 +188,23 @@ fn only_leaderships_that_can_move_hold_up_a_shutdown() {
     assert_eq!(sessions.wish(&leave, &image, &sessions.live()), Wish::BeginControlledShutdown);
     image.apply(&Record::Broker(Broker { fenced: true, ..broker(1, 10) }));
     assert_eq!(sessions.wish(&leave, &image, &sessions.live()), Wish::Leave);
+}
+
+#[test]
+fn a_read_only_broker_leads_only_what_no_other_can() {
+    let full = Beat { want_fence: true, read_only: true, ..beat(1, 10, 100) };
+    let mut image = image([broker(1, 10), broker(2, 11)]);
+    image.apply(&partition(1, &[1]));
+    let mut sessions = sessions();
+    sessions.begin(&image, 100, 0);
+    sessions.beat(&full, 100, 0);
+    let wish = |beat: &Beat, image: &_| sessions.wish(beat, image, &sessions.live());
+    assert_eq!(wish(&full, &image), Wish::BeginControlledShutdown);
+    image.apply(&Record::Broker(Broker { in_controlled_shutdown: true, ..broker(1, 10) }));
+    assert_eq!(wish(&full, &image), Wish::Nothing);
+    assert_eq!(wish(&beat(1, 10, 100), &image), Wish::Unfence, "it has space again");
+    image.apply(&partition(2, &[2]));
+    assert_eq!(wish(&full, &image), Wish::Fence);
+    image.apply(&Record::Broker(Broker { fenced: true, ..broker(1, 10) }));
+    assert_eq!(wish(&full, &image), Wish::Nothing);
 }

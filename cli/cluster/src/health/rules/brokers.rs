@@ -54,9 +54,12 @@ impl Rules<'_> {
         for (ids, verbs) in [
             (silent, ("does not respond", "do not respond")),
             (of_state(BrokerState::Starting), ("is starting", "are starting")),
-            (of_state(BrokerState::Stopping), ("is stopping", "are stopping")),
         ] {
             self.add_servers(Degraded, Subject::Brokers, &ids, verbs);
+        }
+        let (stopping, verbs) = (of_state(BrokerState::Stopping), ("is stopping", "are stopping"));
+        if let Some(reason) = self.add_servers(Degraded, Subject::Brokers, &stopping, verbs) {
+            reason.detail("in a graceful shutdown, or serving only reads because a disk is full");
         }
         let unasked = ids(&|it| {
             it.state == BrokerState::Running

@@ -393,6 +393,7 @@ impl TestBroker {
             image_offset: self.at.1,
             want_fence,
             want_shutdown,
+            read_only: false,
         };
         self.client.heartbeat(request).await.unwrap().into_inner()
     }

@@ -1,0 +1,253 @@
+//! Moving an open log to another log directory.
+//!
+//! Its files are copied in passes to `<topic>-<partition>.<id>-future`, without the partition's lock. The last pass
+//! runs under the lock and marks the copy complete. Then the original is deleted and the copy renamed, so there are
+//! never two logs. The log keeps its state in memory throughout.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::ops::{ControlFlow, Range};
+use std::path::{Path, PathBuf};
+
+use uuid::Uuid;
+
+use crate::directory::{self, PartitionDirectory};
+use crate::disk::{self, DiskFile, StorageError};
+use crate::log::Log;
+use crate::removal::{Extent, Reason, Removal};
+use crate::retention::DeletedLog;
+
+/// In the copy: the name of the log, and a second line once the copy is complete.
+const MARKER: &str = "janus-move";
+const COMPLETE: &str = "\ncomplete";
+const BLOCK_BYTES: u64 = 1 << 20;
+/// A file that is younger may change again without a new modification time.
+const SETTLED_MS: i64 = 2000;
+
+/// Is told the size of each block that was copied, and may stop the pass.
+pub type Pace<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
+
+/// The segments of a log at one moment.
+#[derive(Debug)]
+pub struct Pass {
+    source: PathBuf,
+    /// The bytes of whole batches, by file name.
+    segments: BTreeMap<String, u64>,
+    truncations: u32,
+}
+
+/// The copy of a log. The log must not be compacted while this exists.
+#[derive(Debug)]
+pub struct FutureLog {
+    path: PathBuf,
+    name: String,
+    /// Length and modification time of the files that have been copied. A segment needs no time: it only grows.
+    copied: BTreeMap<String, (u64, Option<i64>)>,
+    truncations: u32,
+}
+
+impl Log {
+    pub fn plan_pass(&self) -> Pass {
+        let segments = self.segments.iter();
+        let segments = segments.map(|it| (format!("{:020}.log", it.base_offset), it.size.into()));
+        let source = self.home.directory.clone();
+        Pass { source, segments: segments.collect(), truncations: self.truncations }
+    }
+
+    /// Makes the copy equal to this log, durably. After an error the log is still usable, unless it is damaged.
+    pub fn complete_copy(
+        &mut self,
+        future: &mut FutureLog,
+        now_ms: i64,
+    ) -> Result<(), StorageError> {
+        self.close()?;
+        future.copy(&self.plan_pass(), now_ms, true, &mut |_| ControlFlow::Continue(()))?;
+        disk::write_atomically(
+            &future.path.join(MARKER),
+            (future.name.clone() + COMPLETE).as_bytes(),
+        )?;
+        disk::sync_directory(&future.path)?;
+        sync_parent(&future.path)
+    }
+
+    /// Continues in the copy, right after [`Self::complete_copy`]. After an error only the next start can tell where
+    /// the log is.
+    pub fn switch_to(
+        &mut self,
+        future: &FutureLog,
+        unique: Uuid,
+    ) -> Result<DeletedLog, StorageError> {
+        self.damaged = true;
+        let original = DeletedLog::rename(&self.home.directory, unique, Reason::Moved)?;
+        sync_parent(&self.home.directory)?;
+        self.home.directory = promote(&future.path, &future.name)?;
+        self.damaged = false;
+        Ok(original)
+    }
+}
+
+impl FutureLog {
+    /// `name` is the directory name of the log, and `unique` makes that of the copy unique.
+    pub fn create(log_directory: &Path, name: String, unique: Uuid) -> Result<Self, StorageError> {
+        let target = log_directory.join(&name);
+        if target.exists() {
+            return Err(StorageError::new("create", &target, ErrorKind::AlreadyExists.into()));
+        }
+        let path = directory::retired_path(&target, unique, "future");
+        disk::create_directory(&path)?;
+        disk::write_atomically(&path.join(MARKER), name.as_bytes())?;
+        Ok(Self { path, name, copied: BTreeMap::new(), truncations: 0 })
+    }
+
+    /// Copies what has changed since the last pass, and returns the bytes of records among it.
+    pub fn catch_up(
+        &mut self,
+        pass: &Pass,
+        now_ms: i64,
+        pace: Pace<'_>,
+    ) -> Result<u64, StorageError> {
+        self.copy(pass, now_ms, false, pace)
+    }
+
+    pub fn discard(self) -> Result<(), StorageError> {
+        discard(&self.path)
+    }
+
+    fn copy(
+        &mut self,
+        pass: &Pass,
+        now_ms: i64,
+        is_last: bool,
+        pace: Pace<'_>,
+    ) -> Result<u64, StorageError> {
+        if std::mem::replace(&mut self.truncations, pass.truncations) != pass.truncations {
+            self.copied.clear();
+        }
+        let mut files = disk::list(&pass.source)?;
+        files.retain(|it| it.name != MARKER && !it.name.ends_with(".deleted"));
+        files.sort_by(|a, b| a.name.cmp(&b.name));
+        for stale in disk::list(&self.path)? {
+            let is_current = files.binary_search_by(|it| it.name.cmp(&stale.name)).is_ok();
+            if !is_current && stale.name != MARKER {
+                let path = self.path.join(&stale.name);
+                disk::remove_records(
+                    &path,
+                    &Removal::begin(&path, Extent::All, Reason::Interrupted),
+                )?;
+                self.copied.remove(&stale.name);
+            }
+        }
+        let mut record_bytes = 0;
+        for file in files {
+            let known = self.copied.remove(&file.name);
+            let (range, modified_ms) = match pass.segments.get(&file.name) {
+                Some(size) => (known.map_or(0, |it| it.0)..*size, None),
+                // It was created after the pass was planned.
+                None if !is_last && file.name.ends_with(".log") => continue,
+                None if known == Some((file.len, Some(file.modified_ms))) => {
+                    (file.len..file.len, Some(file.modified_ms))
+                }
+                None => (0..file.len, Some(file.modified_ms).filter(|it| now_ms - it > SETTLED_MS)),
+            };
+            if known.is_none() || !range.is_empty() || range.start == 0 {
+                let (from, to) = (pass.source.join(&file.name), self.path.join(&file.name));
+                match copy_range(&from, &to, range.clone(), file.modified_ms, pace) {
+                    Ok(ControlFlow::Continue(())) => {}
+                    Ok(ControlFlow::Break(())) => break,
+                    // Retention or a truncation has removed it meanwhile.
+                    Err(error) if !is_last && error.path == from && is_gone(&error) => continue,
+                    Err(error) => return Err(error),
+                }
+            }
+            if file.name.ends_with(".log") {
+                record_bytes += range.end - range.start;
+            }
+            self.copied.insert(file.name, (range.end, modified_ms));
+        }
+        Ok(record_bytes)
+    }
+}
+
+fn is_gone(error: &StorageError) -> bool {
+    matches!(error.source.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
+}
+
+/// A range that starts at 0 replaces the file.
+fn copy_range(
+    from: &Path,
+    to: &Path,
+    range: Range<u64>,
+    modified_ms: i64,
+    pace: Pace<'_>,
+) -> Result<ControlFlow<()>, StorageError> {
+    let source = DiskFile::open(from)?;
+    let target = if range.start == 0 { DiskFile::create(to)? } else { DiskFile::open(to)? };
+    for position in range.clone().step_by(BLOCK_BYTES as usize) {
+        let len = BLOCK_BYTES.min(range.end - position);
+        let block = source.read_at(position, len as usize)?;
+        if (block.len() as u64) < len {
+            return Err(StorageError::new("read", from, ErrorKind::UnexpectedEof.into()));
+        }
+        target.write_at(position, &block)?;
+        if pace(len).is_break() {
+            return Ok(ControlFlow::Break(()));
+        }
+    }
+    // Retention uses this time for records without timestamps.
+    target.set_modified_ms(modified_ms)?;
+    target.sync().map(ControlFlow::Continue)
+}
+
+/// A copy that an earlier process left.
+#[derive(Debug)]
+pub struct Interrupted {
+    path: PathBuf,
+    /// The directory name of the log.
+    pub name: String,
+    pub is_complete: bool,
+}
+
+impl Interrupted {
+    /// `None` for any other directory, including the future logs of Apache Kafka.
+    pub fn at(path: PathBuf) -> Result<Option<Self>, StorageError> {
+        if !path.to_string_lossy().ends_with("-future") || !path.is_dir() {
+            return Ok(None);
+        }
+        let marker = disk::read_small(&path.join(MARKER))?.unwrap_or_default();
+        let marker = String::from_utf8_lossy(&marker);
+        let name = marker.strip_suffix(COMPLETE).unwrap_or(&marker);
+        let is_log =
+            matches!(PartitionDirectory::parse(name), Some(PartitionDirectory::Partition { .. }));
+        let is_complete = name.len() < marker.len();
+        Ok((is_log && !name.contains('/')).then(|| Self { path, name: name.into(), is_complete }))
+    }
+
+    pub fn promote(self) -> Result<(), StorageError> {
+        promote(&self.path, &self.name).map(drop)
+    }
+
+    pub fn discard(self) -> Result<(), StorageError> {
+        discard(&self.path)
+    }
+}
+
+fn promote(future: &Path, name: &str) -> Result<PathBuf, StorageError> {
+    let path = future.with_file_name(name);
+    disk::rename(future, &path)?;
+    sync_parent(&path)?;
+    disk::remove(&path.join(MARKER))?;
+    Ok(path)
+}
+
+/// The rename comes first, because a partly removed copy might still be marked complete.
+fn discard(future: &Path) -> Result<(), StorageError> {
+    let name = future.to_string_lossy();
+    let deleted = PathBuf::from(format!("{}-delete", name.trim_end_matches("-future")));
+    disk::rename(future, &deleted)?;
+    sync_parent(&deleted)?;
+    DeletedLog::left_at(deleted).remove()
+}
+
+fn sync_parent(path: &Path) -> Result<(), StorageError> {
+    path.parent().map_or(Ok(()), disk::sync_directory)
+}

@@ -1,0 +1,49 @@
+//! Space that is set aside in each log directory, because deleting records on a full disk takes a few writes.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use crate::disk::{self, DiskFile, StorageError};
+
+const FILE_NAME: &str = "janus-reserved-space";
+/// A small disk reserves at most this fraction of its size.
+const DISK_SHARE: u64 = 32;
+
+/// Reserves `bytes` in every directory. Fails, and reserves nothing more, unless `room_bytes` fit besides.
+pub fn take(directories: &[PathBuf], bytes: u64, room_bytes: usize) -> Result<(), StorageError> {
+    let mut missing = Vec::new();
+    for directory in directories {
+        let path = directory.join(FILE_NAME);
+        if bytes > 0 {
+            let disk = rustix::fs::statvfs(directory)
+                .map_err(|error| StorageError::new("inspect", directory, error.into()))?;
+            let bytes = bytes.min(disk.f_blocks.saturating_mul(disk.f_frsize) / DISK_SHARE);
+            let needed = bytes.saturating_sub(path.metadata().map_or(0, |it| it.len()));
+            // Checked first, because a trial write would take the space from the deletions.
+            let available = disk.f_bavail.saturating_mul(disk.f_frsize);
+            // A reserve that takes the last free space would leave a full disk that seems writable.
+            if disk.f_blocks > 0 && available < needed + needed.max(room_bytes as u64) {
+                return Err(StorageError::new("allocate", &path, rustix::io::Errno::NOSPC.into()));
+            }
+            missing.extend((needed > 0).then_some((path, bytes)));
+        }
+        if room_bytes > 0 {
+            disk::claim_room(directory, room_bytes)?;
+        }
+    }
+    missing
+        .into_iter()
+        .try_for_each(|(path, bytes)| DiskFile::open_or_create(&path)?.allocate(bytes))
+}
+
+pub fn release(directory: &Path) -> Result<(), StorageError> {
+    disk::remove(&directory.join(FILE_NAME))
+}
+
+/// Fails if the disk of a formatted directory cannot be read or is read-only. Changes nothing.
+pub fn probe(directory: &Path) -> Result<(), StorageError> {
+    let path = directory.join("meta.properties");
+    disk::read_small(&path)?
+        .ok_or_else(|| StorageError::new("read", &path, io::ErrorKind::NotFound.into()))?;
+    DiskFile::open(&path).map(drop)
+}

@@ -1,0 +1,57 @@
+//! AlterReplicaLogDirs: starts moving replicas to another log directory of this broker.
+
+use std::path::Path;
+
+use kafka::ErrorCode;
+use kafka::messages::alter_replica_log_dirs::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsRequest,
+    AlterReplicaLogDirsResponse,
+};
+
+use super::Context;
+use super::describe_log_dirs::absolute;
+use crate::replica::MoveError;
+
+pub(super) async fn alter_replica_log_dirs(
+    context: Context,
+    request: AlterReplicaLogDirsRequest,
+) -> AlterReplicaLogDirsResponse {
+    let (replicas, image) = (&context.broker.replicas, context.broker.image());
+    respond(&request, |path, topic, partition| {
+        if replicas.disks().offline().iter().any(|it| absolute(it) == path) {
+            return ErrorCode::KafkaStorageError;
+        }
+        let Some(to) = replicas.directories().iter().position(|it| absolute(&it.path) == path)
+        else {
+            return ErrorCode::LogDirNotFound;
+        };
+        // Kafka's reassignment tool retries this error until the replica has been created.
+        let Some(topic) = image.topics.get(topic) else { return ErrorCode::ReplicaNotAvailable };
+        match replicas.move_replica((topic.id, partition), to) {
+            Ok(()) => ErrorCode::None,
+            Err(MoveError::NoReplica) => ErrorCode::ReplicaNotAvailable,
+            Err(MoveError::Cordoned) => ErrorCode::InvalidReplicaAssignment,
+            Err(_) => ErrorCode::KafkaStorageError,
+        }
+    })
+}
+
+/// `result` is called with each directory, topic and partition of the request.
+pub(super) fn respond(
+    request: &AlterReplicaLogDirsRequest,
+    result: impl Fn(&Path, &str, i32) -> ErrorCode,
+) -> AlterReplicaLogDirsResponse {
+    let mut results = Vec::new();
+    for directory in &request.dirs {
+        for topic in &directory.topics {
+            let partitions =
+                topic.partitions.iter().map(|index| AlterReplicaLogDirPartitionResult {
+                    partition_index: *index,
+                    error_code: result(Path::new(&*directory.path), &topic.name, *index).code(),
+                });
+            let (topic_name, partitions) = (topic.name.clone(), partitions.collect());
+            results.push(AlterReplicaLogDirTopicResult { topic_name, partitions });
+        }
+    }
+    AlterReplicaLogDirsResponse { results, ..Default::default() }
+}

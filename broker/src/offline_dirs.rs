@@ -1,0 +1,46 @@
+//! Continuing without a failed log directory.
+//!
+//! After a failed write, nothing that a process knows about the disk can be trusted. The broker therefore executes
+//! itself again, and starts as after a crash with that directory missing.
+
+use std::env;
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use partition_log::reserve;
+use rustix::io::Errno;
+
+/// Passes the failed directories to the next process. Entries of `log.dirs` contain no comma.
+const VARIABLE: &str = "JANUS_OFFLINE_LOG_DIRS";
+
+/// The directories that failed before this process replaced the last one, and those whose disk rejects a write now.
+/// None if no directory would remain: opening them then reports the cause.
+pub fn find(log_dirs: &[PathBuf]) -> Vec<PathBuf> {
+    let inherited = env::var(VARIABLE).unwrap_or_default();
+    let has_failed = |directory: &&PathBuf| {
+        inherited.split(',').any(|it| directory.as_os_str() == it)
+            || reserve::probe(directory).is_err_and(|error| {
+                let errno = Errno::from_io_error(&error.source);
+                matches!(errno, Some(Errno::IO | Errno::ROFS | Errno::UCLEAN))
+            })
+    };
+    let failed = log_dirs.iter().filter(|_| log_dirs.len() > 1).filter(has_failed);
+    let failed: Vec<PathBuf> = failed.cloned().collect();
+    if failed.len() < log_dirs.len() { failed } else { Vec::new() }
+}
+
+/// Replaces this process by one with the same arguments and process id. Returns only if that fails.
+pub fn restart_without(offline: &[PathBuf]) -> io::Error {
+    let offline = Vec::from_iter(offline.iter().map(|it| it.to_string_lossy())).join(",");
+    let execute = |program: PathBuf| {
+        let mut arguments = env::args_os();
+        let mut command = Command::new(program);
+        command.arg0(arguments.next().unwrap_or_default()).args(arguments);
+        command.env(VARIABLE, &offline).exec()
+    };
+    // The path keeps the name of the process. It is gone if an upgrade has replaced the file.
+    env::current_exe().map(execute).ok();
+    execute("/proc/self/exe".into())
+}

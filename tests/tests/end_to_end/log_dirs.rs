@@ -1,0 +1,201 @@
+//! Several log directories on one broker, and clusters without free space.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+
+use kafka::ErrorCode;
+use kafka::messages::alter_replica_log_dirs::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+use kafka::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka::messages::{AlterReplicaLogDirsRequest, DeleteRecordsRequest, DescribeLogDirsRequest};
+use tests::{Cluster, eventually, with_any_cluster, with_cluster};
+
+use crate::disks::{Mount, assert_logs_are_equal, fill, lines, produce};
+use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
+use crate::wire;
+
+const PARTITIONS: [&str; 6] =
+    ["orders-0", "orders-1", "orders-2", "orders-3", "orders-4", "orders-5"];
+
+/// Gives broker 3 a second log directory.
+fn add_directory(cluster: &Cluster) -> PathBuf {
+    let first = cluster.log_dir(3);
+    let (second, config) =
+        (first.with_file_name("second"), first.with_file_name("server.properties"));
+    cluster.json("stop broker 3");
+    let both = format!("log.dirs={},{}", first.display(), second.display());
+    let text = fs::read_to_string(&config).unwrap();
+    let text = text.lines().map(|it| if it.starts_with("log.dirs=") { &both } else { it });
+    fs::write(&config, Vec::from_iter(text).join("\n")).unwrap();
+    let id = cluster.status()["cluster_id"].as_str().unwrap().to_owned();
+    let format = cluster.janus(&format!("format --ignore-formatted --cluster-id {id} --config"));
+    format.argument(config).success();
+    cluster.json("start broker 3");
+    second
+}
+
+fn connect(cluster: &Cluster, broker: i64) -> TcpStream {
+    let port = cluster.status()["brokers"][broker as usize - 1]["port"].as_u64().unwrap();
+    TcpStream::connect(("127.0.0.1", port as u16)).unwrap()
+}
+
+fn move_to(cluster: &Cluster, directory: &Path, partitions: &[i32]) -> Vec<i16> {
+    let topics =
+        vec![AlterReplicaLogDirTopic { name: "orders".into(), partitions: partitions.into() }];
+    let dirs = vec![AlterReplicaLogDir { path: directory.to_str().unwrap().into(), topics }];
+    let response = wire::ask(&mut connect(cluster, 3), &AlterReplicaLogDirsRequest { dirs }, 2);
+    response.results[0].partitions.iter().map(|it| it.error_code).collect()
+}
+
+/// For each directory of broker 3: its error code, and how many current and future logs of `orders` it has.
+fn describe(cluster: &Cluster) -> Vec<(i16, usize, usize)> {
+    let response = wire::ask(&mut connect(cluster, 3), &DescribeLogDirsRequest { topics: None }, 4);
+    Vec::from_iter(response.results.iter().map(|directory| {
+        let topics = directory.topics.iter().filter(|it| &*it.name == "orders");
+        let (future, current): (Vec<_>, Vec<_>) =
+            topics.flat_map(|it| &it.partitions).partition(|it| it.is_future_key);
+        (directory.error_code, current.len(), future.len())
+    }))
+}
+
+fn wait_for_layout(cluster: &Cluster, wanted: [(i16, usize, usize); 2]) {
+    eventually(&format!("the layout {wanted:?}"), || (describe(cluster) == wanted).then_some(()));
+}
+
+fn futures(directory: &Path) -> usize {
+    let names = fs::read_dir(directory).unwrap().map(|it| it.unwrap().file_name());
+    names.filter(|it| it.to_string_lossy().ends_with("-future")).count()
+}
+
+#[test]
+fn replicas_move_between_directories_while_they_serve() {
+    with_any_cluster(&["log.segment.bytes=1048576"], |cluster| {
+        let (first, second) = (cluster.log_dir(3), add_directory(cluster));
+        let all = [0, 1, 2, 3, 4, 5];
+        let rate = "replica.alter.log.dirs.io.max.bytes.per.second";
+        let report = under_load(cluster, |load| {
+            let errors = [ErrorCode::LogDirNotFound.code(), ErrorCode::ReplicaNotAvailable.code()];
+            assert_eq!(move_to(cluster, Path::new("/missing"), &[0]), errors[..1]);
+            assert_eq!(move_to(cluster, &second, &[6]), errors[1..]);
+            assert_eq!(move_to(cluster, &second, &all), [0; 6]);
+            wait_for_layout(cluster, [(0, 0, 0), (0, 6, 0)]);
+            wait_until_it_flows(load);
+
+            cluster.json(&format!("config set broker 3 {rate}=1"));
+            cluster.wait_for_metadata();
+            move_to(cluster, &first, &[0, 1]);
+            wait_for_layout(cluster, [(0, 0, 2), (0, 6, 0)]);
+            move_to(cluster, &second, &[0]);
+            wait_for_layout(cluster, [(0, 0, 1), (0, 6, 0)]);
+            eventually("the copy has begun", || (futures(&first) == 1).then_some(()));
+            load.mark_fault("the broker dies during a move");
+            cluster.kill("broker 3");
+            cluster.json("start broker 3");
+            assert_eq!((describe(cluster), futures(&first)), (vec![(0, 0, 0), (0, 6, 0)], 0));
+
+            cluster.json(&format!("config unset broker 3 {rate}"));
+            cluster.wait_until_in_sync();
+            cluster.json("topics elect orders");
+            move_to(cluster, &first, &all);
+            wait_for_layout(cluster, [(0, 6, 0), (0, 0, 0)]);
+            load.mark_fault("the broker dies after the moves");
+            cluster.kill("broker 3");
+            cluster.json("start broker 3");
+            cluster.wait_until_in_sync();
+        });
+        assert_nothing_broken(&report);
+        let log = cluster.janus("logs broker 3").success();
+        assert!(!log.contains("replicating the log again") && !log.contains("stray"), "{log}");
+        cluster.json("down");
+        assert_logs_are_equal(cluster, &PARTITIONS);
+    });
+}
+
+#[test]
+fn as_root_a_broker_continues_without_a_failed_directory() {
+    with_cluster(&["replica.high.watermark.checkpoint.interval.ms=100"], |cluster| {
+        cluster.expect_error("Read-only file system");
+        cluster.expect_error("is offline");
+        let second = add_directory(cluster);
+        let pid = || cluster.status()["brokers"][2]["pid"].as_i64().unwrap();
+        let storage_error = ErrorCode::KafkaStorageError.code();
+        let report = under_load(cluster, |load| {
+            let before = pid();
+            load.mark_fault("one of two disks takes no writes");
+            let disk = Mount::read_only(&second);
+            cluster.wait_for_status("the failed directory is reported", |status| {
+                status["brokers"][2]["failed_directory"] == second.to_str().unwrap()
+            });
+            wait_for_layout(cluster, [(0, 6, 0), (storage_error, 0, 0)]);
+            cluster.wait_for_status("all replicas are in sync", |it| it["under_replicated"] == 0);
+            wait_until_it_flows(load);
+            assert_eq!(pid(), before);
+            assert_eq!(move_to(cluster, &second, &[0]), [storage_error]);
+
+            cluster.json("stop broker 3");
+            cluster.json("start broker 3");
+            assert_eq!(describe(cluster), [(0, 6, 0), (storage_error, 0, 0)]);
+            drop(disk);
+            cluster.json("stop broker 3");
+            cluster.json("start broker 3");
+            assert_eq!(describe(cluster), [(0, 6, 0), (0, 0, 0)]);
+            cluster.wait_until_in_sync();
+        });
+        assert_nothing_broken(&report);
+        cluster.json("down");
+        assert_logs_are_equal(cluster, &PARTITIONS);
+    });
+}
+
+#[test]
+fn as_root_a_cluster_whose_disks_are_all_full_serves_reads_and_deletions() {
+    with_cluster(&[], |cluster| {
+        cluster.expect_error("No space left on device");
+        let disks = [1, 2, 3].map(|id| {
+            cluster.json(&format!("stop broker {id}"));
+            let disk = Mount::small_disk_of(cluster, id);
+            cluster.json(&format!("start broker {id}"));
+            disk
+        });
+        cluster.create_topic("orders", 1, &[]);
+        cluster.create_topic("bulk", 1, &[]);
+        let written = lines("orders", 1000);
+        produce(cluster, &written);
+        cluster.kcat("-P -t bulk -X acks=all").input(lines("bulk", 300_000)).success();
+        cluster.wait_until_in_sync();
+        (1..=3).for_each(|id| fill(&cluster.log_dir(id).join("filler")));
+        let record = "x".repeat(100_000);
+        eventually("every broker has noticed", || {
+            cluster.kcat("-P -t bulk -X message.timeout.ms=500").input(record.clone()).run();
+            let status = cluster.status();
+            status["brokers"].as_array()?.iter().all(|it| it["state"] != "running").then_some(())
+        });
+        let read = || cluster.kcat("-C -t orders -o beginning -e -q").success();
+        assert!(read() == written);
+
+        // Another full broker takes over, also after a restart.
+        let leader = cluster.leader("orders", 0);
+        cluster.kill(&format!("broker {leader}"));
+        cluster.json(&format!("start --no-wait broker {leader}"));
+        cluster.wait_for_status("there are leaders again", |it| {
+            it["offline"] == 0 && it["brokers"][leader as usize - 1]["leaders"] == 0
+        });
+        assert!(read() == written);
+
+        let partitions = vec![DeleteRecordsPartition { partition_index: 0, offset: 999 }];
+        let topics = vec![DeleteRecordsTopic { name: "orders".into(), partitions }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 1000 };
+        eventually("the records are deleted", || {
+            let leader = Some(cluster.leader("orders", 0)).filter(|it| *it > 0)?;
+            let response = wire::ask(&mut connect(cluster, leader), &request, 2);
+            (response.topics[0].partitions[0].low_watermark == 999).then_some(())
+        });
+        assert_eq!(read().lines().count(), 1);
+        cluster.json("topics delete bulk --yes");
+        cluster.wait_until_in_sync();
+        produce(cluster, "writable again\n");
+        assert_eq!(read().lines().count(), 2);
+        cluster.json("down");
+        drop(disks);
+    });
+}
