@@ -82,6 +82,12 @@ groups:
           max by (cluster, topic, partition) (kafka_topic_partition_current_offset)
           - on (cluster, topic, partition) group_right
           max by (cluster, consumergroup, topic, partition) (kafka_consumergroup_current_offset))
+      - alert: OfflineLogDirectory
+        expr: kafka_log_logmanager_offlinelogdirectorycount > 0
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} runs without {{ $value }} of its log directories"
+          action: "Run `janus status` to see which. Repair or replace the disk, and restart the broker."
       - alert: DiskAlmostFull
         expr: janus_disk_free_bytes / janus_disk_size_bytes < 0.1
         for: 5m
@@ -129,12 +135,26 @@ groups:
         annotations:
           summary: "Fenced brokers: {{ $value }}"
           action: "Start the brokers, or decommission them with `janus brokers drain N` and `janus brokers remove N`."
+      - alert: ModeSwitchStalled
+        expr: max by (cluster) (janus_controller_switch_in_progress) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "A mode switch has been in progress for more than 5 minutes"
+          action: "Run `janus mode status` to see what it waits for, or `janus mode abort`."
+      - alert: ZooKeeperServerDown
+        expr: up{job="zookeeper"} == 0
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: "ZooKeeper server {{ $labels.instance }} does not respond"
+          action: "Start it. If the ensemble loses its majority, no leader can fail over."
       - alert: BrokerLeaseLost
         expr: janus_broker_lease_valid == 0 and janus_broker_epoch >= 0
         for: 30s
         labels: { severity: critical }
         annotations:
-          summary: "{{ $labels.instance }} cannot renew its lease and is fencing itself"
+          summary: "{{ $labels.instance }} cannot renew its lease; it keeps serving, and handles acks=1 like acks=all"
           action: "Check connectivity from the broker to the controllers and, in ZooKeeper mode, to the ensemble."
       - alert: ServerNotReady
         expr: janus_ready == 0

@@ -8,6 +8,7 @@ global:
 
 rule_files:
   - alerts.yml
+  - kafka-exporter.yml
 
 scrape_configs:
   - job_name: janus-broker
