@@ -48,8 +48,8 @@ CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-conta
     kcat podman podman-compose runc
 TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven openssl python3-venv zookeeper iproute2 procps systemd
 
-.PHONY: all-tests audit bench build build-test-programs campaigns check check-histories check-tests compatibility \
-    containers demo differential doc-tests e2e fix flink flink-job fuzz gaps install lint lint-clients lint-javascript lint-quick \
+.PHONY: adoption all-tests audit bench build build-test-programs campaigns check check-histories check-tests compatibility \
+    containers demo differential doc-tests e2e fix flink flink-job fuzz gaps install kubernetes lint lint-clients lint-javascript lint-quick \
     mistakes mutants package package-test scale simulation soak soak-model soak-seeds soak-tests stream-processors switch-kills \
     switch-model switches test tools tools-check tools-compatibility tools-java tools-test
 
@@ -106,7 +106,7 @@ switch-model: build-test-programs
 
 # New seeds, full sizes and repetition: hours.
 soak:
-	@$(STAGES) soak-seeds soak-model switch-kills soak-tests doc-tests differential stream-processors
+	@$(STAGES) soak-seeds soak-model switch-kills soak-tests doc-tests differential stream-processors adoption kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-test-programs
@@ -165,6 +165,15 @@ containers: build
 	tests/setup/janus-image $(if $(COMPILE),,$(CARGO_TARGET_DIR)/release)
 	cargo test --locked -p tests --features containers --test containers -- --test-threads=1
 
+# Operates the Helm chart on a one-node Kubernetes in private namespaces, in both modes; as root, with micromamba.
+KUBERNETES_HOME ?= $(HOME)/.cache/janus/kubernetes
+kubernetes: build
+	@tests/setup/packages debootstrap iproute2 nftables openssl procps python3-venv
+	@tests/setup/python $(PYTHON_HOME)
+	tests/setup/kubernetes $(KUBERNETES_HOME)
+	tests/kubernetes/node $(KUBERNETES_HOME) $(PYTHON_HOME)/bin/python -u tests/kubernetes/chart.py \
+	    $(KUBERNETES_HOME) $(CARGO_TARGET_DIR)/release $(FLAGS)
+
 # How long clients wait when something breaks: 20 faults of each kind, in each mode.
 gaps: build tools-test
 	JANUS_FAULTS=20 $(NEXTEST_SOAK) --run-ignored only -E 'test(gaps::)'
@@ -198,6 +207,11 @@ differential: build tools-compatibility
 	cargo build --locked --release -p janus -p differential --bin differential
 	$(ISOLATED_PYTHON) tests/compatibility/differential.py $(CARGO_TARGET_DIR)/release/differential $(RESULTS)/differential $(FLAGS)
 	$(ISOLATED_PYTHON) tests/compatibility/authorization.py $(CARGO_TARGET_DIR)/release/differential $(RESULTS)/authorization
+
+# Takes over a secured Apache Kafka 3.9 under load, switches it to raft and back, and returns it to Kafka; as root.
+adoption: build tools-test
+	JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release tests/setup/isolate $(PYTHON_HOME)/bin/python -u \
+	    tests/compatibility/adoption.py $(RESULTS)/adoption
 
 # Runs the Flink job on the shop's events, and compares its output with a batch computation.
 flink: build flink-job

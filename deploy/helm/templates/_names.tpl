@@ -1,0 +1,52 @@
+{{/* Templates named for one role take (list $ ROLE), with the role broker, controller or zookeeper. */}}
+
+{{- define "janus.values" -}}
+{{- $ := index . 0 -}}
+{{- get $.Values (get (dict "broker" "brokers" "controller" "controllers" "zookeeper" "zookeeper") (index . 1)) | toYaml -}}
+{{- end -}}
+
+{{/* The IDs of a role's servers, separated by spaces. They are also the ordinals of its pods. */}}
+{{- define "janus.ids" -}}
+{{- $first := eq (index . 1) "controller" | ternary 101 1 -}}
+{{- seq $first (int (add $first (include "janus.values" . | fromYaml).replicas -1)) -}}
+{{- end -}}
+
+{{- define "janus.domain" -}}
+{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end -}}
+
+{{/* HOST:PORT,... of a role. Takes (list $ ROLE PORT). */}}
+{{- define "janus.endpoints" -}}
+{{- $ := index . 0 -}}
+{{- $role := index . 1 -}}
+{{- $port := index . 2 -}}
+{{- $endpoints := list -}}
+{{- range $id := include "janus.ids" . | splitList " " -}}
+{{- $endpoints = append $endpoints (printf "%s-%s-%s.%s:%d" $.Release.Name $role $id (include "janus.domain" $) $port) -}}
+{{- end -}}
+{{- join "," $endpoints -}}
+{{- end -}}
+
+{{- define "janus.selector" -}}
+app.kubernetes.io/name: janus
+app.kubernetes.io/instance: {{ (index . 0).Release.Name | quote }}
+app.kubernetes.io/component: {{ index . 1 }}
+{{- end -}}
+
+{{- define "janus.secret" -}}
+{{ .Values.existingSecret | default .Release.Name }}
+{{- end -}}
+
+{{/* Not empty if the chart runs ZooKeeper. */}}
+{{- define "janus.hasEnsemble" -}}
+{{- if and (not .Values.zookeeper.connect) (or .Values.zookeeper.enabled (eq .Values.mode "zookeeper")) }}true{{ end -}}
+{{- end -}}
+
+{{- define "janus.zookeeperConnect" -}}
+{{ .Values.zookeeper.connect | default (printf "%s/janus" (include "janus.endpoints" (list . "zookeeper" 2181))) }}
+{{- end -}}
+
+{{/* The data of the installed ConfigMap. Empty at the installation, and if the chart is only rendered. */}}
+{{- define "janus.installed" -}}
+{{ (lookup "v1" "ConfigMap" .Release.Namespace .Release.Name).data | default dict | toYaml }}
+{{- end -}}

@@ -1,0 +1,95 @@
+{{/* The parts of a pod that servers and hooks share. */}}
+{{- define "janus.pod" -}}
+automountServiceAccountToken: false
+# A Service named kafka would otherwise add KAFKA_* variables, which servers read as settings.
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 999
+  runAsGroup: 999
+  fsGroup: 999
+  fsGroupChangePolicy: OnRootMismatch
+imagePullSecrets:
+  {{- range .Values.image.pullSecrets }}
+  - name: {{ quote . }}
+  {{- else }} []
+  {{- end }}
+volumes:
+  - { name: tmp, emptyDir: {} }
+  - { name: chart, configMap: { name: {{ quote .Release.Name }} } }
+  - { name: secrets, secret: { secretName: {{ include "janus.secret" . | quote }}, defaultMode: 288 } }
+  {{- if .Values.security.enabled }}
+  - name: tls
+    secret:
+      secretName: {{ .Values.security.tlsSecret | default (print .Release.Name "-tls") | quote }}
+      defaultMode: 288
+      items: [{ key: tls-combined.pem, path: tls-combined.pem }, { key: ca.crt, path: ca.crt }]
+  {{- end }}
+{{- end -}}
+
+{{- define "janus.containerSecurity" -}}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: { drop: [ALL] }
+  seccompProfile: { type: RuntimeDefault }
+{{- end -}}
+
+{{/* A container of the Janus image. It ends with its list of volume mounts. Takes (list $ ROLE). */}}
+{{- define "janus.container" -}}
+{{- $ := index . 0 -}}
+image: {{ printf "%s:%v" $.Values.image.repository ($.Values.image.tag | default $.Chart.AppVersion) | quote }}
+imagePullPolicy: {{ $.Values.image.pullPolicy }}
+{{ include "janus.containerSecurity" $ }}
+env:
+  # For the janus tool. They name no more than three brokers, so that scaling restarts no pod.
+  - { name: JANUS_BOOTSTRAP, value: {{ slice (include "janus.endpoints" (list $ "broker" 9092) | splitList ",") 0 (min 3 $.Values.brokers.replicas) | join "," | quote }} }
+  - { name: JANUS_SECRET_FILE, value: /etc/janus/secrets/cluster-secret }
+  {{- if $.Values.security.enabled }}
+  - { name: JANUS_COMMAND_CONFIG, value: /tmp/client.properties }
+  {{- end }}
+  {{- if ne (index . 1) "hook" }}
+  - { name: ID, valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } } }
+  - { name: HOST, value: "{{ $.Release.Name }}-{{ index . 1 }}-$(ID).{{ include "janus.domain" $ }}" }
+  {{- end }}
+  {{- if eq (index . 1) "broker" }}
+  {{- if $.Values.racks.enabled }}
+  - { name: RACK, valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } } }
+  - { name: NEEDS_RACK, value: "true" }
+  {{- end }}
+  {{- with $.Values.external }}{{ if .enabled }}
+  - { name: EXTERNAL_HOST, value: {{ replace "{id}" "$(ID)" .host | quote }} }
+  {{- if eq .type "NodePort" }}
+  - { name: NODE_PORT_BASE, value: "{{ int .nodePortBase }}" }
+  {{- end }}
+  {{- end }}{{ end }}
+  {{- end }}
+volumeMounts:
+  - { name: tmp, mountPath: /tmp }
+  - { name: chart, mountPath: /etc/janus/chart }
+  - { name: secrets, mountPath: /etc/janus/secrets }
+  {{- if $.Values.security.enabled }}
+  - { name: tls, mountPath: /etc/janus/tls }
+  {{- end }}
+{{- end -}}
+
+{{- define "janus.zookeeperContainer" -}}
+image: {{ quote .Values.zookeeper.image }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{ include "janus.containerSecurity" . }}
+command: [sh, /etc/janus/chart/zookeeper.sh]
+env:
+  - { name: ID, valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } } }
+  {{- if .Values.security.enabled }}
+  - { name: PASSWORD, valueFrom: { secretKeyRef: { name: {{ include "janus.secret" . | quote }}, key: zookeeper-password } } }
+  {{- end }}
+# It names its mode only while it is part of a quorum.
+readinessProbe:
+  exec: { command: [bash, -c, "exec 3<>/dev/tcp/127.0.0.1/2181 && echo srvr >&3 && grep -q ^Mode <&3"] }
+  periodSeconds: 3
+  timeoutSeconds: 3
+volumeMounts:
+  - { name: tmp, mountPath: /tmp }
+  - { name: chart, mountPath: /etc/janus/chart }
+  - { name: data, mountPath: /data }
+{{- end -}}

@@ -1,0 +1,91 @@
+{{/* server.properties of a role, without the keys that differ between its pods. Takes (list $ ROLE). */}}
+{{- define "janus.properties" -}}
+{{- $ := index . 0 -}}
+{{- $role := index . 1 -}}
+{{- $secure := $.Values.security.enabled -}}
+{{- $protocol := ternary "SASL_SSL" "PLAINTEXT" $secure -}}
+{{- $controllers := include "janus.endpoints" (list $ "controller" 9093) -}}
+
+{{- $fixed := dict
+  "log.dirs" (printf "/var/lib/janus/%s" $role)
+  "janus.metrics.listener" "0.0.0.0:9404"
+  "janus.cluster.secret.file" "/etc/janus/secrets/cluster-secret"
+  "controller.quorum.bootstrap.servers" $controllers
+  "inter.broker.listener.name" "REPLICATION"
+  "listener.security.protocol.map" (printf "CLIENT:%s,EXTERNAL:%s,REPLICATION:%s,CONTROLLER:%s" $protocol $protocol $protocol (ternary "SSL" "PLAINTEXT" $secure)) -}}
+{{- $replicas := min 3 $.Values.brokers.replicas -}}
+{{- $minIsr := add1 (div $replicas 2) -}}
+{{- $defaults := dict "default.replication.factor" $replicas "min.insync.replicas" $minIsr "broker.heartbeat.interval.ms" 500 -}}
+
+{{- if eq $role "broker" -}}
+  {{- $_ := set $fixed "listeners" (print "CLIENT://:9092,REPLICATION://:9094" (ternary ",EXTERNAL://:9095" "" $.Values.external.enabled)) -}}
+  {{- $_ := set $defaults "offsets.topic.replication.factor" $replicas -}}
+  {{- $_ := set $defaults "transaction.state.log.replication.factor" $replicas -}}
+  {{- $_ := set $defaults "transaction.state.log.min.isr" $minIsr -}}
+{{- else -}}
+  {{- $_ := set $fixed "listeners" "CONTROLLER://:9093" -}}
+  {{- if eq $.Values.mode "raft" -}}
+    {{- $voters := list -}}
+    {{- range $index, $endpoint := splitList "," $controllers -}}
+      {{- $voters = append $voters (printf "%d@%s" (add 101 $index) $endpoint) -}}
+    {{- end -}}
+    {{- $_ := set $fixed "controller.quorum.voters" (join "," $voters) -}}
+  {{- else -}}
+    {{- $_ := set $fixed "zookeeper.connect" (include "janus.zookeeperConnect" $) -}}
+  {{- end -}}
+  {{- $_ := set $defaults "broker.session.timeout.ms" 6000 -}}
+  {{- $_ := set $defaults "controller.quorum.election.timeout.ms" 1000 -}}
+{{- end -}}
+
+{{- if $secure -}}
+  {{- $fixed = merge $fixed (dict
+    "ssl.keystore.type" "PEM" "ssl.keystore.location" "/etc/janus/tls/tls-combined.pem"
+    "ssl.truststore.type" "PEM" "ssl.truststore.location" "/etc/janus/tls/ca.crt"
+    "janus.metrics.ssl.enable" "true") -}}
+  {{- /* The certificate names every server, so it loses names when brokers leave. */ -}}
+  {{- $defaults = merge $defaults (dict
+    "authorizer.class.name" "org.apache.kafka.metadata.authorizer.StandardAuthorizer" "super.users" "User:admin"
+    "ssl.allow.san.changes" "true" "zookeeper.set.acl" "true" "janus.jaas.file" "/tmp/jaas.conf") -}}
+  {{- if eq $role "broker" -}}
+    {{- $_ := set $defaults "sasl.enabled.mechanisms" "SCRAM-SHA-512,SCRAM-SHA-256" -}}
+  {{- else -}}
+    {{- $_ := set $defaults "ssl.client.auth" "required" -}}
+  {{- end -}}
+{{- end -}}
+
+{{- $all := merge dict $fixed $defaults -}}
+{{- range $config := list $.Values.config (include "janus.values" . | fromYaml).config -}}
+  {{- range $key, $value := $config -}}
+    {{- if or (hasKey $fixed $key) (has $key (list "node.id" "broker.id" "advertised.listeners" "zookeeper.connect" "controller.quorum.voters")) -}}
+      {{- fail (printf "config: the chart sets %s; remove it" $key) -}}
+    {{- end -}}
+    {{- /* YAML numbers arrive as floats, which would print as 1e+09. */ -}}
+    {{- if and (kindIs "float64" $value) (eq (floor $value) $value) }}{{ $value = int64 $value }}{{ end -}}
+    {{- $_ := set $all $key $value -}}
+  {{- end -}}
+{{- end -}}
+{{- range $key, $value := $all }}
+{{ $key }}={{ toString $value | replace "\\" "\\\\" | replace "\n" "\\n" }}
+{{- end }}
+{{ end -}}
+
+{{- define "janus.zooCfg" -}}
+dataDir=/data
+clientPort=2181
+tickTime=250
+syncLimit=8
+initLimit=40
+maxSessionTimeout=40000
+maxClientCnxns=0
+autopurge.purgeInterval=1
+admin.enableServer=false
+4lw.commands.whitelist=srvr,ruok,mntr,stat
+# A server's name is that of its Service, whose address it cannot bind.
+quorumListenOnAllIPs=true
+{{- range $index, $endpoint := include "janus.endpoints" (list . "zookeeper" 2888) | splitList "," }}
+server.{{ add1 $index }}={{ $endpoint }}:3888
+{{- end }}
+{{- if .Values.security.enabled }}
+authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider
+{{- end }}
+{{ end -}}

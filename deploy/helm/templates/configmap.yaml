@@ -1,0 +1,46 @@
+{{- $installed := include "janus.installed" . | fromYaml }}
+{{- $fixed := dict "security.enabled" .Values.security.enabled "controllers.replicas" .Values.controllers.replicas }}
+{{- if include "janus.hasEnsemble" . }}
+  {{- $_ := set $fixed "zookeeper.replicas" .Values.zookeeper.replicas }}
+{{- end }}
+{{- range $key, $value := $fixed }}
+  {{- if and (hasKey $installed $key) (ne (get $installed $key) (toString $value)) }}
+    {{- fail (printf "%s is %s and cannot be changed in an installed cluster" $key (get $installed $key)) }}
+  {{- end }}
+{{- end }}
+{{- if gt (len .Release.Name) 36 }}
+  {{- fail "the release name must not be longer than 36 characters" }}
+{{- end }}
+{{- with .Values.external }}
+  {{- if and .enabled (not .host) }}
+    {{- fail "external.host must name the host that outside clients dial" }}
+  {{- else if and .enabled (eq .type "LoadBalancer") (not (contains "{id}" .host)) }}
+    {{- fail "external.host must contain {id}, because each broker has its own LoadBalancer" }}
+  {{- end }}
+{{- end }}
+{{- $connect := eq .Values.mode "zookeeper" | ternary (include "janus.zookeeperConnect" .) "" }}
+{{- if and $connect (get $installed "zookeeper.connect") (ne (splitList "/" $connect | rest | join "/") (get $installed "zookeeper.connect" | splitList "/" | rest | join "/")) }}
+  {{- fail "the chroot of zookeeper.connect cannot change in ZooKeeper mode; switch to raft first" }}
+{{- end }}
+{{- if and (eq (get $installed "mode") "zookeeper") $connect (hasKey $installed "zookeeper.replicas" | ne (hasKey $fixed "zookeeper.replicas")) }}
+  {{- fail "the cluster cannot move between the chart's ensemble and yours in ZooKeeper mode; switch to raft first" }}
+{{- end }}
+{{- if and (eq (get $installed "mode") "raft") $connect (hasKey $fixed "zookeeper.replicas") (not (hasKey $installed "zookeeper.replicas")) }}
+  {{- fail "the ensemble must run before the switch; first upgrade with zookeeper.enabled=true and --wait" }}
+{{- end }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: {{ quote .Release.Name }}
+data:
+  # For the next upgrade.
+  mode: {{ .Values.mode }}
+  zookeeper.connect: {{ quote $connect }}
+  {{- range $key, $value := $fixed }}
+  {{ $key }}: {{ quote $value }}
+  {{- end }}
+  {{- range $role := list "broker" "controller" }}
+  {{ $role }}.properties: | {{- include "janus.properties" (list $ $role) | trim | nindent 4 }}
+  {{- end }}
+  zoo.cfg: | {{- include "janus.zooCfg" . | trim | nindent 4 }}
+  {{- (.Files.Glob "files/*").AsConfig | nindent 2 }}

@@ -1,0 +1,52 @@
+{{- /* Both survive an uninstallation, as the volumes do: those belong to this cluster ID. */}}
+{{- if not .Values.existingSecret }}
+{{- $installed := (lookup "v1" "Secret" .Release.Namespace .Release.Name).data | default dict }}
+{{- $generated := dict "cluster-id" (print (randAlphaNum 21) "A") "cluster-secret" (randAlphaNum 48) "admin-password" (randAlphaNum 32) "zookeeper-password" (randAlphaNum 32) }}
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ quote .Release.Name }}
+  annotations: { helm.sh/resource-policy: keep }
+data:
+  {{- range $key, $value := $installed }}
+  {{ $key }}: {{ $value }}
+  {{- end }}
+  {{- range $key, $value := $generated }}{{ if not (hasKey $installed $key) }}
+  {{ $key }}: {{ b64enc $value }}
+  {{- end }}{{ end }}
+{{- end }}
+
+{{- if and .Values.security.enabled (not .Values.security.tlsSecret) }}
+{{- $installed := (lookup "v1" "Secret" .Release.Namespace (print .Release.Name "-tls")).data | default dict }}
+{{- $domain := include "janus.domain" . }}
+{{- $names := list .Release.Name (print .Release.Name "." .Release.Namespace) (print .Release.Name "." .Release.Namespace ".svc") (print .Release.Name "." $domain) }}
+{{- $addresses := list }}
+{{- range $role := list "broker" "controller" }}
+  {{- range $id := include "janus.ids" (list $ $role) | splitList " " }}
+    {{- $names = append $names (printf "%s-%s-%s.%s" $.Release.Name $role $id $domain) }}
+    {{- if and (eq $role "broker") $.Values.external.enabled }}
+      {{- $host := replace "{id}" $id $.Values.external.host }}
+      {{- if regexMatch "^[0-9.]+$" $host }}{{ $addresses = append $addresses $host }}{{ else }}{{ $names = append $names $host }}{{ end }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- $request := list (uniq $names) (uniq $addresses) (int .Values.security.certificateSerial) | toJson | sha256sum | b64enc }}
+{{- $data := $installed }}
+{{- if ne $request (get $installed "request") }}
+  {{- $ca := "" }}
+  {{- if hasKey $installed "ca.key" }}
+    {{- $ca = buildCustomCert (get $installed "ca.crt") (get $installed "ca.key") }}
+  {{- else }}
+    {{- $ca = genCA (print "Janus CA " .Release.Name) 3650 }}
+  {{- end }}
+  {{- $server := genSignedCert .Release.Name (uniq $addresses) (uniq $names) 365 $ca }}
+  {{- $data = dict "request" $request "ca.crt" (b64enc $ca.Cert) "ca.key" (b64enc $ca.Key) "tls-combined.pem" (print $server.Key $server.Cert | b64enc) }}
+{{- end }}
+---
+apiVersion: v1
+kind: Secret
+metadata:
+  name: {{ print .Release.Name "-tls" | quote }}
+  annotations: { helm.sh/resource-policy: keep }
+data: {{- toYaml $data | nindent 2 }}
+{{- end }}
