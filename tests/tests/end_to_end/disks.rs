@@ -127,6 +127,10 @@ fn as_root_a_broker_with_a_full_disk_steps_back_and_returns_when_there_is_space(
             load.mark_fault("it dies meanwhile");
             cluster.kill("broker 3");
             cluster.json("start --no-wait broker 3");
+            eventually("the new process finds the disk full", || {
+                let log = cluster.janus("logs broker 3").success();
+                log.rsplit_once("starting broker 3")?.1.contains("is fenced until").then_some(())
+            });
             wait_until_it_flows(load);
 
             load.mark_fault("there is space");
