@@ -211,7 +211,8 @@ class Adoption:
         for topic in ("live --partitions 3", "ledger", "private --config retention.ms=-1", f"prices {compacted}"):
             self.janus(f"topics create {topic}")
         self.janus("users create alice", stdin="alice-secret")
-        for resource in ("--topic live", "--topic ledger", "--group live", "--group billing", "--transactional-id live"):
+        resources = ("--topic live", "--topic ledger", "--group live", "--group billing", "--transactional-id live")
+        for resource in resources:
             self.janus(f"acls add --user alice --operation all {resource}")
         self.janus("quotas set --user alice producer_byte_rate=5000000")
         self.janus("config set broker default log.retention.ms=999999999")
@@ -301,7 +302,8 @@ def main() -> None:
     require_private_network()
     root = empty_directory(Path(sys.argv[1]).resolve())
     zookeeper = ("-Dzookeeper.admin.enableServer=false", "-cp", "/usr/share/java/zookeeper.jar")
-    with daemon(root / "zookeeper", *JAVA, *zookeeper, "org.apache.zookeeper.server.ZooKeeperServerMain", "2181", "data"):
+    server = ("org.apache.zookeeper.server.ZooKeeperServerMain", "2181", "data")
+    with daemon(root / "zookeeper", *JAVA, *zookeeper, *server):
         wait_until("ZooKeeper", lambda: is_listening(2181))
         Adoption(root).test()
 

@@ -32,14 +32,16 @@ def load(home: Path, binaries: Path):
     layers = {"base.tar": home / "base.tar", "programs.tar": programs}
     rootfs = {"type": "layers", "diff_ids": [digest(path) for path in layers.values()]}
     command = ["ctr", "--namespace", "k8s.io", "images", "import", "-"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as ctr:
-        with tarfile.open(fileobj=ctr.stdin, mode="w|", bufsize=1 << 20) as archive:
-            manifest = []
-            for image, entrypoint in (("janus", []), ("pause", ["sleep", "infinity"])):
-                config = {"Env": [PATH], "Entrypoint": entrypoint}
-                add_json(archive, image, {"architecture": "amd64", "os": "linux", "config": config, "rootfs": rootfs})
-                manifest.append({"Config": image, "RepoTags": [f"localhost/{image}:test"], "Layers": list(layers)})
-            add_json(archive, "manifest.json", manifest)
-            for name, path in layers.items():
-                archive.add(path, name)
+    with (
+        subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.DEVNULL) as ctr,
+        tarfile.open(fileobj=ctr.stdin, mode="w|", bufsize=1 << 20) as archive,
+    ):
+        manifest = []
+        for image, entrypoint in (("janus", []), ("pause", ["sleep", "infinity"])):
+            config = {"Env": [PATH], "Entrypoint": entrypoint}
+            add_json(archive, image, {"architecture": "amd64", "os": "linux", "config": config, "rootfs": rootfs})
+            manifest.append({"Config": image, "RepoTags": [f"localhost/{image}:test"], "Layers": list(layers)})
+        add_json(archive, "manifest.json", manifest)
+        for name, path in layers.items():
+            archive.add(path, name)
     assert ctr.returncode == 0, "the images were not imported"

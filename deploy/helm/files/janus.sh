@@ -54,7 +54,7 @@ drain() {
     for id; do janus brokers cordon "$id"; done
     for id; do
         janus brokers drain "$id" || {
-            for id; do janus brokers uncordon "$id"; done
+            for cordoned; do janus brokers uncordon "$cordoned"; done
             exit 1
         }
     done
