@@ -97,7 +97,9 @@ pub fn sync(log_directory: &Path) -> Result<(), StorageError> {
 
 /// The entries of a checkpoint, split at blanks; none where the file is missing.
 pub(crate) fn read_lines(path: &Path) -> Result<Vec<Vec<String>>, CheckpointError> {
-    let Some(bytes) = disk::read_small(path)? else { return Ok(Vec::new()) };
+    // Kafka creates its checkpoints empty, and writes them later.
+    let bytes = disk::read_small(path)?.filter(|it| !it.is_empty());
+    let Some(bytes) = bytes else { return Ok(Vec::new()) };
     let text = String::from_utf8_lossy(&bytes);
     let mut lines = text.lines();
     if lines.next() != Some("0") {
@@ -141,4 +143,22 @@ pub fn clean_shutdown(log_directory: &Path) -> Result<Option<i64>, StorageError>
 pub fn clear_clean_shutdown(log_directory: &Path) -> Result<(), StorageError> {
     disk::remove(&log_directory.join(CLEAN_SHUTDOWN))?;
     disk::sync_directory(log_directory)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_empty_checkpoint_has_no_entries_but_a_truncated_one_is_malformed() {
+        let directory = tempfile::tempdir().unwrap();
+        let read_from = |text: &str| {
+            std::fs::write(directory.path().join(RECOVERY_POINTS), text).unwrap();
+            read(directory.path(), RECOVERY_POINTS)
+        };
+        assert_eq!(read_from("").unwrap(), Offsets::new());
+        for text in ["\0\0", "0", "0\n1\n"] {
+            assert!(matches!(read_from(text), Err(CheckpointError::Malformed { .. })), "{text:?}");
+        }
+    }
 }
