@@ -9,8 +9,12 @@ const FILE_NAME: &str = "janus-reserved-space";
 /// A small disk reserves at most this fraction of its size.
 const DISK_SHARE: u64 = 32;
 
-/// Reserves `bytes` in every directory. Fails, and reserves nothing more, unless `room_bytes` fit besides.
-pub fn take(directories: &[PathBuf], bytes: u64, room_bytes: usize) -> Result<(), StorageError> {
+/// Room for many batches and index entries: with less, leading again would not last.
+pub const ROOM_BYTES: usize = 16 << 20;
+
+/// Reserves `bytes` in every directory. Fails, and reserves nothing more, unless [`ROOM_BYTES`] fit besides a reserve
+/// that is missing. If a disk `was_full`, a write of that size must succeed too.
+pub fn take(directories: &[PathBuf], bytes: u64, was_full: bool) -> Result<(), StorageError> {
     let mut missing = Vec::new();
     for directory in directories {
         let path = directory.join(FILE_NAME);
@@ -21,14 +25,15 @@ pub fn take(directories: &[PathBuf], bytes: u64, room_bytes: usize) -> Result<()
             let needed = bytes.saturating_sub(path.metadata().map_or(0, |it| it.len()));
             // Checked first, because a trial write would take the space from the deletions.
             let available = disk.f_bavail.saturating_mul(disk.f_frsize);
-            // A reserve that takes the last free space would leave a full disk that seems writable.
-            if disk.f_blocks > 0 && available < needed + needed.max(room_bytes as u64) {
+            // The same rule at startup, where a missing reserve is the only sign that the disk was full.
+            let needs_room = needed > 0 || was_full;
+            if disk.f_blocks > 0 && needs_room && available < needed + ROOM_BYTES as u64 {
                 return Err(StorageError::new("allocate", &path, rustix::io::Errno::NOSPC.into()));
             }
             missing.extend((needed > 0).then_some((path, bytes)));
         }
-        if room_bytes > 0 {
-            disk::claim_room(directory, room_bytes)?;
+        if was_full {
+            disk::claim_room(directory, ROOM_BYTES)?;
         }
     }
     missing
