@@ -44,6 +44,12 @@ struct Move {
     is_cancelled: AtomicBool,
 }
 
+impl Move {
+    fn is_wanted(&self) -> bool {
+        !self.is_cancelled.load(Relaxed) && self.partition.read_log(|_, _| ()).is_some()
+    }
+}
+
 #[derive(Default)]
 struct Queue {
     moves: BTreeMap<ReplicaKey, Arc<Move>>,
@@ -156,7 +162,7 @@ impl Replicas {
         let mut last_block = Instant::now();
         let mut pace = |bytes: u64| {
             job.copied_bytes.fetch_add(bytes, Relaxed);
-            while !job.is_cancelled.load(Relaxed) {
+            while job.is_wanted() {
                 let rate = self.moves.bytes_per_second.load(Relaxed).max(1);
                 let due = Duration::from_secs_f64(bytes as f64 / rate as f64);
                 let Some(remaining) = due.checked_sub(last_block.elapsed()) else {
@@ -171,7 +177,7 @@ impl Replicas {
             let pass = job.partition.read_log(|log, _| log.plan_pass());
             let copied =
                 future.catch_up(&pass.ok_or(MoveError::Cancelled)?, now_ms(), &mut pace)?;
-            if job.is_cancelled.load(Relaxed) {
+            if !job.is_wanted() {
                 return Err(MoveError::Cancelled);
             }
             if copied <= LAST_PASS_BYTES {

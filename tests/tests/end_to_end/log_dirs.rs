@@ -112,6 +112,19 @@ fn replicas_move_between_directories_while_they_serve() {
 }
 
 #[test]
+fn deleting_a_topic_ends_its_move_and_deletes_the_copy() {
+    with_any_cluster(&["replica.alter.log.dirs.io.max.bytes.per.second=1"], |cluster| {
+        cluster.create_topic("orders", 1, &[]);
+        produce(cluster, &lines("orders", 100));
+        let second = add_directory(cluster);
+        assert_eq!(move_to(cluster, &second, &[0]), [0]);
+        eventually("the copy has begun", || (futures(&second) == 1).then_some(()));
+        cluster.json("topics delete orders --yes");
+        eventually("the copy is deleted", || (futures(&second) == 0).then_some(()));
+    });
+}
+
+#[test]
 fn as_root_a_broker_continues_without_a_failed_directory() {
     with_cluster(&["replica.high.watermark.checkpoint.interval.ms=100"], |cluster| {
         cluster.expect_error("Read-only file system");
