@@ -155,7 +155,7 @@ impl Client {
             if let Some(rate) = throttle {
                 self.throttle(some, rate).await?;
             }
-            let names: Vec<PartitionName> = some.iter().map(Placement::name).collect();
+            let mut names: Vec<PartitionName> = some.iter().map(Placement::name).collect();
             self.reassign(some.iter().map(|it| (it.name(), Some(it.replicas.clone())))).await?;
             left -= some.len();
             let mut copies = Copies::new(&self.patience);
@@ -165,6 +165,11 @@ impl Client {
                 progress(MoveProgress { partitions_left, bytes_in_flight: copies.bytes() });
                 if ongoing.is_empty() {
                     break;
+                }
+                if throttle.is_some() {
+                    // At once, so that an interrupted command leaves only the moves that `--cancel` finds.
+                    let arrived = names.extract_if(.., |it| !ongoing.contains_key(it));
+                    self.unthrottle(&Vec::from_iter(arrived)).await?;
                 }
                 copies.go_on(self, &ongoing).await?;
                 tokio::time::sleep(POLL_INTERVAL).await;

@@ -1,11 +1,12 @@
 //! Sets and removes the replication throttles of a reassignment, with the keys of `kafka-reassign-partitions`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
 
 use anyhow::Result;
 
 use crate::placement::Placement;
-use crate::{Change, Client, PartitionName, Resource};
+use crate::{Change, Client, ClientError, PartitionName, Resource};
 
 const RATES: [&str; 2] =
     ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
@@ -39,7 +40,7 @@ impl Client {
         }
         let rates = RATES.map(|key| Change::Set(key.into(), bytes_per_s.to_string()));
         for id in brokers.into_iter().filter(|id| layout.racks.contains_key(id)) {
-            self.alter_configs(&Resource::broker(id), &rates).await?;
+            self.alter_rates(id, &rates).await?;
         }
         for (topic, added) in entries {
             self.edit_throttled(topic, |side, list| list.extend(added[side].iter().cloned()))
@@ -69,10 +70,24 @@ impl Client {
         }
         self.metadata(Some(&[])).await?;
         for id in self.brokers().collect::<Vec<_>>() {
-            self.alter_configs(&Resource::broker(id), &RATES.map(|it| Change::Unset(it.into())))
-                .await?;
+            self.alter_rates(id, &RATES.map(|it| Change::Unset(it.into()))).await?;
         }
         Ok(())
+    }
+
+    /// Skips a broker that has just stopped, and is still in the metadata.
+    async fn alter_rates(&mut self, broker: i32, changes: &[Change]) -> Result<()> {
+        let Err(error) = self.alter_configs(&Resource::broker(broker), changes).await else {
+            return Ok(());
+        };
+        match error.downcast_ref() {
+            Some(ClientError::Unreachable { source, .. })
+                if source.kind() == ErrorKind::ConnectionRefused =>
+            {
+                Ok(())
+            }
+            _ => Err(error),
+        }
     }
 
     /// Edits the leader's list (0) and the follower's (1), unless it is `*`. Returns whether either changed.

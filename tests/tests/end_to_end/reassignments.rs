@@ -75,6 +75,18 @@ fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
         );
         assert!(!has_throttles(cluster));
         assert_eq!(replicas(cluster, "orders"), [[2]; 2]);
+
+        // The new partition has nothing to copy and arrives. The others are cancelled.
+        cluster.json("topics alter orders --partitions 3");
+        cluster.json("topics move orders:2 --to 2,1");
+        let command = cluster.janus("topics move orders --to 1 --throttle 1kB").start();
+        eventually("the new partition is no longer throttled", || {
+            let lists = cluster.json("config get topic orders").to_string();
+            (lists.contains("1:1") && !lists.contains("2:1")).then_some(())
+        });
+        drop(command);
+        cluster.json("topics move --cancel");
+        assert!(!has_throttles(cluster));
     });
 }
 
