@@ -145,6 +145,10 @@ impl Drain {
         let show = |it| show_progress(&progress, it);
         let moved = client.drain_broker(self.id, self.throttle.throttle, show).await?;
         progress.finish_and_clear();
+        // After a typo, the broker that was meant still has its replicas.
+        if moved == 0 && status::fetch(common).await?.brokers.iter().all(|it| it.id != self.id) {
+            bail!("broker {} does not exist; run `janus brokers list` to list brokers", self.id);
+        }
         if matches!(client.is_cordoned(self.id).await, Ok(false)) {
             let id = self.id;
             output.note(format!(

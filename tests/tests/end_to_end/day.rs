@@ -52,7 +52,10 @@ fn a_day_with_it() {
         // The offsets of the group are still there.
         let refused = cluster.janus("brokers remove 1").run().failure(1);
         assert!(refused.contains("janus brokers drain 1"), "{refused}");
+        let mistyped = cluster.janus("brokers drain 11").run().failure(1);
+        assert!(mistyped.contains("broker 11 does not exist"), "{mistyped}");
         cluster.json("brokers drain 1");
+        assert_eq!(cluster.json("brokers drain 1")["moved"], 0);
         assert_eq!(replicas(&healthy(cluster), 1), 0);
         cluster.json("brokers remove 1");
         assert_eq!(brokers(&healthy(cluster)), [2, 3, 4]);
