@@ -139,7 +139,8 @@ impl Drop for Lock {
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
     #[error(
-        "{} is not formatted; run: janus format --config FILE --cluster-id ID", path.display()
+        "{} is not formatted; if its disk is not mounted, mount it; if it is new, run: janus format \
+         --config FILE --cluster-id ID", path.display()
     )]
     NotFormatted { path: PathBuf },
     #[error(

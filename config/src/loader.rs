@@ -241,7 +241,8 @@ impl Loader {
         let fixed = &mut self.settings.fixed;
         match keys.map(|key| fixed.get(key).cloned()) {
             [None, None] => {
-                let suggestion = "set a unique ID for this server, such as node.id=1";
+                let suggestion = "set a unique ID for this server, such as node.id=1; to replace an \
+                                  Apache Kafka broker, run `janus adopt`";
                 return self.fail_at("node.id", "node.id is not set", suggestion);
             }
             [None, Some(id)] => drop(fixed.insert("node.id", id)),

@@ -50,6 +50,8 @@ impl Redundancy {
 impl fmt::Display for Blocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Redundancy { members, remaining, required } = self.redundancy;
+        // As for writes, the replication factor limits min.insync.replicas.
+        let required = required.min(members);
         write!(
             f,
             "{} would have {remaining} of {members} in sync, and needs {required}",

@@ -276,6 +276,7 @@ class Adoption:
             self.expect_blocker(f"{plan} sasl.enabled.mechanisms=GSSAPI", "GSSAPI")
             self.expect_blocker(self.prepare(1), "Apache Kafka is running")
             compare("on Kafka")
+        self.expect_blocker(self.prepare(1).replace(CONTROLLERS, "101@localhost:9092"), "uses the port")
         for node in BROKERS * 2:
             self.janus(self.prepare(node))
         undo = [f"adopt undo --config {self.root}/etc-{node}/broker.properties" for node in BROKERS]

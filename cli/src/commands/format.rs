@@ -94,6 +94,11 @@ impl FormatCommand {
                         output.note("--add-scram has no effect on a formatted directory");
                     }
                 }
+                Err(
+                    error @ DirectoryError::AlreadyFormatted { cluster_id: theirs, node_id, .. },
+                ) if (theirs, node_id) == (cluster_id, settings.node_id()) => {
+                    anyhow::bail!("format: {error}; --ignore-formatted skips it")
+                }
                 Err(error) => return Err(error).context("format"),
             }
         }

@@ -12,7 +12,7 @@ use client::words::plural;
 use cluster::secure::write_private;
 use config::directory::{self, DirectoryError};
 use config::kafka_directory::{self, Identity, Owner};
-use config::{Role, Server};
+use config::{Role, Server, parse_host_port};
 use metadata_zookeeper::{Handover, ZooKeeperConfig, inspect_handover};
 use serde_json::json;
 use startup::Security;
@@ -111,6 +111,8 @@ struct Examined {
     translation: Translation,
     /// `None` if the configuration or the ensemble cannot be read.
     handover: Option<Handover>,
+    /// Of the broker's listeners.
+    ports: Vec<u16>,
     findings: Findings,
 }
 
@@ -152,8 +154,10 @@ impl Plan {
             let keys = translation.dropped.join(", ");
             findings.warnings.push(format!("these keys have no effect and are left out: {keys}"));
         }
+        let mut ports = Vec::new();
         let handover = match inspect(&translation.broker(), None, identity).await {
             Ok((server, handover)) => {
+                ports.extend(server.listeners.listeners.iter().map(|it| it.port));
                 findings.of_ensemble_for_janus(&handover, server.settings.authorizer().is_some());
                 let is_exposed = !handover.image.credentials.is_empty()
                     && !server.settings.bool("zookeeper.set.acl");
@@ -177,9 +181,10 @@ impl Plan {
         {
             findings.blockers.push(format!("for the controller: {error:#}"));
         }
-        let is_stopped = handover.as_ref().is_some_and(|it| !it.kafka_is_running);
+        let is_stopped =
+            handover.as_ref().is_some_and(|it| !it.kafka_is_running && it.janus_session.is_none());
         directories.iter().for_each(|it| findings.of_directory(it, is_stopped));
-        Ok(Examined { identity, directories, translation, handover, findings })
+        Ok(Examined { identity, directories, translation, handover, ports, findings })
     }
 
     fn properties(&self) -> Result<Properties> {
@@ -211,7 +216,7 @@ impl Prepare {
             )
         })?;
         let own = self.own_controller()?;
-        let Examined { identity, directories, translation, handover, mut findings } =
+        let Examined { identity, directories, translation, handover, ports, mut findings } =
             self.source.examine(&self.controllers, &secret_file).await?;
         if handover.as_ref().is_some_and(|it| it.kafka_is_running) {
             findings.blockers = vec![
@@ -231,6 +236,11 @@ impl Prepare {
         if let Some((id, endpoint)) = own {
             if directories.iter().any(|it| controller_dir.starts_with(it)) {
                 findings.blockers.push("--controller-dir must be outside of log.dirs".into());
+            }
+            if parse_host_port(endpoint).is_some_and(|(_, port)| ports.contains(&port)) {
+                findings.blockers.push(format!(
+                    "--controllers: the broker on this machine uses the port of {endpoint}; choose another"
+                ));
             }
             let properties = translation.controller(*id, endpoint, &controller_dir);
             files.push((self.out.join("controller.properties"), render(&properties)));
@@ -273,7 +283,13 @@ impl Prepare {
 impl Undo {
     async fn run(self, common: &Common) -> Result<()> {
         let properties = read(&self.config)?;
-        let directories = cluster::format::load(&self.config)?.log_dirs();
+        let (server, _) = load_broker(&properties).await.map_err(|error| {
+            let path = self.config.display();
+            Usage::new(format!(
+                "--config must be the Janus broker's file; {path} fails with: {error}"
+            ))
+        })?;
+        let directories = server.settings.log_dirs();
         let identity = identify(&directories)?;
         let (_, mut handover) = inspect(&properties, self.zookeeper.as_deref(), identity).await?;
         let mut findings = Findings::default();
@@ -284,7 +300,10 @@ impl Undo {
         }
         findings.of_ensemble_for_kafka(&handover);
         if !handover.image.brokers.contains_key(&identity.node_id) && handover.used_by_janus {
-            findings.warnings.push(format!("node {} is not a registered broker", identity.node_id));
+            findings.warnings.push(format!(
+                "node {} is not a registered broker, which is expected only if it never started as Janus",
+                identity.node_id
+            ));
         }
         directories.iter().for_each(|it| findings.of_directory(it, !self.dry_run));
         if findings.blockers.is_empty() && !self.dry_run {
@@ -344,16 +363,19 @@ fn load(role: Role, properties: &Properties) -> Result<(Server, Security)> {
     Ok((server, security))
 }
 
+async fn load_broker(properties: &Properties) -> Result<(Server, Security)> {
+    let properties = properties.clone();
+    // Loading a listener may block on the network.
+    tokio::task::spawn_blocking(move || load(Role::Broker, &properties)).await?
+}
+
 async fn inspect(
     broker: &Properties,
     connect: Option<&str>,
     identity: Identity,
 ) -> Result<(Server, Handover)> {
     let ignored = broker.get("janus.zookeeper.ignored.metadata").cloned().unwrap_or_default();
-    let broker = broker.clone();
-    // Loading a listener may block on the network.
-    let (server, security) =
-        tokio::task::spawn_blocking(move || load(Role::Broker, &broker)).await??;
+    let (server, security) = load_broker(broker).await?;
     let connect = connect.or(server.settings.string("zookeeper.connect"));
     let config = ZooKeeperConfig {
         connect: connect.ok_or_else(|| Usage::new("name the ensemble with --zookeeper"))?.into(),
