@@ -24,6 +24,7 @@ brokers:
   # Lowering it first moves all replicas away from the brokers that leave.
   replicas: 3
   config: {}
+  # Fixed after the installation, for all roles. To grow a volume, edit its PersistentVolumeClaim.
   storage: { size: 100Gi, className: "" }
   resources:
     requests: { cpu: 500m, memory: 1Gi }

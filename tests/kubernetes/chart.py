@@ -128,6 +128,12 @@ class Release:
         if self.values["mode"] == "raft":
             self.expect_rejection({"mode": "zookeeper"}, "first upgrade with zookeeper.enabled=true")
 
+    def lose_secret(self):
+        self.upgrade({r"config.log\.retention\.hours": "null"})
+        succeed(*self.kubectl("delete secret janus"))
+        self.expect_rejection({}, "with the cluster id is missing")
+        succeed("helm", "rollback", "janus", "--namespace", self.namespace, "--wait")
+
     def replace_all_pods(self):
         before = self.pods()
         self.upgrade({f"{role}.podAnnotations.roll": "once" for role in ("brokers", "controllers", "zookeeper")})
@@ -173,6 +179,9 @@ class Release:
         if mode == "zookeeper":
             self.upgrade({"zookeeper.enabled": "true"})
         self.upgrade({"mode": mode, "zookeeper.enabled": "false"})
+        assert run("helm", "rollback", "janus", "--namespace", self.namespace).returncode != 0
+        assert "cannot switch the mode" in succeed(*self.kubectl("logs job/janus-pre-rollback"))
+        succeed(*self.kubectl("delete job janus-pre-rollback"))
         assert self.wait_until_healthy()["mode"] == mode
 
     def uninstall(self):
@@ -180,8 +189,9 @@ class Release:
         succeed(*self.kubectl("wait --for=delete pod --all --timeout=180s"))
 
     def test(self):
-        steps = (self.install, self.reject_mistakes, self.replace_all_pods, self.evict, self.delete_all_pods)
-        for step in (*steps, self.lose_volumes, self.scale_up, self.scale_down, self.switch, self.switch):
+        steps = (self.install, self.reject_mistakes, self.lose_secret, self.replace_all_pods, self.evict)
+        steps += (self.delete_all_pods, self.lose_volumes, self.scale_up, self.scale_down, self.switch, self.switch)
+        for step in steps:
             began = time.monotonic()
             step()
             self.wait_until_healthy()
@@ -191,6 +201,9 @@ class Release:
         self.load.finish()
         self.load.verify()
         self.uninstall()
+        is_raft = self.values["mode"] == "raft"
+        self.expect_rejection({"security.enabled": json.dumps(is_raft)}, "cannot be changed")
+        self.expect_rejection({"mode": "zookeeper" if is_raft else "raft"}, "install with that mode")
         self.upgrade({})
         self.wait_until_healthy()
         self.load.config = self.client(f"{NODE}:31091")

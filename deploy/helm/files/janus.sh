@@ -4,11 +4,16 @@
 set -eu
 secrets=/etc/janus/secrets tls=/etc/janus/tls
 
+# Escapes the text between the quotes of a JAAS option.
+escape() {
+    sed 's/[\\"]/\\&/g' "$1"
+}
+
 write_logins() {
     cat >/tmp/client.properties <<END
 security.protocol=SASL_SSL
 sasl.mechanism=SCRAM-SHA-512
-sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="admin" password="$(cat $secrets/admin-password)";
+sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username="admin" password="$(escape $secrets/admin-password | sed 's/\\/&&/g')";
 ssl.truststore.type=PEM
 ssl.truststore.location=$tls/ca.crt
 ssl.keystore.type=PEM
@@ -16,7 +21,7 @@ ssl.keystore.location=$tls/tls-combined.pem
 END
     cat >/tmp/jaas.conf <<END
 Client {
-  org.apache.zookeeper.server.auth.DigestLoginModule required username="janus" password="$(cat $secrets/zookeeper-password)";
+  org.apache.zookeeper.server.auth.DigestLoginModule required username="janus" password="$(escape $secrets/zookeeper-password)";
 };
 END
 }

@@ -46,7 +46,16 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{ .Values.zookeeper.connect | default (printf "%s/janus" (include "janus.endpoints" (list . "zookeeper" 2181))) }}
 {{- end -}}
 
-{{/* The data of the installed ConfigMap. Empty at the installation, and if the chart is only rendered. */}}
+{{/* Not empty if the cluster has volumes, which survive an uninstallation. */}}
+{{- define "janus.hasVolumes" -}}
+{{- range $pod := list "broker-1" "controller-101" -}}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-%s" $.Release.Name $pod) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
+{{/* The data of the installed ConfigMap. Empty for a new cluster, and if the chart is only rendered. */}}
 {{- define "janus.installed" -}}
+{{- if or .Release.IsUpgrade (include "janus.hasVolumes" .) -}}
 {{ (lookup "v1" "ConfigMap" .Release.Namespace .Release.Name).data | default dict | toYaml }}
+{{- end -}}
 {{- end -}}

@@ -35,12 +35,16 @@ securityContext:
   seccompProfile: { type: RuntimeDefault }
 {{- end -}}
 
+{{- define "janus.image" -}}
+image: {{ printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{ include "janus.containerSecurity" . }}
+{{- end -}}
+
 {{/* A container of the Janus image. It ends with its list of volume mounts. Takes (list $ ROLE). */}}
 {{- define "janus.container" -}}
 {{- $ := index . 0 -}}
-image: {{ printf "%s:%v" $.Values.image.repository ($.Values.image.tag | default $.Chart.AppVersion) | quote }}
-imagePullPolicy: {{ $.Values.image.pullPolicy }}
-{{ include "janus.containerSecurity" $ }}
+{{ include "janus.image" $ }}
 env:
   # For the janus tool. They name no more than three brokers, so that scaling restarts no pod.
   - { name: JANUS_BOOTSTRAP, value: {{ slice (include "janus.endpoints" (list $ "broker" 9092) | splitList ",") 0 (min 3 $.Values.brokers.replicas) | join "," | quote }} }

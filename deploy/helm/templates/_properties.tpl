@@ -60,8 +60,13 @@
       {{- fail (printf "config: the chart sets %s; remove it" $key) -}}
     {{- end -}}
     {{- /* YAML numbers arrive as floats, which would print as 1e+09. */ -}}
-    {{- if and (kindIs "float64" $value) (eq (floor $value) $value) }}{{ $value = int64 $value }}{{ end -}}
-    {{- $_ := set $all $key $value -}}
+    {{- if and (kindIs "float64" $value) (eq (floor $value) $value) -}}
+      {{- if or (ge $value 9e15) (le $value -9e15) -}}
+        {{- fail (printf "config: put the value of %s in quotes; Helm rounds large numbers" $key) -}}
+      {{- end -}}
+      {{- $value = int64 $value -}}
+    {{- end -}}
+    {{- if not (kindIs "invalid" $value) }}{{ $_ := set $all $key $value }}{{ end -}}
   {{- end -}}
 {{- end -}}
 {{- range $key, $value := $all }}

@@ -5,11 +5,14 @@
 {{- end }}
 {{- range $key, $value := $fixed }}
   {{- if and (hasKey $installed $key) (ne (get $installed $key) (toString $value)) }}
-    {{- fail (printf "%s is %s and cannot be changed in an installed cluster" $key (get $installed $key)) }}
+    {{- fail (printf "%s is %s and cannot be changed while the cluster's volumes exist" $key (get $installed $key)) }}
   {{- end }}
 {{- end }}
-{{- if gt (len .Release.Name) 36 }}
-  {{- fail "the release name must not be longer than 36 characters" }}
+{{- if and .Release.IsInstall $installed (ne $installed.mode .Values.mode) }}
+  {{- fail (printf "the cluster's volumes are in %s mode; install with that mode, and switch afterwards" $installed.mode) }}
+{{- end }}
+{{- if not (regexMatch "^[a-z][a-z0-9-]{0,35}$" .Release.Name) }}
+  {{- fail "the release name must start with a letter, and have at most 36 letters, digits and hyphens" }}
 {{- end }}
 {{- with .Values.external }}
   {{- if and .enabled (not .host) }}
@@ -32,8 +35,9 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: {{ quote .Release.Name }}
+  annotations: { helm.sh/resource-policy: keep }
 data:
-  # For the next upgrade.
+  # For the next upgrade, rollback or installation.
   mode: {{ .Values.mode }}
   zookeeper.connect: {{ quote $connect }}
   {{- range $key, $value := $fixed }}

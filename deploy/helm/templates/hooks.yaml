@@ -44,3 +44,31 @@ spec:
               {{- end }}
           {{- include "janus.container" (list $ "hook") | nindent 10 }}
 {{- end }}{{ end }}
+---
+{{- /* A rollback runs the hooks of its target. This one must work while the cluster is down or its Secret is lost. */}}
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ .Release.Name }}-pre-rollback
+  annotations:
+    helm.sh/hook: pre-rollback
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 0
+  template:
+    spec:
+      restartPolicy: Never
+      {{- include "janus.pod" . | nindent 6 }}
+      nodeSelector: {{ toJson .Values.controllers.nodeSelector }}
+      tolerations: {{ toJson .Values.controllers.tolerations }}
+      containers:
+        - name: janus
+          command:
+            - sh
+            - -c
+            - |
+              grep -qx {{ .Values.mode }} /etc/janus/chart/mode && exit
+              echo "a rollback cannot switch the mode; first upgrade with mode={{ .Values.mode }}" >&2
+              exit 1
+          {{- include "janus.image" . | nindent 10 }}
+          volumeMounts: [{ name: chart, mountPath: /etc/janus/chart }]

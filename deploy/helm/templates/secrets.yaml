@@ -1,6 +1,9 @@
 {{- /* Both survive an uninstallation, as the volumes do: those belong to this cluster ID. */}}
 {{- if not .Values.existingSecret }}
 {{- $installed := (lookup "v1" "Secret" .Release.Namespace .Release.Name).data | default dict }}
+{{- if and (not (hasKey $installed "cluster-id")) (include "janus.hasVolumes" .) }}
+  {{- fail (printf "the Secret %s with the cluster id is missing, but the cluster's volumes exist; restore it from a backup or with `helm rollback`, or delete the PersistentVolumeClaims to discard the cluster" .Release.Name) }}
+{{- end }}
 {{- $generated := dict "cluster-id" (print (randAlphaNum 21) "A") "cluster-secret" (randAlphaNum 48) "admin-password" (randAlphaNum 32) "zookeeper-password" (randAlphaNum 32) }}
 apiVersion: v1
 kind: Secret
