@@ -179,9 +179,10 @@ class Release:
         if mode == "zookeeper":
             self.upgrade({"zookeeper.enabled": "true"})
         self.upgrade({"mode": mode, "zookeeper.enabled": "false"})
+        deployed = json.loads(succeed("helm", "status", "janus", "--namespace", self.namespace, "-o", "json"))
         assert run("helm", "rollback", "janus", "--namespace", self.namespace).returncode != 0
         assert "cannot switch the mode" in succeed(*self.kubectl("logs job/janus-pre-rollback"))
-        succeed(*self.kubectl("delete job janus-pre-rollback"))
+        succeed("helm", "rollback", "janus", str(deployed["version"]), "--namespace", self.namespace, "--wait")
         assert self.wait_until_healthy()["mode"] == mode
 
     def uninstall(self):

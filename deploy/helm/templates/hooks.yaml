@@ -68,7 +68,7 @@ spec:
             - -c
             - |
               grep -qx {{ .Values.mode }} /etc/janus/chart/mode && exit
-              echo "a rollback cannot switch the mode; first upgrade with mode={{ .Values.mode }}" >&2
+              echo "a rollback cannot switch the mode; roll back to the deployed revision in helm history, then upgrade" >&2
               exit 1
           {{- include "janus.image" . | nindent 10 }}
           volumeMounts: [{ name: chart, mountPath: /etc/janus/chart }]
