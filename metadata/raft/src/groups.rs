@@ -52,8 +52,7 @@ impl Groups {
             }
         };
         let groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let missing =
-            || Status::unavailable(format!("raft group {group} is not open on this controller"));
+        let missing = || Status::unavailable(format!("raft group {group} {NOT_OPEN}"));
         groups.get(&group).and_then(Weak::upgrade).ok_or_else(missing)
     }
 }
@@ -94,4 +93,11 @@ impl Service for Groups {
     ) -> Result<Response<RaftFrame>, Status> {
         self.find(&request)?.snapshot(request).await
     }
+}
+
+const NOT_OPEN: &str = "is not open on this controller";
+
+/// Whether the other controller is running, but has not opened the group, or not yet.
+pub(crate) fn is_not_open(status: &Status) -> bool {
+    status.message().ends_with(NOT_OPEN)
 }

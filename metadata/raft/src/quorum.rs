@@ -10,12 +10,16 @@ use openraft::{ChangeMembers, Instant};
 use uuid::Uuid;
 
 use crate::config::Voter;
+use crate::groups::is_not_open;
 use crate::half_done::CHANGE_TIMEOUT;
 use crate::store::RaftStore;
 use crate::types::{Member as Node, Metrics, NodeKey, TypeConfig};
 
 /// A new voter must catch up within this time.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+/// A new controller responds before it has learned of the quorum and opened its log.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+const OPEN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The quorum as one controller knows it (KIP-595's DescribeQuorum).
 #[derive(Clone, Debug, PartialEq)]
@@ -264,7 +268,16 @@ impl RaftStore {
     }
 
     async fn identify(&self, voter: &Voter) -> Result<NodeKey, QuorumError> {
-        let (key, reply) = self.links.hello(voter.id, &voter.endpoint).await.map_err(|status| {
+        let deadline = tokio::time::Instant::now() + OPEN_TIMEOUT;
+        let hello = loop {
+            match self.links.hello(voter.id, &voter.endpoint).await {
+                Err(status) if is_not_open(&status) && tokio::time::Instant::now() < deadline => {
+                    tokio::time::sleep(OPEN_RETRY_INTERVAL).await;
+                }
+                hello => break hello,
+            }
+        };
+        let (key, reply) = hello.map_err(|status| {
             QuorumError::Unavailable(format!("{}: {}", voter.endpoint, status.message()))
         })?;
         // openraft would take the log of that quorum for the beginning of this one's log.

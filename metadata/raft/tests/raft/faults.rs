@@ -12,6 +12,7 @@ use futures::FutureExt;
 use metadata::{CommitError, MetadataStore};
 use metadata_raft::memory::MemoryDisk;
 use metadata_raft::{OpenError, QuorumError};
+use tokio_stream::wrappers::TcpListenerStream;
 
 /// For tests in which a timer has to run out. A machine that stands still for longer changes the leader by itself.
 fn quick(config: &mut metadata_raft::RaftConfig) {
@@ -316,6 +317,27 @@ async fn a_change_goes_on_when_nobody_waits_for_it() {
     let outcome = store.remove_voter(leaving, directory_id).now_or_never();
     assert_eq!(outcome, None);
     until(|| store.describe().members.len() == 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn adding_a_voter_waits_until_it_has_opened_the_group() {
+    let mut cluster = Cluster::started([1], quick).await;
+    let (_, epoch) = cluster.leader().await;
+    cluster.store(1).commit(epoch, &[record("orders", 1)]).await.unwrap();
+    let mut voter = cluster.newcomer(2, quick);
+    cluster.start(2).await;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    voter.endpoint = listener.local_addr().unwrap().to_string();
+    let groups = metadata_raft::Groups::default();
+    let service = groups.service(None, &cluster.configs[&2].cluster_id);
+    let router = tonic::transport::Server::builder().add_service(service);
+    tokio::spawn(router.serve_with_incoming(TcpListenerStream::new(listener)));
+
+    let mut adding = std::pin::pin!(cluster.store(1).add_voter(voter));
+    let early = tokio::time::timeout(Duration::from_millis(300), &mut adding).await;
+    assert!(early.is_err(), "{early:?}");
+    cluster.store(2).answer_in(&groups);
+    adding.await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
