@@ -155,7 +155,13 @@ impl Plan {
             findings.warnings.push(format!("these keys have no effect and are left out: {keys}"));
         }
         let mut ports = Vec::new();
-        let handover = match inspect(&translation.broker(), None, identity).await {
+        let broker = translation.broker();
+        let inspected = async {
+            let (server, security) = load_broker(&broker).await?;
+            let handover = inspect(&broker, &server, security, None, identity).await?;
+            anyhow::Ok((server, handover))
+        };
+        let handover = match inspected.await {
             Ok((server, handover)) => {
                 ports.extend(server.listeners.listeners.iter().map(|it| it.port));
                 findings.of_ensemble_for_janus(&handover, server.settings.authorizer().is_some());
@@ -283,7 +289,7 @@ impl Prepare {
 impl Undo {
     async fn run(self, common: &Common) -> Result<()> {
         let properties = read(&self.config)?;
-        let (server, _) = load_broker(&properties).await.map_err(|error| {
+        let (server, security) = load_broker(&properties).await.map_err(|error| {
             let path = self.config.display();
             Usage::new(format!(
                 "--config must be the Janus broker's file; {path} fails with: {error}"
@@ -291,7 +297,8 @@ impl Undo {
         })?;
         let directories = server.settings.log_dirs();
         let identity = identify(&directories)?;
-        let (_, mut handover) = inspect(&properties, self.zookeeper.as_deref(), identity).await?;
+        let connect = self.zookeeper.as_deref();
+        let mut handover = inspect(&properties, &server, security, connect, identity).await?;
         let mut findings = Findings::default();
         if self.dry_run {
             handover.janus_session = None;
@@ -350,7 +357,7 @@ fn check_unused(directories: &[PathBuf], findings: &mut Findings) {
 fn load(role: Role, properties: &Properties) -> Result<(Server, Security)> {
     let file = tempfile::NamedTempFile::new()?;
     write_private(file.path(), &render(properties))?;
-    // The lines of the translation mean nothing to the user.
+    // Omits line numbers, which refer to the temporary file and not to the user's.
     let explain = |errors: config::ConfigErrors| {
         let errors = errors.errors.iter().map(|it| format!("{}; {}", it.reason, it.suggestion));
         anyhow::anyhow!(Vec::from_iter(errors).join("\n"))
@@ -371,11 +378,12 @@ async fn load_broker(properties: &Properties) -> Result<(Server, Security)> {
 
 async fn inspect(
     broker: &Properties,
+    server: &Server,
+    security: Security,
     connect: Option<&str>,
     identity: Identity,
-) -> Result<(Server, Handover)> {
+) -> Result<Handover> {
     let ignored = broker.get("janus.zookeeper.ignored.metadata").cloned().unwrap_or_default();
-    let (server, security) = load_broker(broker).await?;
     let connect = connect.or(server.settings.string("zookeeper.connect"));
     let config = ZooKeeperConfig {
         connect: connect.ok_or_else(|| Usage::new("name the ensemble with --zookeeper"))?.into(),
@@ -393,7 +401,7 @@ async fn inspect(
         server_address_map: server.settings.zookeeper_addresses(),
         security: security.zookeeper,
     };
-    Ok((server, inspect_handover(&config).await?))
+    Ok(inspect_handover(&config).await?)
 }
 
 fn report(common: &Common, findings: &Findings, success: impl FnOnce() -> String) -> Result<()> {

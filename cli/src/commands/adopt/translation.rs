@@ -9,7 +9,7 @@ pub(super) type Properties = BTreeMap<String, String>;
 
 const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 const AFTER_MAX: &str = "log.message.timestamp.after.max.ms";
-/// Keys with a meaning of their own for a controller, or none.
+/// Broker settings that are not copied to the controller's configuration.
 const BROKER_ONLY: [&str; 8] = [
     "advertised.listeners",
     "broker.id",
