@@ -27,7 +27,7 @@ const SETTLED_MS: i64 = 2000;
 /// Is told the size of each block that was copied, and may stop the pass.
 pub type Pace<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 
-/// The segments of a log at one moment.
+/// A snapshot of the segment sizes of a log, which bounds one copy pass to the future log.
 #[derive(Debug)]
 pub struct Pass {
     source: PathBuf,
@@ -70,8 +70,8 @@ impl Log {
         sync_parent(&future.path)
     }
 
-    /// Continues in the copy, right after [`Self::complete_copy`]. After an error only the next start can tell where
-    /// the log is.
+    /// Replaces the current log with the future log, right after [`Self::complete_copy`]. After an error the log is
+    /// unusable, and recovery at the next broker startup decides which of the two to keep.
     pub fn switch_to(
         &mut self,
         future: &FutureLog,

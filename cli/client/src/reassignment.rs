@@ -167,7 +167,7 @@ impl Client {
                     break;
                 }
                 if throttle.is_some() {
-                    // At once, so that an interrupted command leaves only the moves that `--cancel` finds.
+                    // Removes the throttles of completed reassignments now: `--cancel` covers only ongoing ones.
                     let arrived = names.extract_if(.., |it| !ongoing.contains_key(it));
                     self.unthrottle(&Vec::from_iter(arrived)).await?;
                 }

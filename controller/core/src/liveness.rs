@@ -229,8 +229,8 @@ impl Sessions {
     }
 }
 
-/// A read-only broker is fenced unless a partition needs it. Then it stays in controlled shutdown, in which it leads
-/// only as a last resort, joins no ISR and gets no new replicas.
+/// The controller fences a broker with a full disk, unless a partition has no other possible leader. It then keeps the
+/// broker in controlled shutdown, where it leads only such partitions, joins no ISR and gets no new replicas.
 fn wish_to_read(broker: &Broker, image: &ClusterImage, is_ready: bool) -> Wish {
     let id = broker.id;
     if broker.fenced {

@@ -97,7 +97,7 @@ impl Service for Groups {
 
 const NOT_OPEN: &str = "is not open on this controller";
 
-/// Whether the other controller is running, but has not opened the group, or not yet.
+/// Whether a controller rejected a raft request because it has not opened that raft group.
 pub(crate) fn is_not_open(status: &Status) -> bool {
     status.message().ends_with(NOT_OPEN)
 }
