@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use kafka::messages::consumer_group_describe::TopicPartitions;
 use kafka::messages::list_groups::ListedGroup;
 use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
+use kafka::messages::offset_fetch::{OffsetFetchRequestGroup, OffsetFetchResponse};
 use kafka::messages::{
     ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest,
     DeleteGroupsResponse, DescribeGroupsRequest, ListGroupsRequest, MetadataResponse,
@@ -126,7 +126,7 @@ impl Client {
             Some(group) => group,
             None => self.describe_classic_group(coordinator, name).await?,
         };
-        let committed = self.committed_offsets(coordinator, name).await?;
+        let committed = self.committed_offsets(name).await?;
         let assigned = group.members.iter().flat_map(|member| member.partitions.iter().cloned());
         let partitions: BTreeSet<PartitionName> =
             committed.keys().cloned().chain(assigned).collect();
@@ -248,16 +248,14 @@ impl Client {
     }
 
     /// Every offset that a group has committed.
-    pub async fn committed_offsets(
-        &mut self,
-        coordinator: i32,
-        group: &str,
-    ) -> Result<GroupOffsets> {
+    pub async fn committed_offsets(&mut self, group: &str) -> Result<GroupOffsets> {
         let metadata = self.metadata(None).await?;
         let wanted =
             OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
         let request = OffsetFetchRequest { groups: vec![wanted], ..Default::default() };
-        let response = self.call_broker(coordinator, &request).await?;
+        let code =
+            |response: &OffsetFetchResponse| response.groups.first().map_or(0, |it| it.error_code);
+        let response = self.call_coordinator(group, &request, code).await?;
         let found = response.groups.first().context("the response does not include the group")?;
         check(format!("cannot read the offsets of group '{group}'"), found.error_code, None)?;
         let mut committed = BTreeMap::new();
@@ -285,8 +283,7 @@ impl Client {
     ) -> Result<Reset> {
         let mut metadata = self.metadata(Some(&[topic.to_owned()])).await?;
         narrow(&mut metadata, topic, partition)?;
-        let coordinator = self.coordinator(group).await?;
-        let before = self.committed_offsets(coordinator, group).await?;
+        let before = self.committed_offsets(group).await?;
         let first = known(self.offsets(&metadata, EARLIEST).await?)?;
         let end = known(self.offsets(&metadata, LATEST).await?)?;
         let at_time = match position {

@@ -237,8 +237,8 @@ impl Client {
         Ok(())
     }
 
-    /// Asks the coordinator of a group to write something. Asks again while `code` of the answer
-    /// says that it moves, loads, or finds too few replicas in sync.
+    /// Sends a request to the coordinator of a group. Retries while `code` of the response says that
+    /// it moves, loads, or finds too few replicas in sync.
     pub async fn call_coordinator<R: Request>(
         &mut self,
         group: &str,

@@ -225,10 +225,7 @@ impl Consume {
             plural(open.len(), "partition")
         ));
         let committed = match &self.group {
-            Some(group) => {
-                let coordinator = client.coordinator(group).await?;
-                client.committed_offsets(coordinator, group).await?
-            }
+            Some(group) => client.committed_offsets(group).await?,
             None => BTreeMap::new(),
         };
         let start = |name: &PartitionName| match starts.get(&name.1) {

@@ -106,7 +106,7 @@ impl Snapshot {
                 .await?;
             for group in client.list_groups(broker).await? {
                 let group = &group.group_id;
-                for ((topic, index), offset) in client.committed_offsets(broker, group).await? {
+                for ((topic, index), offset) in client.committed_offsets(group).await? {
                     snapshot
                         .offsets
                         .insert(format!("offset of group {group} in {topic}-{index}"), offset);
