@@ -4,7 +4,7 @@
 //! the caller's to judge.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, IoSliceMut, Write};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 
+use crate::buffers::BufferPool;
 use crate::removal::{self, Removal};
 
 /// A file system call that failed. The replica is offline until its directory is opened again;
@@ -56,6 +57,14 @@ impl StorageError {
 }
 
 type Result<T> = std::result::Result<T, StorageError>;
+
+/// Whether a read may wait for the disk.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ReadMode<'a> {
+    Blocking,
+    /// Fails unless the page cache has all the bytes.
+    CachedOnly(&'a Arc<BufferPool>),
+}
 
 /// An open file that is read and written at positions.
 #[derive(Debug)]
@@ -114,6 +123,19 @@ impl DiskFile {
     /// Reads up to `len` bytes from `position`; fewer only where the file ends.
     pub(crate) fn read_at(&self, position: u64, len: usize) -> Result<Bytes> {
         self.read_into(Bytes::new(), position, len)
+    }
+
+    pub(crate) fn read_with(&self, mode: ReadMode<'_>, position: u64, len: usize) -> Result<Bytes> {
+        let ReadMode::CachedOnly(buffers) = mode else { return self.read_at(position, len) };
+        let read = buffers.fill(len, |buffer| {
+            let flags = rustix::io::ReadWriteFlags::NOWAIT;
+            match rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(buffer)], position, flags)?
+            {
+                read if read == len => Ok(()),
+                _ => Err(io::ErrorKind::WouldBlock.into()),
+            }
+        });
+        read.map_err(StorageError::of("read", &self.path))
     }
 
     /// Like [`Self::read_at`], into the memory of `used` where nobody else holds it: fresh memory

@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use crate::disk::{DiskFile, StorageError};
+use crate::disk::{DiskFile, ReadMode, StorageError};
 
 /// Entries that are written together.
 const PENDING_MAX: usize = 64;
@@ -141,7 +141,9 @@ impl<E: IndexEntry> Index<E> {
             (Some(last), _) => Ok(Some(*last)),
             (None, 0) => Ok(None),
             (None, written) => {
-                Ok(read_entries(&*file()?, written as usize - 1, 1)?.first().copied())
+                Ok(read_entries(&*file()?, ReadMode::Blocking, written as usize - 1, 1)?
+                    .first()
+                    .copied())
             }
         }
     }
@@ -154,7 +156,7 @@ impl<E: IndexEntry> Index<E> {
         keep: impl Fn(&E) -> bool,
     ) -> Result<(), StorageError> {
         self.write(file)?;
-        let entries: Vec<E> = read_entries(file, 0, self.written as usize)?;
+        let entries: Vec<E> = read_entries(file, ReadMode::Blocking, 0, self.written as usize)?;
         let mut last = i64::MIN;
         let kept = entries.iter().take_while(|entry| {
             std::mem::replace(&mut last, entry.key()) < entry.key() && keep(entry)
@@ -177,25 +179,31 @@ pub(crate) enum Lookup<E> {
 
 impl<E: IndexEntry> Lookup<E> {
     pub(crate) fn execute(&self) -> Result<Option<E>, StorageError> {
+        self.execute_with(ReadMode::Blocking)
+    }
+
+    pub(crate) fn execute_with(&self, mode: ReadMode<'_>) -> Result<Option<E>, StorageError> {
         match self {
             Self::Known(entry) => Ok(*entry),
-            Self::InFile { file, entries, key } => search(file, *entries, *key),
+            Self::InFile { file, entries, key } => search(file, mode, *entries, *key),
         }
     }
 }
 
 fn read_entries<E: IndexEntry>(
     file: &DiskFile,
+    mode: ReadMode<'_>,
     first: usize,
     count: usize,
 ) -> Result<Vec<E>, StorageError> {
-    let bytes = file.read_at((first * E::BYTES) as u64, count * E::BYTES)?;
+    let bytes = file.read_with(mode, (first * E::BYTES) as u64, count * E::BYTES)?;
     Ok(bytes.chunks_exact(E::BYTES).map(E::decode).collect())
 }
 
 /// Halves the range of blocks until one is left, then searches that one in memory.
 fn search<E: IndexEntry>(
     file: &DiskFile,
+    mode: ReadMode<'_>,
     entries: usize,
     key: i64,
 ) -> Result<Option<E>, StorageError> {
@@ -204,14 +212,14 @@ fn search<E: IndexEntry>(
     let (mut low, mut high) = (0, entries.div_ceil(per_block));
     while high - low > 1 {
         let middle = (low + high) / 2;
-        let first: Vec<E> = read_entries(file, middle * per_block, 1)?;
+        let first: Vec<E> = read_entries(file, mode, middle * per_block, 1)?;
         match first.first() {
             Some(first) if first.key() <= key => low = middle,
             _ => high = middle,
         }
     }
     let first = low * per_block;
-    let block: Vec<E> = read_entries(file, first, per_block.min(entries - first))?;
+    let block: Vec<E> = read_entries(file, mode, first, per_block.min(entries - first))?;
     let found = block.partition_point(|entry| entry.key() <= key);
     Ok(found.checked_sub(1).map(|last| block[last]))
 }

@@ -39,6 +39,7 @@ mod abort_index;
 mod aborted;
 mod append;
 mod append_error;
+mod buffers;
 pub mod checkpoint;
 mod cleaner;
 mod config;

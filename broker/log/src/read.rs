@@ -7,12 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use records::{BatchError, BatchHeader, HEADER_BYTES, batches};
 
-use crate::disk::{DiskFile, StorageError};
+use crate::buffers::BufferPool;
+use crate::disk::{DiskFile, ReadMode, StorageError};
 use crate::index::{Lookup, OffsetEntry};
 use crate::log::Log;
 use crate::segment::{WalkError, warn_of_damaged_index};
 
-/// What a cold read reads beyond the bytes asked for, to reach from an index entry to the offset.
+/// What a cold read reads at once to get from an index entry to the offset.
 const SLACK_BYTES: usize = 16 * 1024;
 /// One cold read's limit, whatever was asked for; a larger batch is still read as a whole.
 const COLD_BYTES_MAX: usize = 64 << 20;
@@ -202,7 +203,7 @@ impl Log {
                 break;
             }
         }
-        Ok(ColdRead { extents, wanted })
+        Ok(ColdRead { extents, wanted, buffers: self.home.shared.buffers.clone() })
     }
 }
 
@@ -223,6 +224,7 @@ struct Extent {
 pub struct ColdRead {
     extents: Vec<Extent>,
     wanted: Wanted,
+    buffers: Arc<BufferPool>,
 }
 
 impl ColdRead {
@@ -233,8 +235,17 @@ impl ColdRead {
 
     /// Reads the batches and checks their CRCs.
     pub fn execute(&self) -> Result<Bytes, ReadError> {
+        self.execute_with(ReadMode::Blocking)
+    }
+
+    /// Like [`Self::execute`], but never waits for the disk. `None` if it would have to, and after any error.
+    pub fn execute_if_cached(&self) -> Option<Bytes> {
+        self.execute_with(ReadMode::CachedOnly(&self.buffers)).ok()
+    }
+
+    fn execute_with(&self, mode: ReadMode<'_>) -> Result<Bytes, ReadError> {
         for extent in &self.extents {
-            if let Some(bytes) = self.read_extent(extent)? {
+            if let Some(bytes) = self.read_extent(extent, mode)? {
                 return Ok(bytes);
             }
         }
@@ -242,14 +253,23 @@ impl ColdRead {
     }
 
     /// `None`: everything in the extent lies before the offset.
-    fn read_extent(&self, extent: &Extent) -> Result<Option<Bytes>, ReadError> {
+    fn read_extent(&self, extent: &Extent, mode: ReadMode<'_>) -> Result<Option<Bytes>, ReadError> {
         let bytes_max = self.wanted.bytes_max.min(COLD_BYTES_MAX);
         let from = self.wanted.from;
-        let start = extent.start.execute()?.map_or(0, |entry| entry.position.min(extent.end));
-        let mut buffer = Buffer::new(extent, from, start, bytes_max + SLACK_BYTES)?;
+        let start =
+            extent.start.execute_with(mode)?.map_or(0, |entry| entry.position.min(extent.end));
+        // The index entry may name a large batch before the wanted one, so a large read finds its start first.
+        let search_bytes =
+            if bytes_max > SLACK_BYTES { SLACK_BYTES } else { bytes_max + SLACK_BYTES };
+        let mut buffer = Buffer::new(extent, mode, from, start, search_bytes)?;
         if start > 0 && !buffer.begins_before(from) {
+            if matches!(mode, ReadMode::CachedOnly(_)) {
+                // The walk from the beginning of the segment may take long.
+                let error = std::io::ErrorKind::WouldBlock.into();
+                return Err(StorageError::new("read", extent.file.path(), error).into());
+            }
             warn_of_damaged_index(extent.file.path());
-            buffer = Buffer::new(extent, from, 0, SLACK_BYTES)?;
+            buffer = Buffer::new(extent, mode, from, 0, SLACK_BYTES)?;
         }
         let mut offsets = extent.offsets.clone();
         let first = loop {
@@ -261,8 +281,9 @@ impl ColdRead {
             }
             buffer.skip(header.size_bytes());
         };
-        if buffer.bytes().len() < first.size_bytes() {
-            buffer.refill(first.size_bytes().max(bytes_max))?;
+        let wanted_bytes = first.size_bytes().max(bytes_max).min((extent.end - buffer.at) as usize);
+        if buffer.bytes().len() < wanted_bytes {
+            buffer.refill(wanted_bytes)?;
         }
         let wanted = Wanted { bytes_max, ..self.wanted };
         let cut = wanted.cut(buffer.bytes());
@@ -275,6 +296,7 @@ impl ColdRead {
 /// Bytes of an extent from a batch on, and how to get further ones.
 struct Buffer<'a> {
     extent: &'a Extent,
+    mode: ReadMode<'a>,
     /// The offset that is looked for.
     from: i64,
     /// Position in the file of the batch at hand.
@@ -286,11 +308,12 @@ struct Buffer<'a> {
 impl<'a> Buffer<'a> {
     fn new(
         extent: &'a Extent,
+        mode: ReadMode<'a>,
         from: i64,
         at: u32,
         read_bytes: usize,
     ) -> Result<Self, StorageError> {
-        let mut buffer = Self { extent, from, at, bytes: Bytes::new(), read_bytes };
+        let mut buffer = Self { extent, mode, from, at, bytes: Bytes::new(), read_bytes };
         buffer.refill(read_bytes)?;
         Ok(buffer)
     }
@@ -301,7 +324,7 @@ impl<'a> Buffer<'a> {
 
     fn refill(&mut self, len: usize) -> Result<(), StorageError> {
         let len = len.min((self.extent.end - self.at) as usize);
-        self.bytes = self.extent.file.read_at(self.at.into(), len)?;
+        self.bytes = self.extent.file.read_with(self.mode, self.at.into(), len)?;
         Ok(())
     }
 

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use crate::buffers::BufferPool;
 use crate::disk::{DiskFile, StorageError};
 use crate::lock::lock;
 use crate::tail::Ring;
@@ -27,10 +28,12 @@ pub struct Shared {
     next_file_id: AtomicU64,
     next_guard: AtomicU64,
     pub(crate) tails: Ring,
+    pub(crate) buffers: Arc<BufferPool>,
 }
 
 impl Shared {
-    /// `tail_bytes`: what the tails of all partitions may take together (0: all reads go to disk).
+    /// `tail_bytes`: what the tails of all partitions may take together (0: all reads go to disk),
+    /// and so may the idle buffers of those reads.
     /// `open_files`: how many files stay open.
     pub fn new(tail_bytes: usize, open_files: usize) -> Arc<Self> {
         Arc::new(Self {
@@ -42,6 +45,7 @@ impl Shared {
             next_file_id: AtomicU64::new(0),
             next_guard: AtomicU64::new(1),
             tails: Ring::new(tail_bytes),
+            buffers: Arc::new(BufferPool::new(tail_bytes)),
         })
     }
 
@@ -50,9 +54,10 @@ impl Shared {
         self.tails.bytes()
     }
 
-    /// Forgets what was in the tails already when this was called last: call it every few seconds.
+    /// Forgets what was in the tails already when this was called last, and frees idle buffers: call it every few seconds.
     pub fn age_tails(&self) {
         self.tails.age();
+        self.buffers.clear();
     }
 
     /// Files that are open now.

@@ -5,17 +5,33 @@ use kafka::Chunks;
 use kafka::messages::fetch::AbortedTransaction;
 use partition_log::{AbortLookup, Read, ReadError};
 
+/// After copying this much, a fetch lets the other connections of its thread run.
+const YIELD_BYTES: usize = 256 << 10;
+
 pub(super) struct Batches {
     pub(super) records: Chunks,
     pub(super) aborted: Vec<AbortedTransaction>,
 }
 
-/// Waits for the disk on another thread. `None` if that thread has failed.
+/// Reads what the page cache has on this thread, and waits for the disk on another. `None` if that thread has failed.
 pub(super) async fn execute(
     read: Read,
     aborts: AbortLookup,
     from: i64,
 ) -> Option<Result<Batches, ReadError>> {
+    let cached = match &read {
+        Read::Cold(cold) if crate::blocking::has_threads() => cold.execute_if_cached(),
+        _ => None,
+    };
+    let read = match cached {
+        Some(bytes) => {
+            if bytes.len() >= YIELD_BYTES {
+                tokio::task::yield_now().await;
+            }
+            Read::Tail(if bytes.is_empty() { Vec::new() } else { vec![bytes] })
+        }
+        None => read,
+    };
     let may_block = matches!(read, Read::Cold(_)) || aborts.reads_disk();
     let execute = move || -> Result<Batches, ReadError> {
         let chunks = read.execute()?;

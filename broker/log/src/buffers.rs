@@ -1,0 +1,118 @@
+//! Buffers of large reads, kept for the next ones: faulting in fresh memory costs more than the read.
+
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+
+use crate::lock::lock;
+
+/// The allocator reuses smaller buffers cheaply.
+const POOLED_BYTES_MIN: usize = 64 << 10;
+
+#[derive(Debug)]
+pub(crate) struct BufferPool {
+    free: Mutex<Free>,
+    bytes_max: usize,
+}
+
+#[derive(Debug, Default)]
+struct Free {
+    buffers: Vec<Vec<u8>>,
+    bytes: usize,
+}
+
+/// Returns to its pool when the last reference to its bytes is dropped.
+struct Pooled {
+    buffer: Vec<u8>,
+    pool: Arc<BufferPool>,
+}
+
+impl BufferPool {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { free: Mutex::default(), bytes_max }
+    }
+
+    /// Lets `fill` overwrite all of a buffer of `len` bytes, whose previous contents are arbitrary.
+    pub(crate) fn fill<E>(
+        self: &Arc<Self>,
+        len: usize,
+        fill: impl FnOnce(&mut [u8]) -> Result<(), E>,
+    ) -> Result<Bytes, E> {
+        if len < POOLED_BYTES_MIN {
+            let mut buffer = vec![0; len];
+            return fill(&mut buffer).map(|()| buffer.into());
+        }
+        let mut pooled = Pooled { buffer: self.take(len), pool: self.clone() };
+        fill(&mut pooled.buffer[..len])?;
+        Ok(Bytes::from_owner(pooled).slice(..len))
+    }
+
+    /// Never more than twice as large, because responses are accounted by their length.
+    fn take(&self, len: usize) -> Vec<u8> {
+        let mut free = lock(&self.free);
+        let Some(index) = free.buffers.iter().rposition(|it| (len..=2 * len).contains(&it.len()))
+        else {
+            drop(free);
+            return vec![0; len];
+        };
+        let buffer = free.buffers.remove(index);
+        free.bytes -= buffer.len();
+        buffer
+    }
+
+    /// Frees the buffers that are not in use.
+    pub(crate) fn clear(&self) {
+        let _freed = std::mem::take(&mut *lock(&self.free));
+    }
+}
+
+impl AsRef<[u8]> for Pooled {
+    fn as_ref(&self) -> &[u8] {
+        &self.buffer
+    }
+}
+
+impl Drop for Pooled {
+    fn drop(&mut self) {
+        let mut free = lock(&self.pool.free);
+        if free.bytes + self.buffer.len() <= self.pool.bytes_max {
+            free.bytes += self.buffer.len();
+            free.buffers.push(std::mem::take(&mut self.buffer));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn filled(pool: &Arc<BufferPool>, len: usize, value: u8) -> Bytes {
+        pool.fill(len, |buffer| {
+            buffer.fill(value);
+            Ok::<(), ()>(())
+        })
+        .unwrap()
+    }
+
+    #[test]
+    fn a_buffer_is_reused_only_after_its_last_reader() {
+        let pool = Arc::new(BufferPool::new(1 << 20));
+        let first = filled(&pool, 200_000, 1);
+        let (address, part) = (first.as_ptr(), first.slice(..10));
+        drop(first);
+        let second = filled(&pool, 200_000, 2);
+        assert_eq!(part, [1; 10][..]);
+        drop((second, part));
+        let third = filled(&pool, 150_000, 3);
+        assert_eq!((third.as_ptr(), third.len()), (address, 150_000));
+    }
+
+    #[test]
+    fn the_pool_is_bounded() {
+        let pool = Arc::new(BufferPool::new(1 << 20));
+        drop(Vec::from_iter((0..10).map(|_| filled(&pool, 300_000, 1))));
+        assert_eq!(lock(&pool.free).bytes, 900_000);
+        pool.clear();
+        assert!(lock(&pool.free).buffers.is_empty());
+    }
+}
