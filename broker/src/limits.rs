@@ -9,9 +9,7 @@ pub const REQUESTS_PER_CONNECTION: usize = 64;
 /// Answers waiting in memory for a slow reader, in bytes. Beyond it nothing more is answered.
 pub const UNSENT_BYTES_PER_CONNECTION: usize = 64 << 20;
 
-/// Answers waiting for slow readers on all connections, in bytes, beyond which a connection may leave
-/// only the second number unread, and a fetch is answered with no more.
-pub const ANSWER_BYTES: usize = 256 << 20;
+/// What a connection may leave unread, and the size of a fetch, beyond `janus.queued.max.response.bytes`.
 pub const ANSWER_BYTES_CROWDED: usize = 1 << 20;
 
 /// Requests that are larger share half of `queued.max.request.bytes`, all others the other half.
@@ -40,9 +38,6 @@ pub const LOGIN_FRAME_BYTES: usize = 68 << 10;
 
 /// Buffers handed to the kernel in one write.
 pub const WRITE_SLICES: usize = 64;
-
-/// In-memory tails of all logs together.
-pub const TAIL_CACHE_BYTES: usize = 32 << 20;
 
 /// Partitions waiting for the ISR task; where more have something for it, it looks at all.
 pub const ISR_QUEUE: usize = 4_096;

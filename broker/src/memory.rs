@@ -17,8 +17,7 @@ use std::task::{Context, Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::limits::{
-    ANSWER_BYTES, ANSWER_BYTES_CROWDED, LARGE_REQUEST_BYTES, SHARED_FRAME_BYTES,
-    UNSENT_BYTES_PER_CONNECTION,
+    ANSWER_BYTES_CROWDED, LARGE_REQUEST_BYTES, SHARED_FRAME_BYTES, UNSENT_BYTES_PER_CONNECTION,
 };
 
 /// What all connections share.
@@ -27,6 +26,8 @@ pub struct Memory {
     ordinary: Share,
     large: Share,
     unsent: AtomicUsize,
+    /// `janus.queued.max.response.bytes`
+    response_bytes_max: usize,
 }
 
 #[derive(Debug)]
@@ -38,9 +39,14 @@ struct Share {
 
 impl Memory {
     /// `queued.max.request.bytes`, half of it for large requests. `None`: no limit.
-    pub fn new(request_bytes_max: Option<usize>) -> Self {
+    pub fn new(request_bytes_max: Option<usize>, response_bytes_max: usize) -> Self {
         let half = request_bytes_max.map_or(Semaphore::MAX_PERMITS, |bytes| bytes / 2);
-        Self { ordinary: Share::new(half), large: Share::new(half), unsent: AtomicUsize::new(0) }
+        Self {
+            ordinary: Share::new(half),
+            large: Share::new(half),
+            unsent: AtomicUsize::new(0),
+            response_bytes_max,
+        }
     }
 
     fn share(&self, length: usize) -> &Share {
@@ -62,7 +68,7 @@ impl Memory {
 
     /// Whether clients leave so much unread that nobody gets far ahead any more.
     fn is_crowded(&self) -> bool {
-        self.unsent.load(Relaxed) >= ANSWER_BYTES
+        self.unsent.load(Relaxed) >= self.response_bytes_max
     }
 
     /// How much one connection may leave unread before it is answered no further.
@@ -168,13 +174,15 @@ mod tests {
 
     use super::*;
 
+    const RESPONSE_BYTES: usize = 256 << 20;
+
     fn poll(claim: &mut Claim, memory: &Memory, length: usize) -> bool {
         claim.poll(memory, length, &mut Context::from_waker(Waker::noop())).is_ready()
     }
 
     #[test]
     fn a_request_waits_until_there_is_room_and_others_wait_behind_it() {
-        let memory = Memory::new(Some(2 << 20));
+        let memory = Memory::new(Some(2 << 20), RESPONSE_BYTES);
         let (mut first, mut second, mut third) = Default::default();
         assert!(poll(&mut first, &memory, 600 << 10));
         assert!(!memory.is_wanted(1));
@@ -190,7 +198,7 @@ mod tests {
 
     #[test]
     fn who_gives_up_lets_the_next_one_go_on() {
-        let memory = Memory::new(Some(2 << 20));
+        let memory = Memory::new(Some(2 << 20), RESPONSE_BYTES);
         let (mut first, mut second, mut third) = Default::default();
         assert!(poll(&mut first, &memory, 600 << 10));
         assert!(!poll(&mut second, &memory, 1 << 20));
@@ -202,7 +210,7 @@ mod tests {
 
     #[test]
     fn a_request_that_is_larger_than_everything_goes_alone() {
-        let memory = Memory::new(Some(8 << 20));
+        let memory = Memory::new(Some(8 << 20), RESPONSE_BYTES);
         let (mut small, mut huge) = Default::default();
         assert!(poll(&mut small, &memory, 3 << 20));
         assert!(!poll(&mut huge, &memory, 100 << 20));
@@ -216,20 +224,20 @@ mod tests {
 
     #[test]
     fn large_requests_do_not_stand_before_ordinary_ones_and_small_ones_are_free() {
-        let memory = Memory::new(Some(8 << 20));
+        let memory = Memory::new(Some(8 << 20), RESPONSE_BYTES);
         let (mut large, mut ordinary, mut small) = Default::default();
         assert!(poll(&mut large, &memory, 64 << 20));
         assert!(poll(&mut ordinary, &memory, 1 << 20) && ordinary.holds());
         assert!(poll(&mut small, &memory, SHARED_FRAME_BYTES) && !small.holds());
-        let unlimited = Memory::new(None);
+        let unlimited = Memory::new(None, RESPONSE_BYTES);
         let mut claims: Vec<Claim> = (0..100).map(|_| Claim::default()).collect();
         assert!(claims.iter_mut().all(|claim| poll(claim, &unlimited, 100 << 20)));
     }
 
     #[test]
     fn unread_answers_of_all_make_each_connection_wait_sooner() {
-        let memory = Memory::new(None);
-        memory.unsent(ANSWER_BYTES);
+        let memory = Memory::new(None, RESPONSE_BYTES);
+        memory.unsent(RESPONSE_BYTES);
         assert_eq!(memory.unsent_bytes_max(), ANSWER_BYTES_CROWDED);
         assert_eq!(memory.fetch_bytes_max(50 << 20), ANSWER_BYTES_CROWDED);
         memory.sent(1);

@@ -17,6 +17,8 @@ use crate::{ConfigError, ConfigErrors, Key, Place, Source, Type, Update, server_
 #[derive(Clone, Default)]
 pub struct Settings {
     pub(crate) fixed: BTreeMap<&'static str, (String, Source)>,
+    /// Defaults that depend on the machine, in place of those in the table.
+    defaults: BTreeMap<&'static str, String>,
     dynamic_default: BTreeMap<&'static str, String>,
     dynamic_broker: BTreeMap<&'static str, String>,
     /// The keys with a listener prefix. Later ones take precedence.
@@ -67,6 +69,11 @@ impl Settings {
     /// What the user should hear once: keys without effect, keys set twice.
     pub fn warnings(&self) -> &[String] {
         &self.warnings
+    }
+
+    /// Replaces the default of a key. A value that somebody has set still takes precedence.
+    pub fn set_default(&mut self, key: &str, value: impl ToString) {
+        self.defaults.insert(table(key).name, value.to_string());
     }
 
     /// These settings under the dynamic configuration of all brokers and of this one. Values that
@@ -282,7 +289,8 @@ impl Settings {
         let default =
             self.dynamic_default.get(key.name).map(|it| (it.as_str(), Source::DynamicDefault));
         let fixed = self.fixed.get(key.name).map(|(value, source)| (value.as_str(), *source));
-        let own = key.default.map(|it| (it, Source::Default));
+        let own = self.defaults.get(key.name).map(String::as_str).or(key.default);
+        let own = own.map(|it| (it, Source::Default));
         [broker, default, fixed, own].into_iter().flatten().collect()
     }
 

@@ -322,7 +322,7 @@ fn what_is_odd_but_works_is_a_warning() {
         (5, "ssl.client.auth=required", ":5: ssl.client.auth has no effect"),
         (5, "listener.name.plaintext.ssl.client.auth=required", "has no effect without TLS"),
         (5, "sasl.enabled.mechanisms=PLAIN", ":5: sasl.enabled.mechanisms has no effect"),
-        (5, "num.io.threads=8", ":5: 'num.io.threads' has no effect in Janus"),
+        (5, "background.threads=8", ":5: 'background.threads' has no effect in Janus"),
     ] {
         let mut lines = BROKER;
         lines[line - 1] = text;

@@ -113,12 +113,12 @@ fn address_maps_say_where_to_reach_whom() {
 
 #[test]
 fn keys_of_kafka_without_effect_warn_once() {
-    let text = "node.id=1\nnum.io.threads=8\nzookeeper.sync.time.ms=1\nlistener.name.a.ssl.x=1\n\
+    let text = "node.id=1\nbackground.threads=8\nzookeeper.sync.time.ms=1\nlistener.name.a.ssl.x=1\n\
                 num.partitions=2\nnum.partitions=2\ninter.broker.protocol.version=3.9";
     let settings = Settings::from_text(text, "f", &[]).unwrap();
     let warnings = settings.warnings().join("\n");
     assert_eq!(settings.warnings().len(), 5, "{warnings}");
-    assert!(warnings.contains("f:2: 'num.io.threads' has no effect in Janus"), "{warnings}");
+    assert!(warnings.contains("f:2: 'background.threads' has no effect in Janus"), "{warnings}");
     assert!(warnings.contains("f:6: duplicate key 'num.partitions'; line 5 has no effect"));
     assert_eq!(settings.i32("num.partitions"), 2);
 }

@@ -55,6 +55,10 @@ mutants! {
     TruncateCommitted = "truncate-committed",
     /// A recovery keeps the leaders and ISRs of the recovered copy instead of asking the replicas for their log ends.
     TrustOldIsr = "trust-old-isr",
+    /// A leader acknowledges records before the sync that flush.messages requires.
+    AcknowledgeBeforeFlush = "acknowledge-before-flush",
+    /// A follower reports records to its leader before the sync that flush.messages requires.
+    ReportBeforeFlush = "report-before-flush",
     /// A controller counts an entry of the raft log as stored before the disk has it.
     SkipRaftSync = "skip-raft-sync",
     /// An active controller that no broker reaches stays active, though brokers reach another one.

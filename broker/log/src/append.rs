@@ -284,7 +284,6 @@ impl Log {
         self.unsynced_since_ms.get_or_insert(now_ms);
         self.appended_ms = now_ms;
         self.segments.last_mut().expect("a log has an active segment").appended_ms = now_ms;
-        self.flush_where_due()?;
         Ok(appended)
     }
 

@@ -291,12 +291,10 @@ impl Log {
             .is_some_and(|since| now_ms.saturating_sub(since) >= self.config.flush_ms)
     }
 
-    /// Syncs the log where more records are unsynced than `flush.messages` allows.
-    pub(crate) fn flush_where_due(&mut self) -> Result<(), StorageError> {
-        if self.log_end_offset.saturating_sub(self.recovery_point) >= self.config.flush_messages {
-            self.flush()?;
-        }
-        Ok(())
+    /// Whether `flush.messages` requires a sync before the records above the recovery point are acknowledged.
+    /// Appends never sync: that is left to the caller.
+    pub fn needs_flush(&self) -> bool {
+        self.log_end_offset.saturating_sub(self.recovery_point) >= self.config.flush_messages
     }
 
     /// Syncs everything up to the log end. Returns the new recovery point.
@@ -404,7 +402,8 @@ impl Log {
 
     /// Takes note of a plan that was executed.
     pub fn flushed(&mut self, plan: &FlushPlan) {
-        if plan.truncations != self.truncations {
+        // After a failed sync, a later one succeeds without the pages that the kernel has dropped.
+        if plan.truncations != self.truncations || self.damaged {
             return;
         }
         self.recovery_point = self.recovery_point.max(plan.recovery_point);

@@ -196,7 +196,9 @@ impl Log {
         log.epochs_unwritten |= log.epochs.truncate_start(log.log_start_offset);
         log.write_epochs()?;
         // What the walk found counts as unsynced. A batch of it that is damaged later would be taken for a torn one.
-        log.flush_where_due()?;
+        if log.needs_flush() {
+            log.flush()?;
+        }
         log.expire_producers(now_ms);
         Ok(log)
     }

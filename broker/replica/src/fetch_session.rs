@@ -32,6 +32,7 @@ pub struct Entry<K, T> {
     pub hosted: T,
     /// The high watermark, last stable offset and log start offset of the last response.
     told: Option<[i64; 3]>,
+    is_suspended: bool,
 }
 
 impl<K, T> Entry<K, T> {
@@ -43,6 +44,12 @@ impl<K, T> Entry<K, T> {
     /// The response carries these offsets.
     pub fn tell(&mut self, offsets: [i64; 3]) {
         self.told = Some(offsets);
+    }
+
+    /// Skips this partition until a request names it again. A follower that has received records reports its new
+    /// position only after a sync that is due, and must not receive them again meanwhile.
+    pub fn suspend(&mut self) {
+        self.is_suspended = true;
     }
 }
 
@@ -86,13 +93,14 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
     pub fn want(&mut self, key: K, wanted: Wanted, host: impl FnOnce(&K) -> T) -> Option<u32> {
         if let Some(index) = self.by_key.get(&key) {
             let entry = self.entries.get_mut(index).expect("both maps name the same entries");
-            entry.wanted = wanted;
+            (entry.wanted, entry.is_suspended) = (wanted, false);
             self.hot.push_back(*index);
             return None;
         }
         let index = self.next_index;
         self.next_index += 1;
-        let entry = Entry { key: key.clone(), wanted, hosted: host(&key), told: None };
+        let hosted = host(&key);
+        let entry = Entry { key: key.clone(), wanted, hosted, told: None, is_suspended: false };
         self.entries.insert(index, entry);
         self.by_key.insert(key, index);
         self.hot.push_back(index);
@@ -110,7 +118,9 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         let mut candidates: Vec<u32> = std::mem::take(&mut self.left_out).into();
         candidates.extend(moved);
         candidates.extend(self.hot.drain(..));
-        candidates.retain(|index| self.entries.contains_key(index) && seen.insert(*index));
+        candidates.retain(|index| {
+            self.entries.get(index).is_some_and(|it| !it.is_suspended) && seen.insert(*index)
+        });
         candidates
     }
 

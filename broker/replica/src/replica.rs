@@ -94,7 +94,12 @@ pub struct Replica<P, R> {
     damage: Option<i64>,
     /// The end of what this leader acknowledged before any follower had it (acks=1).
     acknowledged_alone_offset: i64,
+    /// The records from here on await a sync (`flush.messages`), and must not be acknowledged yet.
+    flush_limit: i64,
+    /// Producers that wait for the high watermark.
     producers: Producers<P>,
+    /// Producers with acks=1 that wait for a sync.
+    unflushed: Producers<P>,
     readers: Readers<R>,
 }
 
@@ -110,7 +115,9 @@ impl<P, R> Replica<P, R> {
             min_isr,
             damage,
             acknowledged_alone_offset: 0,
+            flush_limit: i64::MAX,
             producers: Producers::default(),
+            unflushed: Producers::default(),
             readers: Readers::default(),
         }
     }
@@ -234,7 +241,7 @@ impl<P, R> Replica<P, R> {
     }
 
     fn refuse_producers(&mut self, effects: &mut impl FnMut(Effect<'_, P, R>)) {
-        for producer in self.producers.drain() {
+        for producer in self.producers.drain().chain(self.unflushed.drain()) {
             effects(Effect::Settled(producer, Err(Refusal::NotLeader)));
         }
     }
@@ -260,9 +267,35 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// Records below `offset` are acknowledged at once, before any follower has them (acks=1).
-    pub fn acknowledged_alone(&mut self, offset: i64) {
+    /// The producer of records below `offset` waits for no follower (acks=1), but for a sync that is due.
+    pub fn wait_for_flush(
+        &mut self,
+        offset: i64,
+        producer: P,
+        mut effects: impl FnMut(Effect<'_, P, R>),
+    ) {
         self.acknowledged_alone_offset = self.acknowledged_alone_offset.max(offset);
+        match self.flush_limit >= offset {
+            true => effects(Effect::Settled(producer, Ok(()))),
+            false => self.unflushed.wait(offset, producer),
+        }
+    }
+
+    /// Sets the offset from which records await a sync, if any do. Call it before [`Replica::appended`].
+    pub fn set_flush_limit(
+        &mut self,
+        limit: Option<i64>,
+        log_end_offset: i64,
+        mut effects: impl FnMut(Effect<'_, P, R>),
+    ) {
+        let limit = limit.filter(|_| !mutants::active(Mutant::AcknowledgeBeforeFlush));
+        let before = std::mem::replace(&mut self.flush_limit, limit.unwrap_or(i64::MAX));
+        if self.flush_limit > before {
+            while let Some(producer) = self.unflushed.pop_reached(self.flush_limit) {
+                effects(Effect::Settled(producer, Ok(())));
+            }
+            self.advance_high_watermark(log_end_offset, &mut effects);
+        }
     }
 
     /// The leader's log has grown.
@@ -322,7 +355,8 @@ impl<P, R> Replica<P, R> {
         effects: &mut impl FnMut(Effect<'_, P, R>),
     ) {
         let Role::Leader(leader) = &self.role else { return };
-        let next = leader.high_watermark(self.high_watermark, log_end_offset, self.min_isr);
+        let own_end = log_end_offset.min(self.flush_limit);
+        let next = leader.high_watermark(self.high_watermark, own_end, self.min_isr);
         assert!(next >= self.high_watermark && next <= log_end_offset);
         if next == self.high_watermark {
             return;
@@ -332,7 +366,7 @@ impl<P, R> Replica<P, R> {
             true => Ok(()),
             false => Err(Refusal::NotEnoughReplicasAfterAppend),
         };
-        while let Some(producer) = self.producers.replicated(next) {
+        while let Some(producer) = self.producers.pop_reached(next) {
             effects(Effect::Settled(producer, outcome));
         }
         self.readers.moved(Moves::HighWatermark, effects);

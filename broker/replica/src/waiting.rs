@@ -16,7 +16,7 @@ pub enum Effect<'a, P, R> {
     Woken(&'a R),
 }
 
-/// Producers, ordered by the high watermark that acknowledges them.
+/// Producers, ordered by the offset that they wait for.
 #[derive(Debug)]
 pub(crate) struct Producers<P>(VecDeque<(i64, P)>);
 
@@ -32,9 +32,9 @@ impl<P> Producers<P> {
         self.0.insert(at, (offset, producer));
     }
 
-    /// The next one whose records all lie below the high watermark.
-    pub(crate) fn replicated(&mut self, high_watermark: i64) -> Option<P> {
-        self.0.pop_front_if(|(offset, _)| *offset <= high_watermark).map(|(_, producer)| producer)
+    /// The next one whose records all lie below `limit`.
+    pub(crate) fn pop_reached(&mut self, limit: i64) -> Option<P> {
+        self.0.pop_front_if(|(offset, _)| *offset <= limit).map(|(_, producer)| producer)
     }
 
     pub(crate) fn drain(&mut self) -> impl Iterator<Item = P> {

@@ -7,6 +7,7 @@
 //!                                 in the ISR (both) and in the ELR (nobody)
 //! follow ID                       the controller says that another broker leads
 //! append N [acks=1]               a producer writes N records, acks=all if nothing else is said
+//! flush_limit [OFFSET]            the records from OFFSET on await a sync; without OFFSET, none do
 //! fetch ID OFFSET [epoch=N]       a follower fetches, which says that it has everything below
 //! may_be_replaced                 whether another replica can have been elected meanwhile
 //! advance MS [fetching="ID,ID"]   time passes, while these brokers go on fetching other partitions
@@ -140,11 +141,15 @@ impl Story {
             let end = it.log_end_offset;
             match acks_all {
                 true => it.replica.wait(end, producer, &mut *effects),
-                false => it.replica.acknowledged_alone(end),
+                false => it.replica.wait_for_flush(end, producer, &mut *effects),
             }
             it.replica.appended(end, effects);
         });
-        let word = if acks_all { "waits" } else { "acknowledged at once" };
+        let at_once = told.strip_prefix(&format!("producer {producer}: acknowledged\n"));
+        let (word, told) = match at_once.filter(|_| !acks_all) {
+            Some(rest) => ("acknowledged at once", rest),
+            None => ("waits", told.as_str()),
+        };
         format!("producer {producer} {word}, log end {}\n{told}", self.log_end_offset)
     }
 
@@ -322,6 +327,13 @@ impl goldenscript::Runner for Story {
                 let named = rest(&mut arguments);
                 self.inactive = named.iter().map(|it| it.parse()).collect::<Result<_, _>>()?;
                 String::new()
+            }
+            "flush_limit" => {
+                let limit = rest(&mut arguments).first().map(|it| it.parse()).transpose()?;
+                self.tell(|it, effects| {
+                    it.replica.set_flush_limit(limit, it.log_end_offset, effects)
+                })
+                .1
             }
             "isr" => self.propose(),
             "commit" => self.settle(true)?,

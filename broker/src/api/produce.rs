@@ -25,7 +25,7 @@ use super::produce_verification::Guards;
 use crate::broker::Broker;
 use crate::clock::{monotonic_ms, now_ms};
 use crate::metrics::Traffic;
-use crate::replica::{Completion, Partition, ReplicaError, is_internal};
+use crate::replica::{Acknowledge, Completion, Partition, ReplicaError, is_internal};
 
 /// The first version whose answers name leaders (KIP-951).
 const LEADERS_VERSION: i16 = 10;
@@ -38,7 +38,7 @@ const ADMIN_CLIENT: &str = "__admin_client";
 /// waiting, so it takes them milliseconds. Then clients had better look for another leader.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An answer that has to wait for followers.
+/// A response that has to wait for followers or for a sync.
 struct Pending {
     response: ProduceResponse,
     completion: Arc<Completion>,
@@ -65,7 +65,7 @@ pub(super) fn produce(
     let slots = request.topic_data.iter().map(|it| it.partition_data.len()).sum();
     let completion = Completion::new(slots);
     let mut validator = Validator::new(context.version, now_ms);
-    let mut slot = 0;
+    let (mut slot, mut awaits_flush) = (0, false);
     let mut responses = Vec::with_capacity(request.topic_data.len());
     for topic in request.topic_data {
         let found = find_topic(&image, &topic.name, topic.topic_id);
@@ -88,16 +88,16 @@ pub(super) fn produce(
                 let records = data.records.map(|it| it.to_bytes()).unwrap_or_default();
                 let records =
                     validator.validate(records, &partition.config_for_append(acks == -1)?)?;
-                let waits = acks == -1 || unproven && !partition.leads_alone();
-                let wait = waits.then_some((&completion, slot));
+                let when = match acks == -1 || unproven && !partition.leads_alone() {
+                    true => Acknowledge::WhenReplicated,
+                    false => Acknowledge::WhenFlushed,
+                };
+                let wait = (&completion, slot, when);
                 let appended = partition
                     .append(guards.attach(slot, records)?, acks == -1, wait, now_ms)
                     .map_err(|error| retry_unverified(too_early(partition, error)))?;
                 answer.log_start_offset = appended.log_start_offset;
-                if !waits {
-                    completion.expect();
-                    completion.settle(Some(slot), Ok(()));
-                }
+                awaits_flush |= appended.awaits_flush;
                 Ok(appended.appended)
             });
             match outcome {
@@ -124,7 +124,7 @@ pub(super) fn produce(
     }
     completion.settle(None, Ok(()));
     let mut response = ProduceResponse { responses, ..Default::default() };
-    if acks == 0 || acks == 1 && !unproven {
+    if acks == 0 || acks == 1 && !unproven && !awaits_flush {
         point_to_leaders(&context, &mut response);
         return Either::Left(ready(response));
     }

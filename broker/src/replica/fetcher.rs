@@ -1,19 +1,24 @@
-//! Following: one task per leader broker pulls everything that this broker replicates from it, over
-//! one connection and one incremental fetch session.
+//! A fetcher: one task that replicates partitions from one leader broker, over one connection and one incremental
+//! fetch session.
 //!
 //! A fetch offset says "I have everything below", so the next fetch is also the acknowledgement.
+//! A partition that needs a sync is named again only after it; the others go on meanwhile.
 //! When partitions are added while a long poll is under way, the next request is sent at once; the
 //! leader answers the waiting one then, so that a new topic does not wait for a poll to end.
 //!
 //! For compacted topics, two tagged fields that Kafka uses only in its metadata quorum carry the progress of compaction:
 //! `HighWatermark` in the request is the follower's, and `SnapshotId.EndOffset` in the response that of all other replicas.
 
+mod manager;
 mod throttling;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
-use std::sync::{Arc, Mutex};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use futures::stream::{FuturesUnordered, StreamExt};
 use kafka::ErrorCode;
 use kafka::messages::fetch::{
     FetchPartition, FetchRequest, FetchResponse, FetchTopic, ForgottenTopic, PartitionData,
@@ -23,13 +28,13 @@ use metadata::{BrokerId, Uuid};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+pub use self::manager::{Assignment, Fetchers};
 use self::throttling::is_throttled;
 use super::halted::Halts;
 use super::throttles::{ThrottleQueue, Throttles};
 use super::{Partition, ReplicaError};
 use crate::clock::now_ms;
 use crate::control::Images;
-use crate::limits::FETCHER_QUEUE;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
 /// The version that carries topic ids, the broker epoch and `HighWatermark`.
@@ -66,79 +71,6 @@ enum Change {
     Leave { key: ReplicaKey },
 }
 
-/// Whom a replica follows from now on.
-pub struct Assignment {
-    pub partition: Arc<Partition>,
-    /// The leader and its epoch. `None`: the replica follows nobody.
-    pub leader: Option<(BrokerId, i32)>,
-}
-
-/// All fetchers of this broker, one for each leader.
-pub struct Fetchers {
-    pub(super) halts: Arc<Halts>,
-    pub(super) throttles: Arc<Throttles>,
-    options: FetcherOptions,
-    running: Mutex<BTreeMap<BrokerId, mpsc::Sender<Vec<Change>>>>,
-    /// Which leader each partition is followed from.
-    assigned: Mutex<HashMap<ReplicaKey, BrokerId>>,
-}
-
-impl Fetchers {
-    pub fn new(options: FetcherOptions) -> Self {
-        Self {
-            halts: Arc::default(),
-            throttles: Arc::default(),
-            options,
-            running: Mutex::default(),
-            assigned: Mutex::default(),
-        }
-    }
-
-    /// Tells the fetchers what changes for them. All of one update go together: after a broker's death there may
-    /// be 100,000.
-    pub async fn assign(&self, assignments: Vec<Assignment>) {
-        let mut changes: BTreeMap<BrokerId, Vec<Change>> = BTreeMap::new();
-        {
-            let mut assigned = self.assigned.lock().expect("no panic under this lock");
-            for Assignment { partition, leader } in assignments {
-                let key = (partition.topic_id, partition.id.partition);
-                let before = match leader {
-                    Some((leader, _)) => assigned.insert(key, leader),
-                    None => assigned.remove(&key),
-                };
-                let left =
-                    before.filter(|before| leader.is_none_or(|(leader, _)| leader != *before));
-                if let Some(left) = left {
-                    changes.entry(left).or_default().push(Change::Leave { key });
-                }
-                if let Some((leader, leader_epoch)) = leader {
-                    let follow = Change::Follow { partition, leader_epoch };
-                    changes.entry(leader).or_default().push(follow);
-                }
-            }
-        }
-        for (leader, changes) in changes {
-            self.send(leader, changes).await;
-        }
-    }
-
-    async fn send(&self, leader: BrokerId, changes: Vec<Change>) {
-        let sender = {
-            let mut running = self.running.lock().expect("no panic under this lock");
-            running
-                .entry(leader)
-                .or_insert_with(|| {
-                    let (sender, changes) = mpsc::channel(FETCHER_QUEUE);
-                    tokio::spawn(Fetcher::new(self, leader, changes).run());
-                    sender
-                })
-                .clone()
-        };
-        // A fetcher ends only with the process.
-        sender.send(changes).await.ok();
-    }
-}
-
 struct Following {
     partition: Arc<Partition>,
     leader_epoch: i32,
@@ -152,6 +84,10 @@ struct Following {
     told_log_start_offset: i64,
     /// The leader's fetch session includes this partition.
     in_session: bool,
+    /// The leader has sent records, and skips this partition until a request names it.
+    is_suspended: bool,
+    /// Responses are ignored until a request reports the position after the sync.
+    awaits_flush: bool,
     fork_check: ForkCheck,
     retry: Duration,
 }
@@ -169,6 +105,8 @@ struct Fetcher {
     forgotten: BTreeSet<ReplicaKey>,
     /// Partitions whose last fetch failed, and when to try again.
     retries: BTreeSet<(Instant, ReplicaKey)>,
+    /// Each ends with the sync of a partition, which is stale from then on.
+    flushes: FuturesUnordered<BoxFuture<'static, ReplicaKey>>,
     /// Partitions that are kept out of the session by the throttle, and when to check it again.
     throttled: ThrottleQueue,
     throttled_until: Option<Instant>,
@@ -227,6 +165,7 @@ enum Event {
     Changes(Option<Vec<Change>>),
     Answer(Result<FetchResponse, PeerError>),
     RetryDue,
+    Flushed(ReplicaKey),
 }
 
 impl Fetcher {
@@ -243,6 +182,7 @@ impl Fetcher {
             stale: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             retries: BTreeSet::new(),
+            flushes: FuturesUnordered::new(),
             session_id: 0,
             session_epoch: 0,
             session_refused: false,
@@ -327,6 +267,9 @@ impl Fetcher {
     /// Fetches until the connection fails. `Ok`: the broker is stopping.
     async fn stay(&mut self, connection: &mut PeerConnection) -> Result<(), PeerError> {
         loop {
+            while let Some(Some(key)) = self.flushes.next().now_or_never() {
+                self.flushed(key);
+            }
             let idle = self.in_flight.is_empty();
             let news = !self.stale.is_empty() || !self.forgotten.is_empty();
             // A session is opened by one request alone: the next one needs its id.
@@ -345,6 +288,7 @@ impl Fetcher {
                 }
                 () = tokio::time::sleep_until(retry_due.unwrap_or_else(Instant::now)),
                     if retry_due.is_some() => Event::RetryDue,
+                Some(key) = self.flushes.next() => Event::Flushed(key),
             };
             match event {
                 Event::Changes(None) => return Ok(()),
@@ -355,6 +299,7 @@ impl Fetcher {
                     }
                 }
                 Event::RetryDue => self.retry_due(),
+                Event::Flushed(key) => self.flushed(key),
                 Event::Answer(answer) => {
                     let request = self.in_flight.pop_front().unwrap_or_default();
                     self.answered(request, answer?)?;
@@ -382,6 +327,8 @@ impl Fetcher {
             positioned_by: self.requests_sent + 1,
             told_log_start_offset: UNKNOWN_OFFSET,
             in_session,
+            is_suspended: false,
+            awaits_flush: false,
             fork_check: ForkCheck::Due,
             retry: RETRY_MIN,
         };
@@ -396,6 +343,14 @@ impl Fetcher {
             && following.in_session
         {
             self.forgotten.insert(key);
+        }
+    }
+
+    fn flushed(&mut self, key: ReplicaKey) {
+        if let Some(following) = self.following.get_mut(&key).filter(|it| it.awaits_flush) {
+            following.awaits_flush = false;
+            following.since_request = self.requests_sent + 1;
+            self.stale.insert(key);
         }
     }
 
@@ -423,7 +378,8 @@ impl Fetcher {
         let (admitted, throttled_bytes_max) = self.apply_throttle();
         let mut topics: Vec<FetchTopic> = Vec::new();
         for key in std::mem::take(&mut self.stale) {
-            let Some(following) = self.following.get_mut(&key) else { continue };
+            let following = self.following.get_mut(&key).filter(|it| !it.awaits_flush);
+            let Some(following) = following else { continue };
             let position = following.partition.fetch_position(following.leader_epoch);
             if matches!(position, Err(ReplicaError::Halted))
                 && !self.retries.iter().any(|it| it.1 == key)
@@ -434,12 +390,25 @@ impl Fetcher {
             let Ok(position) = position else {
                 continue;
             };
+            if position.awaits_flush {
+                following.awaits_flush = true;
+                // Otherwise the leader would go on serving the previous position.
+                if !following.is_suspended && std::mem::take(&mut following.in_session) {
+                    self.forgotten.insert(key);
+                }
+                let partition = following.partition.clone();
+                self.flushes.push(Box::pin(async move {
+                    partition.wait_until_flushed().await;
+                    key
+                }));
+                continue;
+            }
             let (fetch_offset, last_fetched_epoch) =
                 following.begin_fork_check().unwrap_or((position.offset, position.last_epoch));
             if topics.last().is_none_or(|last| last.topic_id != key.0) {
                 topics.push(FetchTopic { topic_id: key.0, ..Default::default() });
             }
-            following.in_session = true;
+            (following.in_session, following.is_suspended) = (true, false);
             following.told_log_start_offset = position.log_start_offset;
             let topic = topics.last_mut().expect("just pushed");
             topic.partitions.push(FetchPartition {
@@ -456,8 +425,11 @@ impl Fetcher {
                 ..Default::default()
             });
         }
-        if topics.is_empty() && self.session_epoch == 0 && self.throttled_until.is_some() {
-            // The leader would respond at once, without a session.
+        let is_held_back = self.throttled_until.is_some() || !self.flushes.is_empty();
+        // Without a session, the leader would respond at once.
+        let is_useless = self.session_epoch == 0 && is_held_back
+            || !self.in_flight.is_empty() && self.forgotten.is_empty();
+        if topics.is_empty() && is_useless {
             return Ok(());
         }
         let forgotten = std::mem::take(&mut self.forgotten)
@@ -487,8 +459,8 @@ impl Fetcher {
             forgotten_topics_data: forgotten,
             ..Default::default()
         };
-        let patience = Duration::from_millis(request.max_wait_ms.max(0) as u64) + ANSWER_TIMEOUT;
-        connection.send(&request, FETCH_VERSION, patience).await?;
+        let timeout = Duration::from_millis(request.max_wait_ms.max(0) as u64) + ANSWER_TIMEOUT;
+        connection.send(&request, FETCH_VERSION, timeout).await?;
         self.requests_sent = number;
         self.in_flight.push_back(number);
         self.session_epoch =
@@ -515,7 +487,7 @@ impl Fetcher {
             for mut data in topic.partitions {
                 let key = (topic.topic_id, data.partition_index);
                 let Some(following) = self.following.get_mut(&key) else { continue };
-                if request < following.since_request {
+                if request < following.since_request || following.awaits_flush {
                     continue;
                 }
                 if request < following.positioned_by {
@@ -531,6 +503,7 @@ impl Fetcher {
                 if is_throttled(&self.throttles, &self.options, following) {
                     self.throttles.follower.record(data.records.as_ref().map_or(0, |it| it.len()));
                 }
+                following.is_suspended |= data.records.as_ref().is_some_and(|it| !it.is_empty());
                 match take_data(following, data, &self.halts) {
                     Taken::Nothing => following.retry = RETRY_MIN,
                     Taken::Advanced => {

@@ -8,10 +8,11 @@
 //!                       | stray_store, restoring, halted: strays, and followers that must not truncate
 //!                       | moving: from one log directory to another
 //!                                    |  waiting: producers and fetches that wait for the partition
-//!                      fetcher ------+  follower side: one task per leader broker
+//!                      fetcher ------+  follower side: a few tasks per leader broker
 //!                      throttles ----+  rate limits for replicas that are out of sync
 //!                      isr ----------+  proposes ISR changes to the controller
-//!                      maintenance --+  syncs, retention, checkpoints
+//!                      flusher ------+  syncs that acknowledgements wait for
+//!                      maintenance --+  other syncs, retention, checkpoints
 //!                      cleaner ------+  compaction
 //!                      disks --------+  what follows when a disk fails
 //! ```
@@ -24,6 +25,7 @@ mod disposal;
 mod error;
 pub mod fetch_session;
 mod fetcher;
+mod flusher;
 mod halted;
 mod inventory;
 mod isr;
@@ -53,7 +55,7 @@ pub use fetcher::{FetcherOptions, Fetchers, ReplicaKey};
 pub use isr::{IsrChanges, IsrOptions};
 pub use maintenance::{Maintenance, MaintenanceOptions};
 pub use moving::MoveError;
-pub use partition::{Fetch, Fetched, Measured, Partition, Reader};
+pub use partition::{Acknowledge, Fetch, Fetched, Measured, Partition, Reader};
 pub(crate) use replicas::is_internal;
 pub use replicas::{LeadershipChange, Replicas, ReplicasOptions};
 pub use stray_store::StrayError;

@@ -184,7 +184,7 @@ impl Replicas {
                 return Ok(());
             }
             // So that the last pass has little to sync.
-            maintenance::sync(self, &job.partition, now_ms(), 0);
+            maintenance::sync(&job.partition, now_ms(), 0);
         }
         Err(MoveError::TooSlow)
     }

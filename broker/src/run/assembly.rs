@@ -19,7 +19,7 @@ use crate::control::{
     Controllers, Membership, MetadataCheckpoint, Registration, Session, SessionOptions, Update,
 };
 use crate::groups::Groups;
-use crate::limits::{Descriptors, ISR_QUEUE, TAIL_CACHE_BYTES};
+use crate::limits::{Descriptors, ISR_QUEUE};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::network::Network;
@@ -145,7 +145,10 @@ pub(super) fn assemble(
         transactions,
         producer_ids,
         metrics,
-        memory: Memory::new(usize::try_from(settings.i64("queued.max.request.bytes")).ok()),
+        memory: Memory::new(
+            usize::try_from(settings.i64("queued.max.request.bytes")).ok(),
+            bytes(&settings, "janus.queued.max.response.bytes"),
+        ),
         settings,
     });
     let settings = &broker.settings;
@@ -202,7 +205,10 @@ fn replicas_options(
         me: settings.node_id(),
         settings: settings.clone(),
         directories,
-        shared: Shared::new(TAIL_CACHE_BYTES, Descriptors::of_process().segment_files),
+        shared: Shared::new(
+            bytes(settings, "janus.log.tail.cache.bytes"),
+            Descriptors::of_process().segment_files,
+        ),
         disks: Arc::new(disks),
         metrics,
     }
@@ -223,6 +229,10 @@ fn fetcher_options(
         partition_bytes_max: settings.i32("replica.fetch.max.bytes"),
         response_bytes_max: settings.i32("replica.fetch.response.max.bytes"),
     }
+}
+
+fn bytes(settings: &Settings, key: &str) -> usize {
+    usize::try_from(settings.i64(key)).unwrap_or(usize::MAX)
 }
 
 fn interval(settings: &Settings, key: &str) -> Duration {

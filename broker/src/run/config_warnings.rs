@@ -78,10 +78,10 @@ mod tests {
             "{overridden}"
         );
         assert_eq!(
-            set(ConfigResource::Broker(1), "num.io.threads", "4"),
-            "dynamic configuration: 'num.io.threads' has no effect in Janus"
+            set(ConfigResource::Broker(1), "background.threads", "4"),
+            "dynamic configuration: 'background.threads' has no effect in Janus"
         );
-        assert_eq!(set(ConfigResource::Broker(2), "background.threads", "4"), "");
+        assert_eq!(set(ConfigResource::Broker(2), "log.cleaner.io.buffer.size", "4"), "");
         let topic = |name: &str| ConfigResource::Topic(name.into());
         assert!(set(topic("a"), "preallocate", "true").contains("topic \"a\": 'preallocate'"));
         assert_eq!(set(topic("b"), "preallocate", "true"), "");

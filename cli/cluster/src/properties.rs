@@ -63,10 +63,11 @@ pub(super) fn mode_of_controller(cluster: &ClusterState) -> (&'static str, Strin
 }
 
 /// What a cluster on one machine, for trying things out, wants different from a production one: few
-/// replicas where there are few brokers, failures noticed fast, no threads in reserve.
+/// replicas where there are few brokers, failures noticed fast, the cores shared among the brokers.
 fn defaults(brokers: usize) -> Vec<(&'static str, String)> {
     let replicas = brokers.min(3).to_string();
     let min_isr = if brokers >= 3 { "2" } else { "1" };
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
     vec![
         ("default.replication.factor", replicas.clone()),
         ("min.insync.replicas", min_isr.into()),
@@ -77,7 +78,7 @@ fn defaults(brokers: usize) -> Vec<(&'static str, String)> {
         ("broker.heartbeat.interval.ms", "500".into()),
         ("controller.quorum.election.timeout.ms", "600".into()),
         ("zookeeper.session.timeout.ms", "3000".into()),
-        ("num.network.threads", "1".into()),
+        ("num.network.threads", (cores / brokers.max(1)).max(1).to_string()),
     ]
 }
 

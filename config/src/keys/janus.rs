@@ -36,6 +36,14 @@ table! {
     /// Idle time after which a partition is flushed to disk, so that it does not need log recovery
     /// at the next startup.
     "janus.log.rest.ms": long = "15000", at_least(0), broker;
+    /// Time that a partition waits for more records before a sync that flush.messages requires. Saves
+    /// disk operations and adds latency.
+    "janus.log.flush.linger.ms": long = "0", between(0, 1000), broker, cluster_wide;
+    /// Memory for the newest records of all partitions. The default is at most 1/64 of the memory limit.
+    "janus.log.tail.cache.bytes": long = "33554432", at_least(0), broker;
+    /// Total size of unread responses beyond which each connection is limited to 1 MiB. The default
+    /// is at most 1/8 of the memory limit.
+    "janus.queued.max.response.bytes": long = "268435456", at_least(1), broker;
     /// Space that the broker reserves in each log directory and releases when the disk is full, so that
     /// deletions still work. At most 1/32 of the disk is reserved.
     "janus.log.dir.reserved.bytes": long = "16777216", at_least(0), broker;

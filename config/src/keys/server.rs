@@ -30,9 +30,11 @@ table! {
     "controlled.shutdown.enable": boolean = "true", broker;
     /// Number of threads for background tasks.
     "background.threads": int = "10", at_least(1), broker, cluster_wide, unused;
-    /// Number of request handler threads.
-    "num.io.threads": int = "8", at_least(1), broker, cluster_wide, unused;
-    /// Number of threads that handle client requests, capped at half the number of CPU cores.
+    /// Maximum number of threads for the syncs that flush.messages requires. The default is raised to
+    /// twice the number of CPU cores.
+    "num.io.threads": int = "8", at_least(1), broker, cluster_wide;
+    /// Number of threads that handle requests and replication. The default is replaced by the number of
+    /// CPU cores.
     "num.network.threads": int = "3", at_least(1), broker;
     /// Number of logs per data directory that are loaded, recovered or closed concurrently.
     "num.recovery.threads.per.data.dir": int = "2", at_least(1), broker;

@@ -2,6 +2,8 @@
 //!
 //! Every function returns `None` if the value cannot be read, for example because the process has exited.
 
+mod cgroup;
+
 use procfs::process::Process;
 use procfs::{CpuInfo, Current, CurrentSI, KernelStats, LoadAverage, Meminfo};
 
@@ -62,6 +64,13 @@ pub fn written_bytes(pid: i32) -> Option<u64> {
     Some(Process::new(pid).ok()?.io().ok()?.write_bytes)
 }
 
+/// User and system time of the calling thread.
+pub fn own_thread_cpu_s() -> Option<f64> {
+    let stat =
+        <procfs::process::Schedstat as procfs::FromRead>::from_file("/proc/thread-self/schedstat");
+    Some(stat.ok()?.sum_exec_runtime as f64 / 1e9)
+}
+
 /// Open file descriptors of this process.
 pub fn own_open_files() -> Option<usize> {
     // `Process` holds one itself.
@@ -85,6 +94,12 @@ pub fn cpu_model() -> Option<String> {
 
 pub fn total_memory_kib() -> Option<u64> {
     Some(Meminfo::current().ok()?.mem_total / 1024)
+}
+
+/// The memory that this process may use: the machine's, or the lowest limit of its cgroups.
+pub fn memory_limit_bytes() -> Option<u64> {
+    let machine = total_memory_kib().map(|kib| kib << 10);
+    machine.into_iter().chain(cgroup::own_memory_limit()).min()
 }
 
 /// The one-minute load average.

@@ -1,6 +1,6 @@
 //! What a leader appends: the batches of producers and coordinators, and transaction markers.
 //!
-//! With `wait`, the slot of the completion is settled when the whole ISR has the batch.
+//! With `wait`, the slot of the completion is settled when the batch may be acknowledged.
 
 use std::sync::Arc;
 
@@ -17,6 +17,15 @@ use crate::replica::waiting::Completion;
 
 type Wait<'a> = Option<(&'a Arc<Completion>, usize)>;
 
+/// When a batch may be acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acknowledge {
+    /// When this replica has it, after a sync if `flush.messages` requires one.
+    WhenFlushed,
+    /// When that holds for the whole ISR.
+    WhenReplicated,
+}
+
 impl Partition {
     /// The configuration to validate a batch against, if this replica accepts appends.
     pub fn config_for_append(&self, acks_all: bool) -> Result<LogConfig, ReplicaError> {
@@ -27,23 +36,27 @@ impl Partition {
 
     /// Appends what a producer sent.
     pub fn append(
-        &self,
+        self: &Arc<Self>,
         record_set: Validated,
         acks_all: bool,
-        wait: Wait<'_>,
+        wait: (&Arc<Completion>, usize, Acknowledge),
         now_ms: i64,
     ) -> Result<LeaderAppended, ReplicaError> {
         let bytes = record_set.received_bytes();
         let write = |log: &mut Log, epoch| log.append_validated(record_set, epoch, now_ms);
-        let appended =
-            self.disks.wait(|| self.lock().append(&self.disks, acks_all, wait, write))?;
+        let appended = self.disks.wait(|| {
+            let mut state = self.lock();
+            let appended = state.append(&self.disks, acks_all, Some(wait), write);
+            self.request_flush(&mut state);
+            appended
+        })?;
         self.count(&appended.appended, bytes);
         Ok(appended)
     }
 
     /// Appends with acks=all, but only in the leader epoch that the caller built its state on.
     pub fn append_in_epoch(
-        &self,
+        self: &Arc<Self>,
         leader_epoch: i32,
         record_set: Bytes,
         wait: Wait<'_>,
@@ -54,7 +67,7 @@ impl Partition {
 
     /// Like [`Self::append_in_epoch`], for a batch that a coordinator writes in a producer's transaction.
     pub fn append_transactional_in_epoch(
-        &self,
+        self: &Arc<Self>,
         leader_epoch: i32,
         record_set: Bytes,
         guard: Option<VerificationGuard>,
@@ -70,7 +83,7 @@ impl Partition {
 
     /// Appends a marker with acks=all, in the given leader epoch or in any.
     pub fn append_marker(
-        &self,
+        self: &Arc<Self>,
         leader_epoch: Option<i32>,
         marker: &Marker,
         wait: Wait<'_>,
@@ -94,7 +107,7 @@ impl Partition {
     }
 
     fn append_internal(
-        &self,
+        self: &Arc<Self>,
         leader_epoch: Option<i32>,
         wait: Wait<'_>,
         write: impl FnOnce(&mut Log, i32) -> Result<Appended, AppendError>,
@@ -103,7 +116,9 @@ impl Partition {
         if leader_epoch.is_some_and(|epoch| epoch != state.replica.leader_epoch()) {
             return Err(ReplicaError::NotLeader);
         }
+        let wait = wait.map(|(completion, slot)| (completion, slot, Acknowledge::WhenReplicated));
         let appended = self.disks.wait(|| state.append(&self.disks, true, wait, write))?;
+        self.request_flush(&mut state);
         drop(state);
         self.count(&appended.appended, appended.appended.bytes);
         Ok(appended)

@@ -3,6 +3,8 @@
 //!
 //! Where the leader lacks records that may be committed, the follower halts instead ([`replica::TruncationGuard`]).
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use mutants::Mutant;
 use partition_log::{Log, Reason, StorageError};
@@ -22,6 +24,8 @@ pub struct FetchPosition {
     pub log_start_offset: i64,
     /// `None` unless the topic is compacted.
     pub compacted_offset: Option<i64>,
+    /// The position must not be reported before [`Partition::wait_until_flushed`] has returned.
+    pub awaits_flush: bool,
 }
 
 impl State {
@@ -48,7 +52,7 @@ impl Partition {
     /// Appends what this follower fetched under `leader_epoch`, and takes over high watermark and
     /// log start. Returns where this log begins now.
     pub fn append_fetched(
-        &self,
+        self: &Arc<Self>,
         leader_epoch: i32,
         record_set: Vec<Bytes>,
         leader_high_watermark: i64,
@@ -88,6 +92,7 @@ impl Partition {
         }
         follow_offsets(log)?;
         let log_start_offset = log.log_start_offset();
+        self.request_flush(&mut state);
         state.record_high_watermark(&self.disks);
         Ok(log_start_offset)
     }
@@ -179,15 +184,20 @@ impl Partition {
     }
 
     /// Fails unless this replica still follows in this epoch.
-    pub fn fetch_position(&self, leader_epoch: i32) -> Result<FetchPosition, ReplicaError> {
-        let state = self.lock();
+    pub fn fetch_position(
+        self: &Arc<Self>,
+        leader_epoch: i32,
+    ) -> Result<FetchPosition, ReplicaError> {
+        let mut state = self.lock();
         state.following(leader_epoch)?;
+        self.request_flush(&mut state);
         let log: &Log = state.log.as_ref().ok_or_else(gone)?;
         Ok(FetchPosition {
             offset: log.log_end_offset(),
             last_epoch: log.last_epoch().unwrap_or(-1),
             log_start_offset: log.log_start_offset(),
             compacted_offset: state.compacted_offset(),
+            awaits_flush: log.needs_flush() && !mutants::active(Mutant::ReportBeforeFlush),
         })
     }
 

@@ -5,6 +5,7 @@
 //! this folder joins the two, and wakes the requests that wait.
 
 mod appending;
+mod flushing;
 mod following;
 mod fork;
 mod reading;
@@ -20,7 +21,9 @@ use partition_log::{
     Appended, CleanError, Cleaned, HighWatermarkSlot, Log, LogConfig, Reason, Removed, StorageError,
 };
 use replica::{Applied, IsrProposal, Moves, Peers, Proposed, Role};
+use tokio::sync::Notify;
 
+pub use self::appending::Acknowledge;
 pub use self::reading::{Fetch, Fetched, Reader};
 use self::state::{State, change_failed, gone, perform};
 use super::checkpoints::Kept;
@@ -41,6 +44,8 @@ pub struct Partition {
     pub(super) rewriting: Mutex<()>,
     /// Held while files are synced by path, and while a move changes their paths.
     pub(super) syncing: Mutex<()>,
+    /// Notified when the log may no longer need a flush.
+    flushed: Notify,
 }
 
 /// What need not be looked at again before something happens to the replica, however much time passes. Most of
@@ -56,6 +61,8 @@ struct Rests {
 pub struct LeaderAppended {
     pub appended: Appended,
     pub log_start_offset: i64,
+    /// Even acks=1 has to wait.
+    pub awaits_flush: bool,
 }
 
 /// What a scrape wants to know of a replica.
@@ -126,6 +133,7 @@ impl Partition {
             rests: Rests::default(),
             rewriting: Mutex::default(),
             syncing: Mutex::default(),
+            flushed: Notify::new(),
         }
     }
 
@@ -167,8 +175,15 @@ impl Partition {
     }
 
     /// Takes over leadership and ISR as the controller committed them.
-    pub fn apply(&self, partition: &metadata::Partition, me: BrokerId, now_ms: i64) -> Applied {
+    pub fn apply(
+        self: &Arc<Self>,
+        partition: &metadata::Partition,
+        me: BrokerId,
+        now_ms: i64,
+    ) -> Applied {
         let mut state = self.lock();
+        state.update_flush_limit();
+        self.request_flush(&mut state);
         if partition.recovering && partition.leader.is_some() {
             state.guard.note_unclean_election(partition.leader_epoch);
         }
@@ -431,14 +446,16 @@ impl Partition {
         self.look().replica.min_isr()
     }
 
-    pub fn configure(&self, config: LogConfig, min_isr: usize) {
-        let mut guard = self.lock();
-        let State { log, replica, .. } = &mut *guard;
-        if let Some(log) = log {
-            log.update_config(config);
-            replica.configure(min_isr, log.log_end_offset(), perform);
-        }
-        guard.record_high_watermark(&self.disks);
+    pub fn configure(self: &Arc<Self>, config: LogConfig, min_isr: usize) {
+        let mut state = self.lock();
+        let Some(log) = &mut state.log else { return };
+        log.update_config(config);
+        let log_end_offset = log.log_end_offset();
+        state.update_flush_limit();
+        self.request_flush(&mut state);
+        self.flushed.notify_waiters();
+        state.replica.configure(min_isr, log_end_offset, perform);
+        state.record_high_watermark(&self.disks);
     }
 
     /// Ends the replica: producers and fetchers are told to look elsewhere. The log is handed out,
@@ -447,6 +464,7 @@ impl Partition {
         let mut state = self.lock();
         state.replica.end(perform);
         (state.halt, state.slot) = (None, None);
+        self.flushed.notify_waiters();
         state.log.take()
     }
 }

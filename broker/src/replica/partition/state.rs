@@ -5,7 +5,7 @@ use std::sync::Arc;
 use partition_log::{AppendError, Appended, HighWatermarkSlot, Log, LogError, ReadError};
 use replica::{Damage, Effect, FollowerLog, Halt, Replica, TruncationGuard};
 
-use super::{LeaderAppended, Offsets, Partition};
+use super::{Acknowledge, LeaderAppended, Offsets, Partition};
 use crate::replica::waiting::{Completion, Signal};
 use crate::replica::{Disks, ReplicaError};
 
@@ -26,6 +26,8 @@ pub(super) struct State {
     pub(super) awaits_log_ends: bool,
     /// The end of the last compaction whose files are durable.
     pub(super) synced_cleaned_offset: i64,
+    /// The flusher has this replica in its queue, or is syncing it.
+    pub(super) is_flush_requested: bool,
 }
 
 /// Passes on to a waiting request what the core decided.
@@ -51,6 +53,7 @@ impl State {
             slot: None,
             is_replicated: false,
             awaits_log_ends: false,
+            is_flush_requested: false,
         }
     }
 
@@ -111,7 +114,7 @@ impl State {
         &mut self,
         disks: &Disks,
         acks_all: bool,
-        wait: Option<(&Arc<Completion>, usize)>,
+        wait: Option<(&Arc<Completion>, usize, Acknowledge)>,
         write: impl FnOnce(&mut Log, i32) -> Result<Appended, AppendError>,
     ) -> Result<LeaderAppended, ReplicaError> {
         let leader_epoch = self.replica.may_append(acks_all)?;
@@ -124,19 +127,23 @@ impl State {
         let appended =
             write(log, leader_epoch).map_err(|error| append_failed(disks, log, error))?;
         let required = appended.last_offset + 1;
-        match wait {
-            Some((completion, slot)) => {
-                completion.expect();
-                self.replica.wait(required, (completion.clone(), slot), perform);
+        let (log_start_offset, log_end_offset) = (log.log_start_offset(), log.log_end_offset());
+        self.update_flush_limit();
+        if let Some((completion, slot, when)) = wait {
+            completion.expect();
+            let producer = (completion.clone(), slot);
+            match when {
+                Acknowledge::WhenReplicated => self.replica.wait(required, producer, perform),
+                Acknowledge::WhenFlushed => {
+                    self.replica.wait_for_flush(required, producer, perform)
+                }
             }
-            None => self.replica.acknowledged_alone(required),
         }
         if !appended.duplicate {
-            self.replica.appended(log.log_end_offset(), perform);
+            self.replica.appended(log_end_offset, perform);
         }
-        let log_start_offset = log.log_start_offset();
         self.record_high_watermark(disks);
-        Ok(LeaderAppended { appended, log_start_offset })
+        Ok(LeaderAppended { appended, log_start_offset, awaits_flush: self.needs_flush() })
     }
 }
 

@@ -165,7 +165,7 @@ mod tests {
         let translation = translate(
             "broker.id=-1
              log.dirs=/data
-             num.io.threads=8
+             background.threads=8
              inter.broker.protocol.version=3.9
              auto.leader.rebalance.enable=false
              log.retention.hours=9
@@ -173,7 +173,7 @@ mod tests {
              log.message.timestamp.difference.max.ms=5
              log.message.timestamp.before.max.ms=7",
         );
-        assert_eq!(translation.dropped, ["inter.broker.protocol.version", "num.io.threads"]);
+        assert_eq!(translation.dropped, ["background.threads", "inter.broker.protocol.version"]);
         let broker = translation.broker();
         let controller = translation.controller(102, "b:9093", Path::new("/meta"));
         for (key, of_broker, of_controller) in [

@@ -1,0 +1,120 @@
+//! Distributes the followed partitions among the fetchers: `num.replica.fetchers` for each leader.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+
+use config::Settings;
+use metadata::BrokerId;
+use tokio::sync::mpsc;
+
+use super::{Change, Fetcher, FetcherOptions, Halts, Partition, ReplicaKey, Throttles};
+use crate::limits::FETCHER_QUEUE;
+
+/// Whom a replica follows from now on.
+pub struct Assignment {
+    pub partition: Arc<Partition>,
+    /// The leader and its epoch. `None`: the replica follows nobody.
+    pub leader: Option<(BrokerId, i32)>,
+}
+
+/// The leader, and the number of one of its fetchers.
+type FetcherId = (BrokerId, u32);
+
+/// All fetchers of this broker.
+pub struct Fetchers {
+    pub(in crate::replica) halts: Arc<Halts>,
+    pub(in crate::replica) throttles: Arc<Throttles>,
+    pub(super) options: FetcherOptions,
+    per_leader: AtomicU32,
+    running: Mutex<BTreeMap<FetcherId, mpsc::Sender<Vec<Change>>>>,
+    assigned: Mutex<HashMap<ReplicaKey, FetcherId>>,
+}
+
+impl Fetchers {
+    pub fn new(options: FetcherOptions) -> Self {
+        Self {
+            halts: Arc::default(),
+            throttles: Arc::default(),
+            options,
+            per_leader: AtomicU32::new(1),
+            running: Mutex::default(),
+            assigned: Mutex::default(),
+        }
+    }
+
+    /// A partition changes its fetcher only with its leader epoch, which fences the responses to the previous one.
+    pub(in crate::replica) fn configure(&self, settings: &Settings) {
+        self.per_leader
+            .store(settings.i32("num.replica.fetchers").unsigned_abs(), Ordering::Relaxed);
+    }
+
+    /// Tells the fetchers what changes for them. All of one update go together: after a broker's death there may
+    /// be 100,000.
+    pub async fn assign(&self, assignments: Vec<Assignment>) {
+        let per_leader = self.per_leader.load(Ordering::Relaxed);
+        let mut changes: BTreeMap<FetcherId, Vec<Change>> = BTreeMap::new();
+        {
+            let mut assigned = self.assigned.lock().expect("no panic under this lock");
+            for Assignment { partition, leader } in assignments {
+                let key = (partition.topic_id, partition.id.partition);
+                let fetcher = leader.map(|(leader, _)| (leader, number(key, per_leader)));
+                let before = match fetcher {
+                    Some(fetcher) => assigned.insert(key, fetcher),
+                    None => assigned.remove(&key),
+                };
+                if let Some(left) = before.filter(|_| before != fetcher) {
+                    changes.entry(left).or_default().push(Change::Leave { key });
+                }
+                if let Some((fetcher, (_, leader_epoch))) = fetcher.zip(leader) {
+                    let follow = Change::Follow { partition, leader_epoch };
+                    changes.entry(fetcher).or_default().push(follow);
+                }
+            }
+        }
+        for (fetcher, changes) in changes {
+            self.send(fetcher, changes).await;
+        }
+    }
+
+    async fn send(&self, fetcher: FetcherId, changes: Vec<Change>) {
+        let sender = {
+            let mut running = self.running.lock().expect("no panic under this lock");
+            running
+                .entry(fetcher)
+                .or_insert_with(|| {
+                    let (sender, changes) = mpsc::channel(FETCHER_QUEUE);
+                    tokio::spawn(Fetcher::new(self, fetcher.0, changes).run());
+                    sender
+                })
+                .clone()
+        };
+        // A fetcher ends only with the process.
+        sender.send(changes).await.ok();
+    }
+}
+
+/// The partitions of one leader are often every nth of a topic, so a plain remainder would give them all to one fetcher.
+fn number((topic_id, partition): ReplicaKey, fetchers: u32) -> u32 {
+    const GOLDEN_RATIO: u32 = 0x9e37_79b9;
+    let hash = (topic_id.as_u128() as u32)
+        .wrapping_add(partition.unsigned_abs())
+        .wrapping_mul(GOLDEN_RATIO);
+    ((u64::from(hash) * u64::from(fetchers)) >> 32) as u32
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn every_third_partition_is_spread_over_three_fetchers() {
+        let mut counts = [0; 3];
+        for partition in (0..180).step_by(3) {
+            counts[number((Uuid::from_u128(7), partition), 3) as usize] += 1;
+        }
+        assert!(counts.iter().all(|count| (15..=25).contains(count)), "{counts:?}");
+    }
+}

@@ -1,0 +1,79 @@
+//! Group commit: runs the syncs that `flush.messages` requires, on threads that serve no client.
+//!
+//! A partition is queued at most once, and one sync covers everything that was appended before it began. So the
+//! queue is bounded by the number of partitions, and a slower disk gets larger syncs instead of more.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use config::Settings;
+
+use super::Partition;
+use crate::blocking;
+
+#[derive(Debug, Default)]
+pub struct Flusher(Mutex<Queue>);
+
+#[derive(Debug, Default)]
+struct Queue {
+    partitions: VecDeque<Arc<Partition>>,
+    threads: usize,
+    /// `num.io.threads`
+    threads_max: usize,
+    /// `janus.log.flush.linger.ms`
+    linger: Duration,
+}
+
+impl Flusher {
+    /// `settings` include the dynamic configuration.
+    pub(super) fn configure(&self, settings: &Settings) {
+        let mut queue = self.lock();
+        queue.threads_max = settings.i32("num.io.threads").unsigned_abs() as usize;
+        queue.linger =
+            Duration::from_millis(settings.i64("janus.log.flush.linger.ms").unsigned_abs());
+    }
+
+    /// Has [`Partition::flush_requested`] called soon.
+    pub(super) fn request(self: &Arc<Self>, partition: Arc<Partition>) {
+        let linger = self.lock().linger;
+        if linger.is_zero() {
+            return self.enqueue(partition);
+        }
+        let this = self.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(linger).await;
+            this.enqueue(partition);
+        });
+    }
+
+    fn enqueue(self: &Arc<Self>, partition: Arc<Partition>) {
+        let mut queue = self.lock();
+        queue.partitions.push_back(partition);
+        if queue.threads < queue.threads_max.max(1) {
+            queue.threads += 1;
+            drop(queue);
+            let this = self.clone();
+            blocking::run_on_flush_thread(move || this.drain());
+        }
+    }
+
+    fn drain(&self) {
+        while let Some(partition) = self.next() {
+            partition.flush_requested();
+        }
+    }
+
+    /// `None` ends the calling thread's work.
+    fn next(&self) -> Option<Arc<Partition>> {
+        let mut queue = self.lock();
+        let is_needed = queue.threads <= queue.threads_max.max(1);
+        let next = if is_needed { queue.partitions.pop_front() } else { None };
+        queue.threads -= usize::from(next.is_none());
+        next
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.0.lock().expect("no panic under this lock")
+    }
+}

@@ -1,0 +1,90 @@
+//! Syncs of a replica's log, which run without its lock, and the acknowledgements that wait for them.
+//!
+//! While the log needs a flush, a leader keeps its high watermark at or below the recovery point, and a follower
+//! does not report its log end. Followers fetch during the leader's sync, so the syncs of all replicas overlap.
+
+use std::sync::Arc;
+
+use partition_log::{FlushPlan, Log, StorageError};
+
+use super::Partition;
+use super::state::{State, perform};
+
+impl State {
+    pub(super) fn needs_flush(&self) -> bool {
+        self.log.as_ref().is_some_and(Log::needs_flush)
+    }
+
+    /// Call it after the log has changed, before the high watermark can move.
+    pub(super) fn update_flush_limit(&mut self) {
+        if let Some(log) = &self.log {
+            let limit = log.needs_flush().then(|| log.recovery_point());
+            self.replica.set_flush_limit(limit, log.log_end_offset(), perform);
+        }
+    }
+}
+
+impl Partition {
+    /// Starts a sync if one is needed and none is under way.
+    pub(super) fn request_flush(self: &Arc<Self>, state: &mut State) {
+        if state.needs_flush() && !std::mem::replace(&mut state.is_flush_requested, true) {
+            self.disks.flusher().request(self.clone());
+        }
+    }
+
+    /// Blocks for one sync, and requests the next if appends have made it necessary. After an error, the next
+    /// append or the periodic maintenance retries.
+    pub(in crate::replica) fn flush_requested(self: &Arc<Self>) {
+        let has_succeeded = self.flush(|log| log.plan_flush(log.log_end_offset()));
+        let mut state = self.look();
+        state.is_flush_requested = false;
+        if has_succeeded {
+            self.request_flush(&mut state);
+        }
+    }
+
+    /// Blocks while it syncs what `plan` selects. Returns false after an error, which it reports.
+    pub(in crate::replica) fn flush(
+        &self,
+        plan: impl FnOnce(&mut Log) -> Result<Option<FlushPlan>, StorageError>,
+    ) -> bool {
+        let _syncing = self.syncing.lock().expect("no panic under this lock");
+        let plan = match self.with_log(|log, _| plan(log)).transpose() {
+            Ok(plan) => plan.flatten(),
+            Err(error) => {
+                self.disks.report(&error);
+                return false;
+            }
+        };
+        let synced = plan.as_ref().map_or(Ok(()), FlushPlan::execute);
+        let mut state = self.lock();
+        // A log that was deleted meanwhile needs no sync.
+        let Some(log) = &mut state.log else { return true };
+        match &synced {
+            Ok(()) => plan.iter().for_each(|plan| log.flushed(plan)),
+            Err(error) if error.is_out_of_descriptors() => self.disks.report(error),
+            // The kernel may have dropped the data, and a second sync would succeed without them.
+            Err(error) => {
+                log.failed();
+                self.disks.fail(error);
+            }
+        }
+        let has_succeeded = synced.is_ok() && !log.is_damaged();
+        state.update_flush_limit();
+        state.record_high_watermark(&self.disks);
+        drop(state);
+        self.flushed.notify_waiters();
+        has_succeeded
+    }
+
+    /// Returns once the log needs no flush, or is gone.
+    pub async fn wait_until_flushed(&self) {
+        loop {
+            let flushed = self.flushed.notified();
+            if !self.look().needs_flush() {
+                return;
+            }
+            flushed.await;
+        }
+    }
+}

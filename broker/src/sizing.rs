@@ -1,0 +1,105 @@
+//! Defaults that follow the machine: threads by its CPU cores, memory budgets by the process's memory limit.
+
+use config::Settings;
+
+/// Each budget, and the divisor of the memory limit that caps its default. They reach their full size at 2 GiB.
+const MEMORY_SHARES: [(&str, u64); 5] = [
+    ("queued.max.request.bytes", 8),
+    ("janus.queued.max.response.bytes", 8),
+    ("log.cleaner.dedupe.buffer.size", 16),
+    ("fetch.max.bytes", 32),
+    ("janus.log.tail.cache.bytes", 64),
+];
+const BUDGET_BYTES_MIN: u64 = 1 << 20;
+const FETCHERS_MAX: usize = 8;
+
+/// What a process may use, within the limits of its cgroup.
+#[derive(Clone, Copy, Debug)]
+pub struct Resources {
+    /// CPU cores.
+    pub cores: usize,
+    /// `None` if it cannot be read.
+    pub memory_bytes: Option<u64>,
+}
+
+impl Resources {
+    /// Reads them from the operating system.
+    pub fn of_process() -> Self {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        Self { cores, memory_bytes: procinfo::memory_limit_bytes() }
+    }
+
+    /// Changes only defaults, so explicit values are obeyed.
+    pub fn adapt_defaults(self, settings: &mut Settings) {
+        settings.set_default("num.network.threads", self.cores);
+        settings.set_default("num.io.threads", (2 * self.cores).max(8));
+        settings.set_default(
+            "num.replica.fetchers",
+            (network_threads(settings) / 4).clamp(1, FETCHERS_MAX),
+        );
+        let Some(limit) = self.memory_bytes else { return };
+        for (key, divisor) in MEMORY_SHARES {
+            let full = Settings::default().i64(key).unsigned_abs();
+            settings.set_default(key, (limit / divisor).clamp(BUDGET_BYTES_MIN, full));
+        }
+    }
+}
+
+/// The worker threads of the broker's runtime.
+pub fn network_threads(settings: &Settings) -> usize {
+    settings.i32("num.network.threads").unsigned_abs() as usize
+}
+
+/// The threads for reads from disk, compaction and other file work.
+pub fn blocking_threads(settings: &Settings) -> usize {
+    (2 * network_threads(settings)).max(16)
+}
+
+/// One line for the log.
+pub fn describe(settings: &Settings) -> String {
+    let threads = ["num.network.threads", "num.io.threads", "num.replica.fetchers"];
+    let keys = threads.into_iter().chain(MEMORY_SHARES.map(|(key, _)| key));
+    keys.map(|key| format!("{key}={}", settings.i64(key))).collect::<Vec<_>>().join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn adapted(text: &str, cores: usize, memory_mib: u64) -> Settings {
+        let mut settings = Settings::from_text(&format!("node.id=1\n{text}"), "file", &[]).unwrap();
+        Resources { cores, memory_bytes: Some(memory_mib << 20) }.adapt_defaults(&mut settings);
+        settings
+    }
+
+    fn threads(settings: &Settings) -> [i32; 3] {
+        ["num.network.threads", "num.io.threads", "num.replica.fetchers"].map(|it| settings.i32(it))
+    }
+
+    fn budgets_mib(settings: &Settings) -> [i64; 5] {
+        MEMORY_SHARES.map(|(key, _)| settings.i64(key) >> 20)
+    }
+
+    #[test]
+    fn threads_follow_the_cores() {
+        assert_eq!(threads(&adapted("", 2, 4096)), [2, 8, 1]);
+        assert_eq!(threads(&adapted("", 16, 4096)), [16, 32, 4]);
+        assert_eq!(threads(&adapted("", 96, 4096)), [96, 192, 8]);
+    }
+
+    #[test]
+    fn budgets_shrink_with_the_memory_limit() {
+        assert_eq!(budgets_mib(&adapted("", 2, 65_536)), [256, 256, 128, 55, 32]);
+        assert_eq!(budgets_mib(&adapted("", 2, 256)), [32, 32, 16, 8, 4]);
+        assert_eq!(budgets_mib(&adapted("", 2, 1)), [1; 5]);
+    }
+
+    #[test]
+    fn explicit_values_are_obeyed() {
+        let text = "num.network.threads=24\nnum.io.threads=1\nqueued.max.request.bytes=-1";
+        let settings = adapted(text, 2, 256);
+        assert_eq!(threads(&settings), [24, 1, 6]);
+        assert_eq!(settings.i64("queued.max.request.bytes"), -1);
+        assert!(!settings.is_set("num.replica.fetchers"));
+    }
+}
