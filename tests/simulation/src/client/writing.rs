@@ -14,7 +14,7 @@ use records::BatchBuilder;
 use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
 use super::{Client, did_nothing, is_cut_off};
 use crate::history::{Partition, Producer};
-use crate::judge::{Record, now};
+use crate::judge::{Record, find_unsynced, now, syncs_every_record};
 use crate::kernel::{MILLISECOND, SECOND, Time};
 use crate::system_calls::kernel;
 
@@ -80,6 +80,9 @@ impl Client {
                 }
                 let sent = now();
                 let outcome = it.send(topic, leader, to, records, bytes).await;
+                if outcome.is_ok() {
+                    it.check_synced(leader, topic, to, records[0].number);
+                }
                 match outcome {
                     Ok(_) if it.producer == Producer::Hasty => {
                         it.check_leads(leader, topic, to, sent)
@@ -135,6 +138,28 @@ impl Client {
                 self.number
             );
             self.evidence.borrow_mut().object("unsafe", to, what);
+        }
+    }
+
+    /// With `flush.messages=1`, the leader has synced an acknowledged record, and with acks=all the whole ISR has.
+    fn check_synced(&self, leader: i32, topic: Uuid, to: &Partition, number: u64) {
+        if !syncs_every_record(&self.history, &to.topic) {
+            return;
+        }
+        let mut brokers = vec![leader];
+        // Restored metadata has an outdated ISR.
+        if self.producer != Producer::Hasty && !self.metadata.awaits_recovery() {
+            self.metadata.with(|image| {
+                let partition =
+                    image.topic_names.get(&topic).and_then(|it| image.partition(it, to.index));
+                brokers.extend(partition.iter().flat_map(|it| it.isr.iter()));
+            });
+        }
+        if let Some(broker) = find_unsynced(&brokers, to, number) {
+            let what = format!(
+                "record {number} of {to} was acknowledged before broker {broker} had synced it"
+            );
+            self.evidence.borrow_mut().object("unsynced", to, what);
         }
     }
 

@@ -6,7 +6,7 @@
 
 use super::{
     Client, Fault, History, Operation, Partition, Place, Producer, Setting, Step, Topic, Trouble,
-    incidents, situations, switches, upgrades, workloads,
+    flushing, incidents, situations, switches, upgrades, workloads,
 };
 use crate::kernel::Random;
 
@@ -20,6 +20,10 @@ const SWITCHES_ONE_IN: u64 = 5;
 const INCIDENTS_ONE_IN: u64 = 6;
 /// One in this many clusters starts at an older feature level.
 const UPGRADES_ONE_IN: u64 = 4;
+/// One in this many clusters syncs before it acknowledges.
+const FLUSHING_ONE_IN: u64 = 5;
+/// One in this many clusters has several fetchers per leader.
+const FETCHERS_ONE_IN: u64 = 8;
 
 /// What clients may do in one history, beside writing and reading.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,6 +126,13 @@ pub fn generate(seed: u64) -> History {
         upgrades::add(&mut draw, &mut history);
     }
     workloads::add_security(&mut Draw(Random::new(seed ^ 0x1f83_d9ab_fb41_bd6b)), &mut history);
+    let mut draw = Draw(Random::new(seed ^ 0x5be0_cd19_137e_2179));
+    if draw.one_in(FLUSHING_ONE_IN) {
+        flushing::add(&mut draw, &mut history);
+    }
+    if draw.one_in(FETCHERS_ONE_IN) {
+        history.set("num.replica.fetchers", draw.between(2, 3));
+    }
     history
 }
 

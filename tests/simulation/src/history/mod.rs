@@ -5,6 +5,7 @@
 
 mod application_text;
 mod applications;
+mod flushing;
 mod generate;
 mod incidents;
 mod situations;

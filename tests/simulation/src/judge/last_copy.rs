@@ -73,16 +73,18 @@ fn files_of(cluster: &Cluster, replica: String) -> impl Iterator<Item = PathBuf>
 
 fn remove_found(file: &Path, missing: &mut BTreeSet<Committed>) {
     let bytes = Bytes::from(std::fs::read(file).unwrap_or_default());
-    for (range, header) in batches(&bytes).map_while(Result::ok) {
-        let batch = bytes.slice(range);
-        if header.check_crc(&batch).is_err() {
-            continue;
-        }
-        let records = RecordIter::new(&batch, BATCH_BYTES_MAX).into_iter().flatten();
-        for record in records.map_while(Result::ok) {
-            if let Some(decoded) = decode(&record) {
-                missing.remove(&(record.offset, decoded.number));
-            }
-        }
+    for found in decode_all(&bytes) {
+        missing.remove(&found);
     }
+}
+
+/// The clients' records in the intact batches of `bytes`.
+pub(super) fn decode_all(bytes: &Bytes) -> impl Iterator<Item = Committed> {
+    let intact = batches(bytes).map_while(Result::ok).filter_map(|(range, header)| {
+        let batch = bytes.slice(range);
+        header.check_crc(&batch).ok()?;
+        RecordIter::new(&batch, BATCH_BYTES_MAX).ok()
+    });
+    let records = intact.flat_map(|records| records.map_while(Result::ok));
+    records.filter_map(|record| Some((record.offset, decode(&record)?.number)))
 }

@@ -7,6 +7,7 @@ mod abort_index;
 mod committed_view;
 mod decisions;
 mod evidence;
+mod flushing;
 mod last_copy;
 mod ownership;
 mod replicas;
@@ -20,6 +21,7 @@ use lab::history::FinalRead;
 use metadata::{ClusterImage, Uuid};
 
 pub use evidence::{Event, Evidence, LAST_READER, OPERATOR, PATIENCE, Record, now};
+pub use flushing::{find_unsynced, syncs_every_record};
 pub use last_copy::check_last_copies;
 pub use replicas::{check_compacted, check_replicas};
 pub use transactions::{LogId, Read, Transaction, Write, check_transactions};

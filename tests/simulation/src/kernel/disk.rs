@@ -6,7 +6,7 @@
 //! its new bytes. `names` does the same for the names of files.
 
 use std::collections::BTreeMap;
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FileType, Mode, OFlags};
@@ -175,6 +175,17 @@ impl Disk {
     /// For simulated stores that are not files, such as the raft log.
     pub fn faults(&self, node: NodeId) -> &DiskFaults {
         &self.faults[node]
+    }
+
+    /// The files that have grown since their last sync: the node, the path and the new bytes.
+    pub fn unsynced_tails(&self) -> impl Iterator<Item = (NodeId, PathBuf, Vec<u8>)> {
+        self.unsynced.values().filter_map(|Unsynced { node, file, changes, .. }| {
+            let path = std::fs::read_link(format!("/proc/self/fd/{}", file.as_raw_fd())).ok()?;
+            let start = changes.iter().map(|it| it.length_before).min()?;
+            let mut tail = vec![0; identify(file.as_fd())?.length.checked_sub(start)? as usize];
+            pread(file, &mut tail[..], start).ok()?;
+            Some((*node, path, tail))
+        })
     }
 
     /// `length` bytes at `position` are about to change.

@@ -1,0 +1,31 @@
+//! Checks that a topic with `flush.messages=1` acknowledges no record that a power failure could still take.
+//!
+//! The checker asks the simulated disks what is not synced, so it needs no power failure at the right moment.
+
+use bytes::Bytes;
+use metadata::BrokerId;
+
+use super::last_copy::decode_all;
+use crate::cluster::id_of;
+use crate::history::{History, Operation, Partition};
+use crate::system_calls::kernel;
+
+/// Whether `topic` has `flush.messages=1` throughout the history.
+pub fn syncs_every_record(history: &History, topic: &str) -> bool {
+    let is_altered = history.clients.iter().flat_map(|it| &it.steps).any(|step| {
+        matches!(&step.operation, Operation::Alter { topic: name, setting } if name == topic && setting.key == "flush.messages")
+    });
+    !is_altered && history.topic(topic).and_then(|it| it.setting("flush.messages")) == Some("1")
+}
+
+/// The first of `brokers` that has written the record with this number to its log, and not synced it.
+pub fn find_unsynced(brokers: &[BrokerId], partition: &Partition, number: u64) -> Option<BrokerId> {
+    let directory = format!("{}-{}", partition.topic, partition.index);
+    let tails: Vec<_> = kernel(|kernel| kernel.disk.unsynced_tails().collect())?;
+    tails.into_iter().find_map(|(node, path, tail)| {
+        let is_segment = path.extension().is_some_and(|it| it == "log")
+            && path.parent().is_some_and(|it| it.ends_with(&directory));
+        let has_record = || decode_all(&Bytes::from(tail)).any(|(_, found)| found == number);
+        (is_segment && brokers.contains(&id_of(node)) && has_record()).then(|| id_of(node))
+    })
+}
