@@ -5,6 +5,8 @@ use async_trait::async_trait;
 use cluster::Role;
 use tempfile::TempDir;
 
+use crate::janus::Janus;
+
 /// One process of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Server {
@@ -25,6 +27,11 @@ pub trait Cluster: Send {
 
     /// Settings that differ from what its makers ship, `key=value`.
     fn settings(&self) -> Vec<String>;
+
+    /// For the scenarios that only Janus runs.
+    fn as_janus(&mut self) -> Option<&mut Janus> {
+        None
+    }
 
     /// Makes a new, empty cluster. Nothing runs yet.
     async fn prepare(&mut self) -> Result<()>;

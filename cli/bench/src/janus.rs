@@ -3,17 +3,18 @@
 use anyhow::{Context, Result};
 use async_trait::async_trait;
 use cluster::secure::SecurityFiles;
-use cluster::{LocalCluster, Mode, Started, UpOptions, find_binaries};
+use cluster::{LocalCluster, Mode, Role, ServerId, Started, UpOptions, find_binaries};
 use tempfile::TempDir;
 
 use crate::cluster::{Cluster, Server, temporary_folder};
+use crate::machine::Machine;
+use crate::probe;
 
 /// What `janus up` sets differently for a cluster on one machine, set back to Kafka's defaults.
-pub const KAFKAS_DEFAULTS: [(&str, &str); 7] = [
+pub const KAFKAS_DEFAULTS: [(&str, &str); 6] = [
     ("broker.session.timeout.ms", "9000"),
     ("broker.heartbeat.interval.ms", "2000"),
     ("controller.quorum.election.timeout.ms", "1000"),
-    ("num.network.threads", "3"),
     ("group.initial.rebalance.delay.ms", "3000"),
     ("default.replication.factor", "1"),
     ("min.insync.replicas", "1"),
@@ -37,13 +38,63 @@ impl Janus {
         let folder = temporary_folder()?;
         let defaults = KAFKAS_DEFAULTS.map(|(key, value)| (key.to_owned(), value.to_owned()));
         let cluster = LocalCluster::new(&folder.path().join("cluster"), find_binaries()?)?;
-        let settings = defaults.into_iter().chain(settings.iter().cloned()).collect();
+        // A broker's own default. `janus up` would divide the cores among the brokers.
+        let threads = ("num.network.threads".to_owned(), Machine::this().cores.to_string());
+        let settings =
+            defaults.into_iter().chain([threads]).chain(settings.iter().cloned()).collect();
         Ok(Self { mode, settings, cluster, started: None, security: None, _folder: folder })
     }
 
     /// The same cluster with TLS, SCRAM and an authorizer, if there are files for that.
     pub fn secured(self, security: Option<SecurityFiles>) -> Self {
         Self { security, ..self }
+    }
+
+    /// Starts a new cluster with further settings, and waits until it serves.
+    pub(crate) async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()> {
+        self.prepare().await?;
+        self.launch_as(&self.cluster.clone(), settings).await?;
+        probe::wait_until_serving(&self.bootstrap()?).await
+    }
+
+    /// Starts a new cluster whose brokers take `delay_ms` longer for each sync, and waits until it serves.
+    pub(crate) async fn serve_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()> {
+        self.prepare().await?;
+        let cluster = self.cluster.clone().with_bad_disks()?;
+        self.launch_as(&cluster, &[]).await?;
+        for disk in self.brokers()?.into_iter().filter_map(|id| cluster.bad_disk(id)) {
+            std::fs::write(&disk.trouble, format!("slow-sync {delay_ms}"))
+                .with_context(|| format!("cannot write {}", disk.trouble.display()))?;
+        }
+        probe::wait_until_serving(&self.bootstrap()?).await
+    }
+
+    /// Sends SIGSTOP to the broker that comes last in the bootstrap list.
+    pub(crate) async fn pause_last_broker(&self) -> Result<()> {
+        let broker = self.brokers()?.pop().context("no broker is running")?;
+        self.cluster.pause(broker).await.map(drop)
+    }
+
+    fn brokers(&self) -> Result<Vec<ServerId>> {
+        Ok(self
+            .cluster
+            .running_servers()?
+            .into_iter()
+            .filter(|id| id.role == Role::Broker)
+            .collect())
+    }
+
+    async fn launch_as(&mut self, cluster: &LocalCluster, settings: &[(&str, &str)]) -> Result<()> {
+        let further = settings.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
+        let options = UpOptions {
+            mode: Some(self.mode),
+            port: Some(0),
+            set: self.settings.iter().cloned().chain(further).collect(),
+            security: self.security.clone(),
+            ..Default::default()
+        };
+        self.started = Some(cluster.launch(&options).await?);
+        Ok(())
     }
 }
 
@@ -57,22 +108,17 @@ impl Cluster for Janus {
         self.settings.iter().map(|(key, value)| format!("{key}={value}")).collect()
     }
 
+    fn as_janus(&mut self) -> Option<&mut Janus> {
+        Some(self)
+    }
+
     async fn prepare(&mut self) -> Result<()> {
         // Formatting is a part of the start, and of what is measured.
         self.stop().await
     }
 
     async fn launch(&mut self) -> Result<()> {
-        let set = self.settings.clone();
-        let options = UpOptions {
-            mode: Some(self.mode),
-            port: Some(0),
-            set,
-            security: self.security.clone(),
-            ..Default::default()
-        };
-        self.started = Some(self.cluster.launch(&options).await?);
-        Ok(())
+        self.launch_as(&self.cluster.clone(), &[]).await
     }
 
     fn bootstrap(&self) -> Result<String> {

@@ -18,8 +18,13 @@ mod scenario;
 
 mod acls;
 mod calibration;
+mod floor;
 mod machine;
 
+mod coordinators;
+mod disks;
+mod growth;
+mod hang;
 mod load;
 mod probe;
 mod transactional_ids;
@@ -39,5 +44,5 @@ pub use janus::{Janus, KAFKAS_DEFAULTS};
 pub use kafka::Kafka;
 pub use report::{Failure, Report, Row, Verdict};
 pub use scale::ScaleReport;
-pub use scenario::{Compression, Marks, Scenario};
+pub use scenario::{Compression, Dimension, Marks, Scenario};
 pub use schedule::{Options, run};

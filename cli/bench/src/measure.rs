@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use tokio::time::sleep;
 
 use cluster::Role;
@@ -12,7 +12,7 @@ use crate::load::{Batching, Load, Outcome, PARTITIONS, Pace};
 use crate::machine::{Meter, Usage, memory_mb, tick_s};
 use crate::probe::{self, Afterwards};
 use crate::scenario::{Compression, Metric, Scenario, Values};
-use crate::transactional_ids;
+use crate::{disks, floor, growth, hang, transactional_ids};
 
 /// How long a cluster is left alone before it counts as idle. Whoever gives memory back does so within
 /// ten seconds, of which the beginning is some seconds after the load's end.
@@ -23,18 +23,21 @@ const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
 /// How much work a measurement is.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizes {
-    throughput_records: u64,
+    pub throughput_records: u64,
     small_records: u64,
     /// No load flat out takes longer.
     seconds_max: u64,
     requests_s: u64,
-    latency_s: u64,
+    pub latency_s: u64,
     /// Without work: first this long unobserved,
     quiet_s: u64,
     /// then this long observed.
     idle_s: u64,
+    measures_floor: bool,
     partitions: i32,
     transactional_ids: usize,
+    /// The larger count of a growth scenario.
+    pub growth: u32,
     /// Of the topics of loads, and of the one with many partitions.
     afterwards: Afterwards,
     partitions_afterwards: Afterwards,
@@ -50,8 +53,10 @@ impl Sizes {
         latency_s: 17,
         quiet_s: QUIET_S,
         idle_s: 15,
+        measures_floor: true,
         partitions: 1_000,
         transactional_ids: 100_000,
+        growth: 10_000,
         afterwards: Afterwards::Delete,
         // The next turn would wait for the file system, see `schedule`.
         partitions_afterwards: Afterwards::Keep,
@@ -65,8 +70,10 @@ impl Sizes {
         latency_s: 5,
         quiet_s: 2,
         idle_s: 3,
+        measures_floor: true,
         partitions: 100,
         transactional_ids: 2_000,
+        growth: 500,
         afterwards: Afterwards::Delete,
         partitions_afterwards: Afterwards::Keep,
     };
@@ -75,6 +82,7 @@ impl Sizes {
     const WAKE_UP: Self = Self {
         throughput_records: 200_000,
         seconds_max: 5,
+        measures_floor: false,
         afterwards: Afterwards::Keep,
         ..Self::QUICK
     };
@@ -89,8 +97,10 @@ impl Sizes {
             latency_s: seconds,
             quiet_s: 0,
             idle_s: 0,
+            measures_floor: false,
             partitions: 200,
             transactional_ids: 0,
+            growth: 0,
             afterwards: Afterwards::Delete,
             partitions_afterwards: Afterwards::Delete,
         }
@@ -105,7 +115,7 @@ pub(crate) struct Measured {
 }
 
 impl Measured {
-    fn new(usage: &Usage, values: Values) -> Self {
+    pub(crate) fn new(usage: &Usage, values: Values) -> Self {
         Self { values, others_cores: usage.others_s / usage.wall_s }
     }
 }
@@ -127,6 +137,18 @@ pub(crate) async fn measure(
             cluster.stop().await?;
             measured
         }
+        Scenario::FlushSlowDisk | Scenario::Hang | Scenario::Growth(_) => {
+            let janus = cluster.as_janus().context("only Janus runs this scenario")?;
+            let measured = match scenario {
+                Scenario::Growth(dimension) => growth::measure(janus, dimension, sizes).await,
+                Scenario::Hang => hang::measure(janus).await,
+                _ => disks::slow_syncs(janus, sizes).await,
+            };
+            cluster.stop().await?;
+            measured
+        }
+        Scenario::CatchUp => disks::catch_up(cluster, sizes).await,
+        Scenario::AfterBulkLoad => disks::after_bulk_load(cluster, sizes).await,
         Scenario::TransactionThroughput => transaction_throughput(cluster, sizes).await,
         Scenario::Idle => idle(cluster.servers()?, sizes).await,
         Scenario::Partitions => {
@@ -140,6 +162,7 @@ pub(crate) async fn measure(
             Ok(Measured::new(&usage, values))
         }
         Scenario::Throughput(_)
+        | Scenario::FlushThroughput
         | Scenario::SmallRecords
         | Scenario::Requests
         | Scenario::TransactionRate
@@ -148,7 +171,11 @@ pub(crate) async fn measure(
             let servers = cluster.servers()?;
             let outcome = load.run(&cluster.bootstrap()?, servers.clone()).await?;
             let zookeeper = servers.iter().any(|server| server.role == Role::ZooKeeper);
-            Ok(Measured::new(&outcome.usage, values_of(scenario, &outcome, zookeeper)))
+            let mut values = values_of(scenario, &outcome, zookeeper);
+            if scenario == Scenario::Throughput(Compression::Plain) && sizes.measures_floor {
+                values.extend(compare_with_floor(&outcome).await?);
+            }
+            Ok(Measured::new(&outcome.usage, values))
         }
     }
 }
@@ -192,10 +219,12 @@ pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
         commit_interval: None,
         records_max: sizes.throughput_records,
         seconds_max: sizes.seconds_max,
+        topic_settings: &[],
         afterwards: sizes.afterwards,
     };
     match scenario {
         Scenario::Throughput(compression) => Some(Load { compression, ..flat_out }),
+        Scenario::FlushThroughput => Some(Load { topic_settings: disks::SYNCED, ..flat_out }),
         Scenario::SmallRecords => {
             Some(Load { value_bytes: 100, records_max: sizes.small_records, ..flat_out })
         }
@@ -224,10 +253,7 @@ pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
             commit_interval: Some(Duration::ZERO),
             ..load_of(Scenario::Requests, sizes)?
         }),
-        Scenario::ColdStart
-        | Scenario::Idle
-        | Scenario::Partitions
-        | Scenario::TransactionalIds => None,
+        _ => None,
     }
 }
 
@@ -253,7 +279,7 @@ fn values_of(scenario: Scenario, outcome: &Outcome, zookeeper: bool) -> Values {
             (Metric::lower("client CPU each", "us"), us_each(usage.client_s)),
         ],
         Scenario::Requests => vec![
-            (Metric::higher("requests", "/s").times_better(10.0).data_plane(), per_s(records)),
+            (Metric::higher("requests", "/s").times_better(15.0).data_plane(), per_s(records)),
             (Metric::lower("server CPU each", "us").data_plane(), us_each(usage.servers_s)),
             (Metric::lower("client CPU each", "us"), us_each(usage.client_s)),
         ],
@@ -272,16 +298,34 @@ fn values_of(scenario: Scenario, outcome: &Outcome, zookeeper: bool) -> Values {
             (Metric::higher("transactions", "/s").times_better(5.0), per_s(outcome.commits as f64)),
             (Metric::lower("server CPU each", "us"), us_each(usage.servers_s)),
         ],
-        Scenario::ColdStart
-        | Scenario::Idle
-        | Scenario::Partitions
-        | Scenario::TransactionThroughput
-        | Scenario::TransactionalIds => Vec::new(),
+        Scenario::FlushThroughput => vec![
+            (
+                Metric::higher("throughput", "MB/s").times_better(4.0),
+                per_s(outcome.bytes as f64 / 1e6),
+            ),
+            (Metric::lower("server CPU per GB", "CPU s"), usage.servers_s / gigabytes),
+        ],
+        _ => Vec::new(),
     };
     if zookeeper {
         values.push((Metric::lower("ZooKeeper CPU", "cores"), per_s(usage.zookeeper_s)));
     }
     values
+}
+
+async fn compare_with_floor(outcome: &Outcome) -> Result<Values> {
+    let bytes = outcome.bytes;
+    let floor_s = tokio::task::spawn_blocking(move || floor::cpu_s(bytes)).await??;
+    Ok(vec![
+        (
+            Metric::lower("CPU per GB of socket and file calls alone", "CPU s"),
+            floor_s * 1e9 / bytes as f64,
+        ),
+        (
+            Metric::lower("multiple of that floor", "times").no_worse_than(1.25),
+            outcome.usage.servers_s / floor_s,
+        ),
+    ])
 }
 
 /// Runs the same load without and with transactions, in the order A B B A, which cancels a drift of the machine.

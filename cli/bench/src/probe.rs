@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use ::client::Connection;
 use ::client::words::plural;
 use anyhow::{Context, Result, bail};
+use kafka::messages::metadata::{MetadataRequest, MetadataRequestTopic, MetadataResponse};
 use lab::client;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
@@ -78,16 +80,28 @@ impl Drop for CancelOnDrop {
 
 impl Topic {
     /// Creates it and waits until every partition has a leader.
-    pub(crate) async fn create(bootstrap: &str, name: &str, partitions: i32) -> Result<Self> {
-        let config = TOPIC_SETTINGS.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    pub(crate) async fn create(
+        bootstrap: &str,
+        name: &str,
+        partitions: i32,
+        settings: &[(&str, &str)],
+    ) -> Result<Self> {
+        let config = TOPIC_SETTINGS
+            .iter()
+            .chain(settings)
+            .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
         let topic = client::Topic {
             name: name.to_owned(),
             partitions,
             replication_factor: Some(REPLICATION_FACTOR),
-            config: config.into(),
+            config: config.collect(),
         };
         client::ensure_topics(bootstrap, &[topic]).await?;
         Ok(Self { bootstrap: bootstrap.to_owned(), name: name.to_owned() })
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        &self.name
     }
 
     /// Runs something that blocks on it: bootstrap, topic, and the sign to give up.
@@ -156,6 +170,14 @@ async fn create_topic(admin: &Admin, name: &str, partitions: i32, timeout: Durat
     Ok(())
 }
 
+/// The metadata of one topic, from the first broker of `bootstrap`.
+pub(crate) async fn describe(bootstrap: &str, topic: &str) -> Result<MetadataResponse> {
+    let address = bootstrap.split(',').next().unwrap_or(bootstrap);
+    let wanted = MetadataRequestTopic { name: Some(topic.to_owned().into()), ..Default::default() };
+    let request = MetadataRequest { topics: Some(vec![wanted]), ..Default::default() };
+    Ok(Connection::open(address, ANSWER_TIMEOUT).await?.call(&request).await?)
+}
+
 /// A load that only needs to be delivered.
 pub(crate) fn one_record(partitions: i32) -> Load {
     Load {
@@ -167,6 +189,7 @@ pub(crate) fn one_record(partitions: i32) -> Load {
         commit_interval: None,
         records_max: 0,
         seconds_max: 0,
+        topic_settings: &[],
         afterwards: Afterwards::Keep,
     }
 }

@@ -15,6 +15,17 @@ pub enum Compression {
     Zstd,
 }
 
+/// What a cluster gets ten times as many of.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dimension {
+    /// Client connections to one broker.
+    Connections,
+    /// Consumer groups, each with a member and an offset.
+    Groups,
+    /// Segments of one partition.
+    Segments,
+}
+
 /// One thing to measure. What each does says [`Scenario::description`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
@@ -30,6 +41,18 @@ pub enum Scenario {
     Requests,
     /// Records at a fixed rate, a second.
     Latency(u32),
+    /// A consumer that reads a backlog from the page cache.
+    CatchUp,
+    /// Like [`Self::Throughput`], with a sync before every acknowledgement.
+    FlushThroughput,
+    /// A new cluster with slow syncs, a topic that waits for them, and one that does not.
+    FlushSlowDisk,
+    /// Records at a fixed rate, while the kernel writes back a bulk load.
+    AfterBulkLoad,
+    /// A new cluster in which a broker hangs.
+    Hang,
+    /// Two new clusters, one with ten times as much of something.
+    Growth(Dimension),
     /// A producer that commits every 100 ms, next to an idempotent one.
     TransactionThroughput,
     /// One record in every transaction.
@@ -42,7 +65,7 @@ pub enum Scenario {
 
 impl Scenario {
     /// All, in the order of the report.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 22] = [
         Self::ColdStart,
         Self::Idle,
         Self::Throughput(Compression::Plain),
@@ -53,6 +76,14 @@ impl Scenario {
         Self::Latency(500),
         Self::Latency(5_000),
         Self::Latency(20_000),
+        Self::CatchUp,
+        Self::FlushThroughput,
+        Self::FlushSlowDisk,
+        Self::AfterBulkLoad,
+        Self::Hang,
+        Self::Growth(Dimension::Connections),
+        Self::Growth(Dimension::Groups),
+        Self::Growth(Dimension::Segments),
         Self::TransactionThroughput,
         Self::TransactionRate,
         Self::TransactionalIds,
@@ -66,14 +97,19 @@ impl Scenario {
         all.filter(|it| it.to_string() == name || it.to_string().starts_with(&group)).collect()
     }
 
-    /// Whether it gives a running cluster something to do.
+    /// Whether it gives a running cluster something to do that no other scenario does.
     pub(crate) fn is_work(self) -> bool {
-        self != Self::Idle && !self.needs_new_cluster()
+        !matches!(self, Self::Idle | Self::AfterBulkLoad) && !self.needs_new_cluster()
     }
 
     /// Whether it starts a cluster of its own, and stops it.
     pub(crate) fn needs_new_cluster(self) -> bool {
-        matches!(self, Self::ColdStart | Self::TransactionalIds)
+        matches!(self, Self::ColdStart | Self::TransactionalIds) || self.is_janus_only()
+    }
+
+    /// Whether its targets are absolute. A new JVM would not be warm, so Kafka does not run it.
+    pub(crate) fn is_janus_only(self) -> bool {
+        matches!(self, Self::FlushSlowDisk | Self::Hang | Self::Growth(_))
     }
 
     pub(crate) fn is_transactional(self) -> bool {
@@ -107,6 +143,18 @@ impl Scenario {
                          {rate} records/s"
                 )
             }
+            Self::CatchUp => "throughput and server CPU per GB of a consumer that reads a 2 GB backlog".to_owned(),
+            Self::FlushThroughput => "maximum throughput of 1 KiB records with flush.messages=1".to_owned(),
+            Self::FlushSlowDisk => {
+                "acknowledgement latency with syncs slowed by 2 ms, for 48 partitions with flush.messages=1 \
+                 and for a topic next to them (Janus only)"
+                    .to_owned()
+            }
+            Self::AfterBulkLoad => "end-to-end latency at 5,000 records/s right after a 1 GB bulk load".to_owned(),
+            Self::Hang => "write gap when a broker hangs, with a short session timeout (Janus only)".to_owned(),
+            Self::Growth(dimension) => {
+                format!("server CPU time and memory for 10,000 {dimension}, relative to 1,000 (Janus only)")
+            }
             Self::TransactionThroughput => {
                 "throughput of 1 KiB records with a commit every 100 ms, relative to an idempotent \
                  producer with the same settings"
@@ -134,6 +182,12 @@ impl fmt::Display for Scenario {
             Self::SmallRecords => f.write_str("records"),
             Self::Requests => f.write_str("requests"),
             Self::Latency(rate) => write!(f, "latency-{rate}"),
+            Self::CatchUp => f.write_str("catch-up"),
+            Self::FlushThroughput => f.write_str("flush-throughput"),
+            Self::FlushSlowDisk => f.write_str("flush-slow-disk"),
+            Self::AfterBulkLoad => f.write_str("after-bulk-load"),
+            Self::Hang => f.write_str("hang"),
+            Self::Growth(dimension) => write!(f, "growth-{dimension}"),
             Self::TransactionThroughput => f.write_str("transactions-throughput"),
             Self::TransactionRate => f.write_str("transactions-rate"),
             Self::TransactionalIds => f.write_str("transactions-ids"),
@@ -148,6 +202,16 @@ impl fmt::Display for Compression {
             Self::Plain => "plain",
             Self::Lz4 => "lz4",
             Self::Zstd => "zstd",
+        })
+    }
+}
+
+impl fmt::Display for Dimension {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Connections => "connections",
+            Self::Groups => "groups",
+            Self::Segments => "segments",
         })
     }
 }

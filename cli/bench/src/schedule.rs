@@ -22,6 +22,7 @@ use client::Credentials;
 use crate::acls;
 use crate::calibration::Calibration;
 use crate::cluster::Cluster;
+use crate::hang;
 use crate::load::{consumer, producer};
 use crate::machine::Machine;
 use crate::measure::{self, Sizes, load_of};
@@ -213,6 +214,9 @@ impl Run<'_> {
 
     async fn measure(&mut self, scenario: Scenario, turn: u32, index: usize) {
         let subject = &mut self.subjects[index];
+        if scenario.is_janus_only() && subject.cluster.as_janus().is_none() {
+            return;
+        }
         let (side, name) = (subject.side, subject.cluster.name());
         let place = format!("{scenario}, {name}, round {} of {}", turn + 1, self.options.turns);
         match measure::measure(scenario, subject.cluster, self.sizes).await {
@@ -272,6 +276,10 @@ fn settings(janus: &dyn Cluster, peer: Option<&dyn Cluster>) -> Vec<(String, Vec
         ("producer, latency and partitions".to_owned(), of(Scenario::Latency(500))),
         ("producer, transactions-throughput".to_owned(), of(Scenario::TransactionThroughput)),
         ("producer, transactions-rate".to_owned(), of(Scenario::TransactionRate)),
+        (
+            "brokers and controllers, hang".to_owned(),
+            hang::SETTINGS.map(|(key, value)| format!("{key}={value}")).into(),
+        ),
         ("consumer".to_owned(), pairs(consumer::settings())),
         (janus.name(), janus.settings()),
     ];

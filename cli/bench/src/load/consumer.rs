@@ -60,6 +60,10 @@ pub(crate) struct Received {
     pub latency_us: Histogram<u64>,
 }
 
+pub(super) fn latency_histogram() -> Histogram<u64> {
+    Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are constant")
+}
+
 /// Settings of the consumer; what is not here is librdkafka's default.
 pub(crate) fn settings() -> Settings {
     [
@@ -95,8 +99,7 @@ pub(crate) fn consume(
     shared: &Shared,
     patience: Duration,
 ) -> Result<Received> {
-    let mut latency_us =
-        Histogram::new_with_bounds(1, LATENCY_US_MAX, 3).expect("the bounds are constant");
+    let mut latency_us = latency_histogram();
     let mut quiet_since = None;
     let mut trouble = None;
     while guard.received() < shared.expected.load(Ordering::Relaxed) && !shared.is_cancelled() {

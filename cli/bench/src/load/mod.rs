@@ -82,6 +82,8 @@ pub(crate) struct Load {
     pub records_max: u64,
     /// or after this time, whichever comes first.
     pub seconds_max: u64,
+    /// In addition to those of every topic.
+    pub topic_settings: &'static [(&'static str, &'static str)],
     pub afterwards: Afterwards,
 }
 
@@ -97,6 +99,10 @@ pub(crate) struct Outcome {
     pub memory_mb: (f64, f64),
     /// From the intended time to the consumer. Empty when sent flat out.
     pub latency_us: Histogram<u64>,
+    /// The same, to the acknowledgement.
+    pub acknowledgement_us: Histogram<u64>,
+    /// Identifies the records, for [`Load::read_again`].
+    run: u64,
 }
 
 impl Batching {
@@ -129,17 +135,44 @@ impl Load {
 
     /// Runs it on a topic of its own.
     pub(crate) async fn run(&self, bootstrap: &str, servers: Vec<Server>) -> Result<Outcome> {
-        let topic = Topic::create(bootstrap, &name(), self.partitions).await?;
-        // What an earlier load left to write must not be part of this one.
-        tokio::task::spawn_blocking(rustix::fs::sync).await?;
-        let load = *self;
-        let outcome = topic.use_it(move |bootstrap, topic, cancelled| {
-            load.measure(bootstrap, topic, servers, cancelled)
-        });
-        let outcome = outcome.await;
+        let topic = self.create_topic(bootstrap).await?;
+        write_back().await?;
+        let outcome = self.run_on(&topic, servers).await;
         let left = topic.leave(self.afterwards).await;
         let outcome = outcome?;
         left.map(|()| outcome)
+    }
+
+    pub(crate) async fn create_topic(&self, bootstrap: &str) -> Result<Topic> {
+        Topic::create(bootstrap, &name(), self.partitions, self.topic_settings).await
+    }
+
+    /// Runs it on an empty topic.
+    pub(crate) async fn run_on(&self, topic: &Topic, servers: Vec<Server>) -> Result<Outcome> {
+        let load = *self;
+        topic
+            .use_it(move |bootstrap, topic, cancelled| {
+                load.measure(bootstrap, topic, servers, cancelled)
+            })
+            .await
+    }
+
+    /// What a new consumer costs that reads everything that this load has written.
+    pub(crate) async fn read_again(
+        &self,
+        topic: &Topic,
+        written: &Outcome,
+        servers: Vec<Server>,
+    ) -> Result<Usage> {
+        let (partitions, run) = (self.partitions, written.run);
+        let records = written.records + partitions as u64;
+        let read = topic.use_it(move |bootstrap, topic, cancelled| {
+            let shared = Arc::new(Shared::new(cancelled));
+            let meter = Meter::start(servers)?;
+            Reader::start(bootstrap, topic, partitions, run, &shared)?.finish(records, &shared)?;
+            meter.read()
+        });
+        read.await
     }
 
     fn measure(
@@ -161,6 +194,7 @@ impl Load {
         if let Pace::PerSecond(_) = self.pace {
             let from_us = shared.now_us() + LATENCY_SKIPPED.as_micros() as u64;
             shared.latency_from_us.store(from_us, Ordering::Relaxed);
+            producer.time_acknowledgements(&shared);
         }
         let meter = Meter::start(servers.clone())?;
         producer.send_load(self, &shared)?;
@@ -176,6 +210,8 @@ impl Load {
             usage,
             memory_mb,
             latency_us: received.latency_us,
+            acknowledgement_us: producer.acknowledgement_us(),
+            run,
         })
     }
 }
@@ -236,6 +272,11 @@ impl Reader {
             None => Ok(received),
         }
     }
+}
+
+/// Writes all dirty pages to disk, so that an earlier load is not part of the next one.
+pub(crate) async fn write_back() -> Result<()> {
+    Ok(tokio::task::spawn_blocking(rustix::fs::sync).await?)
 }
 
 /// A name that no topic of this process has had.

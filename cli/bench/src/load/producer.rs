@@ -1,19 +1,20 @@
 //! The producer of a load: one thread that sends flat out or on schedule, and counts deliveries.
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use hdrhistogram::Histogram;
 use lab::client::{self, Settings};
-use rdkafka::ClientContext;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::producer::{
     BaseProducer, BaseRecord, DeliveryResult, Producer as _, ProducerContext, PurgeConfig,
 };
+use rdkafka::{ClientContext, Message};
 
-use super::consumer::Shared;
+use super::consumer::{Shared, latency_histogram};
 use super::payload::{Header, Values};
 use super::{Load, Pace};
 
@@ -26,6 +27,9 @@ const SLEEP_MAX: Duration = Duration::from_millis(5);
 /// How often a commit looks for the last acknowledgement. The library's own flush waits in steps of 100 ms.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_micros(50);
 
+/// How long a producer pauses when it waits for acknowledgements.
+const PAUSE: Duration = Duration::from_micros(500);
+
 /// What became of the records.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Deliveries(Arc<Counts>);
@@ -35,6 +39,19 @@ struct Counts {
     acknowledged: AtomicU64,
     failed: AtomicU64,
     first_failure: OnceLock<String>,
+    latencies: OnceLock<(Arc<Shared>, Mutex<Histogram<u64>>)>,
+}
+
+impl Counts {
+    fn record_latency(&self, message: &impl Message) {
+        if let Some((shared, latencies)) = self.latencies.get()
+            && let Some(header) = message.payload().and_then(Header::read)
+            && header.intended_us >= shared.latency_from_us.load(Ordering::Relaxed)
+        {
+            let latency_us = shared.now_us().saturating_sub(header.intended_us);
+            latencies.lock().expect("no panic under this lock").saturating_record(latency_us);
+        }
+    }
 }
 
 impl ClientContext for Deliveries {}
@@ -44,7 +61,10 @@ impl ProducerContext for Deliveries {
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
         match result {
-            Ok(_) => self.0.acknowledged.fetch_add(1, Ordering::Relaxed),
+            Ok(message) => {
+                self.0.record_latency(message);
+                self.0.acknowledged.fetch_add(1, Ordering::Relaxed)
+            }
             Err((error, _)) => {
                 self.0.first_failure.get_or_init(|| error.to_string());
                 self.0.failed.fetch_add(1, Ordering::Relaxed)
@@ -54,6 +74,27 @@ impl ProducerContext for Deliveries {
 }
 
 impl Deliveries {
+    /// Takes the acknowledgements that have arrived, or pauses if there are none. A poll with a timeout would spin
+    /// for its last millisecond, and take a core from the cluster.
+    fn take_or_pause(&self, producer: &BaseProducer<Self>, pause: Duration) {
+        if !self.take(producer) {
+            thread::sleep(pause);
+        }
+    }
+
+    /// Returns whether there were any.
+    fn take(&self, producer: &BaseProducer<Self>) -> bool {
+        let acknowledged = || self.0.acknowledged.load(Ordering::Relaxed);
+        let first = acknowledged();
+        loop {
+            let before = acknowledged();
+            producer.poll(Duration::ZERO);
+            if acknowledged() == before {
+                return before > first;
+            }
+        }
+    }
+
     /// An error when a record was given up, or nobody waits any more.
     fn check(&self, sent: u64, shared: &Shared) -> Result<()> {
         if shared.is_cancelled() {
@@ -144,6 +185,21 @@ impl Producer {
         self.commits
     }
 
+    /// Acknowledgements are noticed when the next record is due, so their latency includes up to one send interval.
+    pub(crate) fn time_acknowledgements(&self, shared: &Arc<Shared>) {
+        self.deliveries
+            .0
+            .latencies
+            .get_or_init(|| (shared.clone(), Mutex::new(latency_histogram())));
+    }
+
+    pub(crate) fn acknowledgement_us(&self) -> Histogram<u64> {
+        let latencies = self.deliveries.0.latencies.get();
+        latencies.map_or_else(latency_histogram, |(_, it)| {
+            it.lock().expect("no panic under this lock").clone()
+        })
+    }
+
     /// Sends one record to every partition.
     pub(crate) fn send_one_to_each(&mut self, shared: &Shared) -> Result<()> {
         for _ in 0..self.partitions {
@@ -200,7 +256,7 @@ impl Producer {
                 if now_us >= intended_us {
                     break;
                 }
-                self.producer.poll(Duration::ZERO);
+                self.deliveries.take(&self.producer);
                 thread::sleep(Duration::from_micros(intended_us - now_us).min(SLEEP_MAX));
             }
             self.send(intended_us, shared)?;
@@ -221,7 +277,7 @@ impl Producer {
                 Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => {
                     record = back;
                     self.deliveries.check(self.sent, shared)?;
-                    self.producer.poll(Duration::from_millis(1));
+                    self.deliveries.take_or_pause(&self.producer, PAUSE);
                 }
                 Err((error, _)) => return Err(error).context("cannot send a record"),
             }
@@ -236,11 +292,7 @@ impl Producer {
             return self.settle(shared);
         }
         while self.producer.in_flight_count() > 0 && !shared.is_cancelled() {
-            let in_flight = self.producer.in_flight_count();
-            self.producer.poll(Duration::ZERO);
-            if self.producer.in_flight_count() == in_flight {
-                thread::sleep(COMMIT_POLL_INTERVAL);
-            }
+            self.deliveries.take_or_pause(&self.producer, COMMIT_POLL_INTERVAL);
         }
         self.settle(shared)?;
         self.producer
@@ -256,7 +308,7 @@ impl Producer {
         // librdkafka gives up on a record after its delivery timeout, so this ends.
         while counts.acknowledged.load(Ordering::Relaxed) < self.sent {
             self.deliveries.check(self.sent, shared)?;
-            self.producer.poll(Duration::from_millis(1));
+            self.deliveries.take_or_pause(&self.producer, PAUSE);
         }
         self.deliveries.check(self.sent, shared)
     }

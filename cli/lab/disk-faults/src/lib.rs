@@ -15,6 +15,7 @@
 //! | `read-only` | writes fail with EROFS |
 //! | `failing` | writes and syncs fail with EIO |
 //! | `slow 100` | each write and each sync takes 100 ms longer |
+//! | `slow-sync 2` | each sync takes 2 ms longer |
 //!
 //! Whenever a word takes effect, the file `DISK_FAULTS_FILE.met` is there afterwards.
 //!
@@ -72,11 +73,13 @@ impl Disk {
         let trouble = std::fs::read_to_string(&self.trouble).unwrap_or_default();
         let mut words = trouble.split_whitespace();
         let error = match (words.next(), wish) {
-            (None, _) | (Some("full" | "read-only"), Wish::Sync) => return Ok(()),
+            (None, _)
+            | (Some("full" | "read-only"), Wish::Sync)
+            | (Some("slow-sync"), Wish::Write) => return Ok(()),
             (Some("full"), Wish::Write) => libc::ENOSPC,
             (Some("read-only"), Wish::Write) => libc::EROFS,
             (Some("failing"), _) => libc::EIO,
-            (Some("slow"), _) => {
+            (Some("slow" | "slow-sync"), _) => {
                 let milliseconds = words.next().and_then(|number| number.parse().ok());
                 let milliseconds = milliseconds.expect("a slow disk takes so many milliseconds");
                 std::thread::sleep(Duration::from_millis(milliseconds));
@@ -87,7 +90,9 @@ impl Disk {
             }
         };
         // Who broke the disk wants to know that somebody noticed. It may be gone by now.
-        let _ = File::create(&self.met);
+        if !self.met.exists() {
+            let _ = File::create(&self.met);
+        }
         if error == 0 { Ok(()) } else { Err(error) }
     }
 }

@@ -1,0 +1,74 @@
+//! Plain requests to the coordinators of many groups or transactional ids. A client library needs one instance for each.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result};
+use client::{CALL_TIMEOUT, Connection, check};
+use kafka::messages::FindCoordinatorRequest;
+use kafka::{ErrorCode, Request, Str};
+
+/// FindCoordinator's key types.
+pub(crate) const GROUP: i8 = 0;
+pub(crate) const TRANSACTION: i8 = 1;
+
+/// How many of these clients a scenario uses at once.
+pub(crate) const CLIENTS: usize = 16;
+
+const RETRY_BACKOFF: Duration = Duration::from_millis(20);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(120);
+
+pub(crate) struct Coordinators {
+    key_type: i8,
+    bootstrap: Connection,
+    connections: BTreeMap<i32, Connection>,
+}
+
+impl Coordinators {
+    pub(crate) async fn connect(bootstrap: &str, key_type: i8) -> Result<Self> {
+        let address = bootstrap.split(',').next().unwrap_or(bootstrap);
+        let bootstrap = Connection::open(address, CALL_TIMEOUT).await?;
+        Ok(Self { key_type, bootstrap, connections: BTreeMap::new() })
+    }
+
+    /// Retries while `code` of the response is a retriable error.
+    pub(crate) async fn call<R: Request>(
+        &mut self,
+        key: &Str,
+        request: &R,
+        code: fn(&R::Response) -> i16,
+    ) -> Result<()> {
+        let deadline = Instant::now() + RETRY_TIMEOUT;
+        loop {
+            let code = match self.find(key).await? {
+                Ok(coordinator) => code(&coordinator.call(request).await?),
+                Err(code) => code,
+            };
+            if !ErrorCode::from(code).retriable() || Instant::now() > deadline {
+                return check(format_args!("a request for {key} failed"), code, None);
+            }
+            tokio::time::sleep(RETRY_BACKOFF).await;
+        }
+    }
+
+    /// The inner error is the code of the response.
+    async fn find(&mut self, key: &Str) -> Result<Result<&mut Connection, i16>> {
+        let find = FindCoordinatorRequest {
+            key_type: self.key_type,
+            coordinator_keys: vec![key.clone()],
+            ..Default::default()
+        };
+        let found = self.bootstrap.call(&find).await?.coordinators.pop();
+        let found = found.context("the FindCoordinator response is empty")?;
+        if found.error_code != ErrorCode::None.code() {
+            return Ok(Err(found.error_code));
+        }
+        Ok(Ok(match self.connections.entry(found.node_id) {
+            Entry::Occupied(entry) => entry.into_mut(),
+            Entry::Vacant(entry) => entry.insert(
+                Connection::open(&format!("{}:{}", found.host, found.port), CALL_TIMEOUT).await?,
+            ),
+        }))
+    }
+}

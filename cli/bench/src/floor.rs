@@ -1,0 +1,83 @@
+//! The least CPU time that brokers need for a load: their socket and file calls, and nothing else.
+//!
+//! A leader thread receives batches, appends each to one of the partitions' files, and sends it to two followers
+//! and a consumer. The followers append it too. The producer's and the consumer's time is not counted.
+
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::thread;
+
+use anyhow::{Context, Result};
+
+use crate::load::PARTITIONS;
+
+/// The producer's `batch.size`.
+const BATCH_BYTES: usize = 128 << 10;
+
+pub(crate) fn cpu_s(bytes: u64) -> Result<f64> {
+    measure(bytes as usize / BATCH_BYTES).context("cannot measure the socket and file calls")
+}
+
+fn measure(batches: usize) -> io::Result<f64> {
+    let (mut producer, leader) = connect()?;
+    let (to_consumer, consumer) = connect()?;
+    let ((to_first, first), (to_second, second)) = (connect()?, connect()?);
+    let (leader_log, first_log, second_log) = (log()?, log()?, log()?);
+    thread::scope(|scope| {
+        let servers = [
+            scope.spawn(move || {
+                relay(batches, leader, leader_log, vec![to_first, to_second, to_consumer])
+            }),
+            scope.spawn(move || relay(batches, first, first_log, Vec::new())),
+            scope.spawn(move || relay(batches, second, second_log, Vec::new())),
+        ];
+        scope.spawn(move || relay(batches, consumer, Vec::new(), Vec::new()));
+        let batch = vec![7; BATCH_BYTES];
+        let sent = (0..batches).try_for_each(|_| producer.write_all(&batch));
+        drop(producer);
+        let cpu_s: io::Result<f64> =
+            servers.into_iter().map(|it| it.join().expect("no relay panics")).sum();
+        cpu_s.and_then(|cpu_s| sent.map(|()| cpu_s))
+    })
+}
+
+/// Returns the CPU time of this thread, without the removal of the files.
+fn relay(
+    batches: usize,
+    mut from: TcpStream,
+    log: Vec<File>,
+    mut to: Vec<TcpStream>,
+) -> io::Result<f64> {
+    let mut batch = vec![0; BATCH_BYTES];
+    for number in 0..batches {
+        from.read_exact(&mut batch)?;
+        if let Some(mut file) = log.get(number % PARTITIONS as usize) {
+            file.write_all(&batch)?;
+        }
+        to.iter_mut().try_for_each(|stream| stream.write_all(&batch))?;
+    }
+    procinfo::own_thread_cpu_s()
+        .ok_or_else(|| io::Error::other("cannot read the CPU time of a thread"))
+}
+
+fn log() -> io::Result<Vec<File>> {
+    (0..PARTITIONS).map(|_| tempfile::tempfile()).collect()
+}
+
+fn connect() -> io::Result<(TcpStream, TcpStream)> {
+    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let sender = TcpStream::connect(listener.local_addr()?)?;
+    sender.set_nodelay(true)?;
+    Ok((sender, listener.accept()?.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn copying_takes_cpu_time() {
+        assert!(cpu_s(4 << 20).unwrap() > 0.0);
+    }
+}

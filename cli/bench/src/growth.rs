@@ -1,0 +1,153 @@
+//! Whether ten times the connections, groups or segments cost at most ten times the CPU time and memory.
+
+use std::ops::Range;
+
+use anyhow::{Context, Result};
+use client::{CALL_TIMEOUT, Connection};
+use kafka::Str;
+use kafka::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use kafka::messages::{ConsumerGroupHeartbeatRequest, MetadataRequest, OffsetCommitRequest};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use tokio::task::JoinSet;
+
+use crate::cluster::Cluster;
+use crate::coordinators::{CLIENTS, Coordinators, GROUP};
+use crate::janus::Janus;
+use crate::load::Load;
+use crate::machine::{Meter, Usage, memory_mb, tick_s};
+use crate::measure::{Measured, Sizes, load_of};
+use crate::probe::{self, Topic};
+use crate::scenario::{Dimension, Metric, Scenario};
+
+/// Linear growth, and a quarter more for noise.
+const GROWTH_MAX: f64 = 12.5;
+const REQUESTS_PER_CONNECTION: usize = 10;
+/// Less than two batches of one record.
+const ONE_BATCH_PER_SEGMENT: &[(&str, &str)] = &[("internal.segment.bytes", "200")];
+
+pub(crate) async fn measure(
+    janus: &mut Janus,
+    dimension: Dimension,
+    sizes: Sizes,
+) -> Result<Measured> {
+    let (few, few_mb) = cost(janus, dimension, sizes.growth / 10, sizes).await?;
+    let (many, many_mb) = cost(janus, dimension, sizes.growth, sizes).await?;
+    let values = vec![
+        (Metric::lower("server CPU", "CPU s"), many.servers_s),
+        (Metric::lower("additional memory", "MB"), many_mb),
+        (
+            Metric::lower("growth of CPU time", "times").no_worse_than(GROWTH_MAX),
+            many.servers_s / few.servers_s.max(tick_s()),
+        ),
+        (
+            Metric::lower("growth of memory", "times").no_worse_than(GROWTH_MAX),
+            many_mb / few_mb.max(0.1),
+        ),
+    ];
+    Ok(Measured::new(&many, values))
+}
+
+/// What `count` of them take in a new cluster: CPU time, and additional megabytes.
+async fn cost(
+    janus: &mut Janus,
+    dimension: Dimension,
+    count: u32,
+    sizes: Sizes,
+) -> Result<(Usage, f64)> {
+    janus.serve_with(&[]).await?;
+    let (bootstrap, servers) = (janus.bootstrap()?, janus.servers()?);
+    let requests = load_of(Scenario::Requests, sizes).expect("this scenario is a load");
+    let load = Load {
+        partitions: 1,
+        records_max: count.into(),
+        seconds_max: 300,
+        topic_settings: ONE_BATCH_PER_SEGMENT,
+        ..requests
+    };
+    let topic = load.create_topic(&bootstrap).await?;
+    if dimension == Dimension::Groups {
+        // Creates and loads the offsets topic.
+        create_groups(&bootstrap, &topic, 0..100).await?;
+    }
+    let (before_mb, _) = memory_mb(&servers)?;
+    let meter = Meter::start(servers.clone())?;
+    let mut connections = Vec::new();
+    match dimension {
+        Dimension::Connections => connections = connect(&bootstrap, count).await?,
+        Dimension::Groups => create_groups(&bootstrap, &topic, 100..100 + count).await?,
+        Dimension::Segments => {
+            let written = load.run_on(&topic, servers.clone()).await?;
+            load.read_again(&topic, &written, servers.clone()).await?;
+        }
+    }
+    let cost = (meter.read()?, memory_mb(&servers)?.0 - before_mb);
+    drop(connections);
+    Ok(cost)
+}
+
+/// Opens all connections to one broker, then uses each in turn.
+async fn connect(bootstrap: &str, count: u32) -> Result<Vec<Connection>> {
+    let limit = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
+        .context("cannot raise the limit on open files")?;
+    let address = bootstrap.split(',').next().unwrap_or(bootstrap);
+    let mut connections = Vec::new();
+    for number in 1..=count {
+        let opened = Connection::open(address, CALL_TIMEOUT).await;
+        connections.push(
+            opened
+                .with_context(|| format!("cannot open connection {number}; check `ulimit -Hn`"))?,
+        );
+    }
+    let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+    for _ in 0..REQUESTS_PER_CONNECTION {
+        for connection in &mut connections {
+            connection.call(&request).await?;
+        }
+    }
+    Ok(connections)
+}
+
+/// Each group commits an offset and gets a member.
+async fn create_groups(bootstrap: &str, topic: &Topic, numbers: Range<u32>) -> Result<()> {
+    let name = Str::from(topic.name().to_owned());
+    let described = probe::describe(bootstrap, topic.name()).await?;
+    let topic_id = described.topics.first().context("the Metadata response is empty")?.topic_id;
+    let partitions = vec![OffsetCommitRequestPartition::default()];
+    let topics = vec![OffsetCommitRequestTopic { name: name.clone(), topic_id, partitions }];
+    let mut clients = JoinSet::new();
+    for first in 0..CLIENTS {
+        let mut client = Coordinators::connect(bootstrap, GROUP).await?;
+        let (numbers, name, topics) = (numbers.clone(), name.clone(), topics.clone());
+        clients.spawn(async move {
+            for number in numbers.skip(first).step_by(CLIENTS) {
+                let id = Str::from(format!("bench-group-{number}"));
+                let commit = OffsetCommitRequest {
+                    group_id: id.clone(),
+                    topics: topics.clone(),
+                    ..Default::default()
+                };
+                client
+                    .call(&id, &commit, |response| {
+                        let mut partitions = response.topics.iter().flat_map(|it| &it.partitions);
+                        partitions.next().map_or(-1, |it| it.error_code)
+                    })
+                    .await?;
+                let join = ConsumerGroupHeartbeatRequest {
+                    group_id: id.clone(),
+                    member_id: id.clone(),
+                    rebalance_timeout_ms: 60_000,
+                    subscribed_topic_names: Some(vec![name.clone()]),
+                    topic_partitions: Some(Vec::new()),
+                    ..Default::default()
+                };
+                client.call(&id, &join, |response| response.error_code).await?;
+            }
+            anyhow::Ok(())
+        });
+    }
+    while let Some(created) = clients.join_next().await {
+        created??;
+    }
+    Ok(())
+}

@@ -1,0 +1,119 @@
+//! The write gap when a broker hangs.
+//!
+//! The writers send plain requests with a short timeout. librdkafka checks its timeouts only once a second, which
+//! would hide the cluster's part of the gap.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail};
+use client::{Connection, check};
+use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use records::BatchBuilder;
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+
+use crate::cluster::Cluster;
+use crate::janus::Janus;
+use crate::load;
+use crate::machine::Meter;
+use crate::measure::Measured;
+use crate::probe::{self, Topic};
+use crate::scenario::Metric;
+
+/// What the manual recommends for a write gap below one second.
+pub(crate) const SETTINGS: [(&str, &str); 2] =
+    [("broker.session.timeout.ms", "800"), ("broker.heartbeat.interval.ms", "50")];
+
+const PARTITIONS: i32 = 6;
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(100);
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
+const BEFORE_HANG: Duration = Duration::from_secs(2);
+const AFTER_HANG: Duration = Duration::from_secs(3);
+const GAP_MAX: Duration = Duration::from_secs(30);
+
+pub(crate) async fn measure(janus: &mut Janus) -> Result<Measured> {
+    janus.serve_with(&SETTINGS).await?;
+    let (bootstrap, meter) = (janus.bootstrap()?, Meter::start(janus.servers()?)?);
+    let topic = Topic::create(&bootstrap, &load::name(), PARTITIONS, &[]).await?;
+    let until = Instant::now() + BEFORE_HANG + AFTER_HANG;
+    let mut writers = JoinSet::new();
+    for partition in 0..PARTITIONS {
+        let writer =
+            Writer { bootstrap: bootstrap.clone(), topic: topic.name().to_owned(), partition };
+        writers.spawn(async move { writer.longest_gap(until).await });
+    }
+    sleep(BEFORE_HANG).await;
+    janus.pause_last_broker().await?;
+    let mut gap = Duration::ZERO;
+    while let Some(longest) = writers.join_next().await {
+        gap = gap.max(longest??);
+    }
+    let values =
+        vec![(Metric::lower("write gap", "ms").no_worse_than(1_000.0), gap.as_secs_f64() * 1e3)];
+    Ok(Measured::new(&meter.read()?, values))
+}
+
+struct Writer {
+    bootstrap: String,
+    topic: String,
+    partition: i32,
+}
+
+impl Writer {
+    /// The longest time between two acknowledgements, up to the first one after `until`.
+    async fn longest_gap(&self, until: Instant) -> Result<Duration> {
+        let (mut last, mut longest, mut leader) = (Instant::now(), Duration::ZERO, None);
+        while last < until {
+            match self.write(&mut leader).await {
+                Ok(()) => {
+                    longest = longest.max(std::mem::replace(&mut last, Instant::now()).elapsed())
+                }
+                Err(error) if last.elapsed() > GAP_MAX => bail!("writes did not resume: {error:#}"),
+                Err(_) => leader = None,
+            }
+            sleep(WRITE_INTERVAL).await;
+        }
+        Ok(longest)
+    }
+
+    async fn write(&self, leader: &mut Option<(Connection, ProduceRequest)>) -> Result<()> {
+        let (connection, request) = match leader {
+            Some(leader) => leader,
+            None => leader.insert(self.connect().await?),
+        };
+        let response = connection.call(&*request).await?;
+        let mut partitions = response.responses.iter().flat_map(|it| &it.partition_responses);
+        check(
+            "cannot produce",
+            partitions.next().context("the response is empty")?.error_code,
+            None,
+        )
+    }
+
+    async fn connect(&self) -> Result<(Connection, ProduceRequest)> {
+        let metadata = probe::describe(&self.bootstrap, &self.topic).await?;
+        let topic = metadata.topics.first().context("the response is empty")?;
+        let partition = topic.partitions.iter().find(|it| it.partition_index == self.partition);
+        let leader = partition
+            .and_then(|it| metadata.brokers.iter().find(|broker| broker.node_id == it.leader_id));
+        let leader = leader.context("the partition has no leader")?;
+        let mut batch = BatchBuilder::new(0);
+        batch.push_next(jiff::Timestamp::now().as_millisecond(), None, Some(b"hang"));
+        let data =
+            PartitionProduceData { index: self.partition, records: Some(batch.build()?.into()) };
+        let request = ProduceRequest {
+            acks: -1,
+            timeout_ms: REQUEST_TIMEOUT.as_millis() as i32,
+            topic_data: vec![TopicProduceData {
+                name: self.topic.clone().into(),
+                topic_id: topic.topic_id,
+                partition_data: vec![data],
+            }],
+            ..Default::default()
+        };
+        Ok((
+            Connection::open(&format!("{}:{}", leader.host, leader.port), REQUEST_TIMEOUT).await?,
+            request,
+        ))
+    }
+}
