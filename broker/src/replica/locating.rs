@@ -2,6 +2,7 @@
 
 use std::path::PathBuf;
 
+use metadata::ClusterImage;
 use mutants::Mutant;
 use partition_log::stray;
 use strays::Reason;
@@ -30,6 +31,7 @@ impl Replicas {
     /// operator wants as the log.
     pub(super) fn locate(
         &self,
+        image: &ClusterImage,
         key: ReplicaKey,
         name: &Name,
         chosen: Option<Entry>,
@@ -79,6 +81,7 @@ impl Replicas {
                 logs.pop();
                 Location::Log { directory, has_topic_id }
             }
+            (None, []) if self.comes_from_other_store(image) => Location::Lost,
             (None, []) if departures.is_empty() && self.may_have_had(key, name) => Location::Lost,
             (None, []) => Location::New,
         };
@@ -91,6 +94,13 @@ impl Replicas {
     pub(super) fn was_left_out(&self, directory: &LogDirectory) -> bool {
         let mut lists = self.directories().iter().filter_map(|it| it.last_log_dirs.as_ref());
         lists.any(|ids| !ids.contains(&directory.id))
+    }
+
+    /// Whether the broker starts with the directories of another cluster, which know nothing of this one's replicas.
+    /// They are admitted if that cluster had no topics.
+    fn comes_from_other_store(&self, image: &ClusterImage) -> bool {
+        let stores = self.options.last_store.zip(image.lineage.as_ref());
+        !self.has_recovered() && stores.is_some_and(|(last, lineage)| last != lineage.bootstrap_id)
     }
 
     fn may_have_had(&self, key: ReplicaKey, name: &Name) -> bool {

@@ -98,6 +98,7 @@ impl Replicas {
     ) {
         let located = on_threads(self.log_threads(), wanted.to_vec(), |(key, state)| {
             self.locate(
+                image,
                 key,
                 &name_of(&state.id),
                 chosen.get(&key).cloned(),

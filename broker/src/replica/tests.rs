@@ -36,6 +36,7 @@ impl Broker {
             me: 1,
             settings: Arc::default(),
             directories: directories.collect(),
+            last_store: None,
             shared: Shared::new(0, 100),
             disks: Arc::new(Disks::new(Vec::new())),
             metrics: Arc::default(),

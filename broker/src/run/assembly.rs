@@ -74,6 +74,7 @@ pub(super) fn assemble(
     });
     let directories = std::mem::take(&mut storage.directories);
     let (checkpoint, received) = stored_metadata(&directories);
+    let last_store = received.newest().image.lineage.as_ref().map(|it| it.bootstrap_id);
     let registration = Registration {
         id: me,
         incarnation: Uuid::new_v4(),
@@ -108,7 +109,13 @@ pub(super) fn assemble(
         addresses: settings.peer_addresses(),
     };
     let replicas = Arc::new(Replicas::new(
-        replicas_options(&settings, directories, storage.offline.clone(), metrics.clone()),
+        replicas_options(
+            &settings,
+            directories,
+            last_store,
+            storage.offline.clone(),
+            metrics.clone(),
+        ),
         Fetchers::new(fetcher_options(&settings, peer.clone(), &membership)),
         isr_wanted.clone(),
         leadership_changes,
@@ -195,6 +202,7 @@ pub(super) fn assemble(
 fn replicas_options(
     settings: &Arc<Settings>,
     directories: Vec<LogDirectory>,
+    last_store: Option<Uuid>,
     offline: Vec<PathBuf>,
     metrics: Arc<Metrics>,
 ) -> ReplicasOptions {
@@ -205,6 +213,7 @@ fn replicas_options(
         me: settings.node_id(),
         settings: settings.clone(),
         directories,
+        last_store,
         shared: Shared::new(
             bytes(settings, "janus.log.tail.cache.bytes"),
             Descriptors::of_process().segment_files,
