@@ -36,6 +36,9 @@ struct Known {
     leaders: BTreeMap<(Uuid, i32, i32), BrokerId>,
     /// Who committed in each epoch of each store, by its number in `opened`.
     controllers: BTreeMap<(StoreName, ControllerEpoch), u64>,
+    newest_epoch: Option<(StoreName, ControllerEpoch)>,
+    /// The first commit in that epoch.
+    elected_at: Time,
     /// How often a controller has opened a store.
     opened: u64,
     violation: Option<String>,
@@ -59,6 +62,8 @@ struct Known {
 /// An active broker that left an ISR, though it still has a replica.
 pub struct Leaver {
     pub at: Time,
+    /// The first commit of the controller that removed it.
+    pub elected_at: Time,
     pub partition: TopicPartition,
     pub broker: BrokerId,
     pub incarnation: Uuid,
@@ -202,6 +207,7 @@ impl Known {
             let left = left.filter(|it| after.replicas.contains(it) && self.image.is_active(**it));
             let leaver = |broker: &BrokerId| Leaver {
                 at: now(),
+                elected_at: self.elected_at,
                 partition: after.id.clone(),
                 broker: *broker,
                 incarnation: self.image.brokers[broker].incarnation,
@@ -383,6 +389,9 @@ impl MetadataStore for WatchedStore {
     ) -> Result<Offset, CommitError> {
         let offset = self.store.commit(epoch, records).await?;
         let mut known = self.known.lock();
+        if known.newest_epoch.replace((self.name, epoch)) != Some((self.name, epoch)) {
+            known.elected_at = now();
+        }
         if !known.succession.is_tampered()
             && *known.controllers.entry((self.name, epoch)).or_insert(self.number) != self.number
         {

@@ -26,6 +26,10 @@ const DAMAGED_BYTES: u64 = 16;
 /// An active follower that its leader has not heard for this long may leave the ISR: a session, and half a second. Its last
 /// long poll may have begun before the fault.
 const SILENCE_MAX: Time = 3_500 * MILLISECOND;
+/// How long after the last fault a controller may be elected: a ZooKeeper session has to expire first.
+const ELECTION_MAX: Time = 4 * SECOND;
+/// How long brokers may take to reach a new controller.
+const RECONNECT_MAX: Time = 2 * SECOND;
 /// A service manager's pause before it starts a process again.
 const RESTART_PAUSE_MS: u64 = 1_000;
 /// How often a fault that must wait is looked at.
@@ -47,6 +51,8 @@ pub struct Faults {
     disturbed_since: Option<Time>,
     /// Since when a fault may have kept a follower from its leader although both run.
     unheard_since: Option<Time>,
+    /// When the last such period ended that was long enough to shrink an ISR.
+    silence_ended_at: Option<Time>,
     /// When each broker process was stopped, by its incarnation.
     stopped_at: BTreeMap<metadata::Uuid, Time>,
     checkpoint_interval: Time,
@@ -118,7 +124,13 @@ impl Faults {
             // Who could not even learn of a new topic catches up a moment later.
             let is_calm = evidence.calm_since.is_some_and(|since| now >= since + SECOND);
             self.disturbed_since = self.disturbed_since.filter(|_| !is_calm);
-            self.unheard_since = self.unheard_since.filter(|_| !is_calm);
+            if self
+                .unheard_since
+                .take_if(|_| is_calm)
+                .is_some_and(|since| now >= since + SILENCE_MAX)
+            {
+                self.silence_ended_at = Some(now);
+            }
         }
         self.restart(now, cluster, evidence);
         // One at a time: ending an operator fault looks at the faults that are still active.
@@ -163,12 +175,15 @@ impl Faults {
     /// Whether the faults explain that `broker` has left an ISR at `at`: it can have lagged for `lag_max`, or its leader can
     /// have heard nothing of it for a session.
     pub fn explain_leaving(&self, leaver: &Leaver, lag_max: Time) -> bool {
-        let Leaver { at, broker, incarnation, .. } = *leaver;
+        let Leaver { at, elected_at, broker, incarnation, .. } = *leaver;
         self.bad_disks.contains(&broker)
             // No controller was available to fence it.
             || self.stopped_at.get(&incarnation).is_some_and(|since| at >= since + SILENCE_MAX)
             || self.disturbed_since.is_some_and(|since| at >= since + lag_max)
             || self.unheard_since.is_some_and(|since| at >= since + SILENCE_MAX)
+            // Its leader asked for that in time, and the request has waited for a controller.
+            || self.silence_ended_at.is_some_and(|end| elected_at <= end + ELECTION_MAX)
+                && at <= elected_at + RECONNECT_MAX
     }
 
     /// The newest fault and when it began, if that is longer ago than `time` and no fault has ended since.
