@@ -318,7 +318,9 @@ fn advice(error: ErrorCode) -> Option<&'static str> {
         ErrorCode::TopicAuthorizationFailed
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed => Some(ACL_ADVICE),
-        ErrorCode::NonEmptyGroup => Some("stop the group's consumers first"),
+        ErrorCode::NonEmptyGroup => Some(
+            "stop the group's consumers first, and wait for the session timeout of static members",
+        ),
         ErrorCode::UnknownMemberId => {
             Some("stop the group's consumers before changing its offsets")
         }

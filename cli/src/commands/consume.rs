@@ -220,8 +220,8 @@ impl Consume {
             return Ok(BTreeSet::new());
         }
         common.output().note(format!(
-            "an open transaction hides the last records of {}; see `janus transactions list`, or use \
-             --isolation uncommitted",
+            "an open transaction hides the last records of {}; see `janus transactions list`, also \
+             with --hanging, or use --isolation uncommitted",
             plural(open.len(), "partition")
         ));
         let committed = match &self.group {

@@ -153,6 +153,9 @@ impl Produce {
         let mut document = json!({ "topic": topic, "sent": sent, "acknowledged": acknowledged });
         let failure = gave_up.or_else(|| counts.failure.get().map(|it| anyhow!("{it}")));
         if let Some(transaction) = transaction {
+            // Ctrl-C also ends the writer of a pipe, and the end of the input may be noticed first.
+            let is_interrupted = interrupts.is_some_and(|it| it.has_arrived());
+            let failure = failure.or_else(|| is_interrupted.then(|| anyhow!("interrupted")));
             tokio::task::block_in_place(|| transaction.end(failure, limit))?;
             document["committed"] = true.into();
             return Ok(common

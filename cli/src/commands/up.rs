@@ -1,11 +1,14 @@
 //! `janus up` and `janus down`: a whole cluster on this machine.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use anyhow::{Context, Result};
 use clap::Args;
 use client::words::plural;
 use serde_json::json;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::Usage;
@@ -256,18 +259,28 @@ pub(crate) struct Interrupts {
     terminate: tokio::signal::unix::Signal,
     /// None after `nohup`: the program shall outlive its terminal.
     hangup: Option<tokio::signal::unix::Signal>,
+    has_arrived: Arc<AtomicBool>,
 }
 
 impl Interrupts {
     pub(crate) fn new() -> Result<Self> {
+        let has_arrived = Arc::<AtomicBool>::default();
+        let hangup = (!ignores_hangup()).then(|| signal(SignalKind::hangup()));
+        for number in [SIGINT, SIGTERM].into_iter().chain(hangup.is_some().then_some(SIGHUP)) {
+            signal_hook::flag::register(number, has_arrived.clone())
+                .context("listen for signals")?;
+        }
         Ok(Self {
+            has_arrived,
             interrupt: signal(SignalKind::interrupt()).context("listen for Ctrl-C")?,
             terminate: signal(SignalKind::terminate()).context("listen for SIGTERM")?,
-            hangup: match ignores_hangup() {
-                true => None,
-                false => Some(signal(SignalKind::hangup()).context("listen for SIGHUP")?),
-            },
+            hangup: hangup.transpose().context("listen for SIGHUP")?,
         })
+    }
+
+    /// Whether one of them has ever come. The signal handler records that, so it is true before [`Self::next`] returns.
+    pub(crate) fn has_arrived(&self) -> bool {
+        self.has_arrived.load(Ordering::SeqCst)
     }
 
     /// Returns when one of them comes.

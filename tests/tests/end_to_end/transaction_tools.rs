@@ -71,6 +71,20 @@ fn shown_by_console(url: &str, request: &Value) -> String {
 }
 
 #[test]
+fn a_signal_that_arrives_with_the_end_of_the_input_aborts() {
+    with_any_cluster(&SETTINGS, |cluster| {
+        cluster.create_topic("orders", 1, &[]);
+        for number in 0..8 {
+            let producer = begin(cluster, &format!("partial-{number}"));
+            producer.terminate();
+            let (status, lines) = producer.finish();
+            assert_eq!(status.code(), Some(1), "{lines:?}");
+        }
+        assert_eq!(consume(cluster, ""), "");
+    });
+}
+
+#[test]
 fn tools_show_only_committed_records_and_end_open_transactions() {
     with_cluster(&SETTINGS, |cluster| {
         cluster.create_topic("orders", 1, &[]);

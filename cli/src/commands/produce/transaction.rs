@@ -44,7 +44,7 @@ impl Transaction {
                         "check the ACLs and `janus features`"
                     }
                     Some(RDKafkaErrorCode::InvalidTransactionTimeout) => {
-                        "lower --transaction-timeout"
+                        "lower --transaction-timeout to the brokers' transaction.max.timeout.ms"
                     }
                     _ => "check `janus status` and transaction.state.log.replication.factor",
                 };
@@ -66,16 +66,17 @@ impl Transaction {
                     if matches!(&error, KafkaError::Transaction(it) if it.txn_requires_abort()) {
                         producer.abort_transaction(ABORT_TIMEOUT).ok();
                     }
-                    let cause = if is_fenced(producer) {
-                        " (--transaction-timeout has passed, or the ID was taken over)"
+                    // The state of a transactional ID is that of its newest producer.
+                    let advice = if is_fenced(producer) {
+                        "this producer was fenced by --transaction-timeout, another producer with the same ID, or \
+                         `janus transactions abort`; check with `janus consume` whether the records are there"
+                            .to_owned()
                     } else {
-                        ""
+                        format!("run `janus transactions describe {}`", self.id.escape_debug())
                     };
                     // An earlier attempt of the request may have succeeded.
                     return Err(anyhow!(
-                        "the commit was not confirmed: {error}{cause}; run `janus transactions describe {}` \
-                         before you retry",
-                        self.id.escape_debug()
+                        "the commit was not confirmed: {error}; {advice} before you retry"
                     ));
                 }
             },
