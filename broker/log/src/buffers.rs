@@ -32,19 +32,19 @@ impl BufferPool {
         Self { free: Mutex::default(), bytes_max }
     }
 
-    /// Lets `fill` overwrite all of a buffer of `len` bytes, whose previous contents are arbitrary.
+    /// Gives `fill` a buffer of `len` bytes with arbitrary contents. It returns how many it has overwritten.
     pub(crate) fn fill<E>(
         self: &Arc<Self>,
         len: usize,
-        fill: impl FnOnce(&mut [u8]) -> Result<(), E>,
+        fill: impl FnOnce(&mut [u8]) -> Result<usize, E>,
     ) -> Result<Bytes, E> {
         if len < POOLED_BYTES_MIN {
             let mut buffer = vec![0; len];
-            return fill(&mut buffer).map(|()| buffer.into());
+            return fill(&mut buffer).map(|filled| Bytes::from(buffer).slice(..filled));
         }
         let mut pooled = Pooled { buffer: self.take(len), pool: self.clone() };
-        fill(&mut pooled.buffer[..len])?;
-        Ok(Bytes::from_owner(pooled).slice(..len))
+        let filled = fill(&mut pooled.buffer[..len])?;
+        Ok(Bytes::from_owner(pooled).slice(..filled))
     }
 
     /// Never more than twice as large, because responses are accounted by their length.
@@ -89,7 +89,7 @@ mod tests {
     fn filled(pool: &Arc<BufferPool>, len: usize, value: u8) -> Bytes {
         pool.fill(len, |buffer| {
             buffer.fill(value);
-            Ok::<(), ()>(())
+            Ok::<_, ()>(len)
         })
         .unwrap()
     }

@@ -58,10 +58,11 @@ impl StorageError {
 
 type Result<T> = std::result::Result<T, StorageError>;
 
-/// Whether a read may wait for the disk.
+/// Whether a read may wait for the disk, and where its buffer comes from.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum ReadMode<'a> {
     Blocking,
+    Pooled(&'a Arc<BufferPool>),
     /// Fails unless the page cache has all the bytes.
     CachedOnly(&'a Arc<BufferPool>),
 }
@@ -125,17 +126,38 @@ impl DiskFile {
         self.read_into(Bytes::new(), position, len)
     }
 
+    /// Like [`Self::read_at`].
     pub(crate) fn read_with(&self, mode: ReadMode<'_>, position: u64, len: usize) -> Result<Bytes> {
-        let ReadMode::CachedOnly(buffers) = mode else { return self.read_at(position, len) };
-        let read = buffers.fill(len, |buffer| {
-            let flags = rustix::io::ReadWriteFlags::NOWAIT;
-            match rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(buffer)], position, flags)?
-            {
-                read if read == len => Ok(()),
-                _ => Err(io::ErrorKind::WouldBlock.into()),
+        let read = match mode {
+            ReadMode::Blocking => return self.read_at(position, len),
+            ReadMode::Pooled(buffers) => buffers.fill(len, |buffer| self.fill(buffer, position)),
+            ReadMode::CachedOnly(buffers) => {
+                buffers.fill(len, |buffer| self.fill_from_cache(buffer, position))
             }
-        });
+        };
         read.map_err(StorageError::of("read", &self.path))
+    }
+
+    fn fill(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let mut filled = 0;
+        while filled < buffer.len() {
+            let at = position + filled as u64;
+            match rustix::io::retry_on_intr(|| {
+                rustix::io::pread(&self.file, &mut buffer[filled..], at)
+            })? {
+                0 => break,
+                read => filled += read,
+            }
+        }
+        Ok(filled)
+    }
+
+    fn fill_from_cache(&self, buffer: &mut [u8], position: u64) -> io::Result<usize> {
+        let (len, flags) = (buffer.len(), rustix::io::ReadWriteFlags::NOWAIT);
+        match rustix::io::preadv2(&self.file, &mut [IoSliceMut::new(buffer)], position, flags)? {
+            read if read == len => Ok(read),
+            _ => Err(io::ErrorKind::WouldBlock.into()),
+        }
     }
 
     /// Like [`Self::read_at`], into the memory of `used` where nobody else holds it: fresh memory

@@ -235,7 +235,7 @@ impl ColdRead {
 
     /// Reads the batches and checks their CRCs.
     pub fn execute(&self) -> Result<Bytes, ReadError> {
-        self.execute_with(ReadMode::Blocking)
+        self.execute_with(ReadMode::Pooled(&self.buffers))
     }
 
     /// Like [`Self::execute`], but never waits for the disk. `None` if it would have to, and after any error.

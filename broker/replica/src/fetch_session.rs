@@ -6,7 +6,7 @@
 //! partition that was left out comes first in the next fetch. The first one gets a batch however large that
 //! is, and no partition starves beside a busy one.
 
-use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
 
 use mutants::Mutant;
@@ -33,6 +33,8 @@ pub struct Entry<K, T> {
     /// The high watermark, last stable offset and log start offset of the last response.
     told: Option<[i64; 3]>,
     is_suspended: bool,
+    /// The last round in which it was a candidate.
+    round: u64,
 }
 
 impl<K, T> Entry<K, T> {
@@ -70,6 +72,8 @@ pub struct Session<K, T> {
     entries: BTreeMap<u32, Entry<K, T>>,
     by_key: HashMap<K, u32>,
     next_index: u32,
+    /// Counts the calls of [`Session::candidates`].
+    round: u64,
     left_out: VecDeque<u32>,
     /// Served, or named by the request.
     hot: VecDeque<u32>,
@@ -81,6 +85,7 @@ impl<K, T> Default for Session<K, T> {
             entries: BTreeMap::new(),
             by_key: HashMap::new(),
             next_index: 0,
+            round: 0,
             left_out: VecDeque::new(),
             hot: VecDeque::new(),
         }
@@ -100,7 +105,8 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         let index = self.next_index;
         self.next_index += 1;
         let hosted = host(&key);
-        let entry = Entry { key: key.clone(), wanted, hosted, told: None, is_suspended: false };
+        let entry =
+            Entry { key: key.clone(), wanted, hosted, told: None, is_suspended: false, round: 0 };
         self.entries.insert(index, entry);
         self.by_key.insert(key, index);
         self.hot.push_back(index);
@@ -114,12 +120,13 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
 
     /// The partitions to look at now, each once. `moved` are those that moved since the last call.
     pub fn candidates(&mut self, moved: Vec<u32>) -> Vec<u32> {
-        let mut seen = HashSet::new();
+        self.round += 1;
         let mut candidates: Vec<u32> = std::mem::take(&mut self.left_out).into();
         candidates.extend(moved);
         candidates.extend(self.hot.drain(..));
         candidates.retain(|index| {
-            self.entries.get(index).is_some_and(|it| !it.is_suspended) && seen.insert(*index)
+            let entry = self.entries.get_mut(index).filter(|it| !it.is_suspended);
+            entry.is_some_and(|it| std::mem::replace(&mut it.round, self.round) != self.round)
         });
         candidates
     }
