@@ -56,7 +56,7 @@ pub fn blocking_threads(settings: &Settings) -> usize {
 }
 
 /// One line for the log.
-pub fn describe(settings: &Settings) -> String {
+pub(crate) fn describe(settings: &Settings) -> String {
     let threads = ["num.network.threads", "num.io.threads", "num.replica.fetchers"];
     let keys = threads.into_iter().chain(MEMORY_SHARES.map(|(key, _)| key));
     keys.map(|key| format!("{key}={}", settings.i64(key))).collect::<Vec<_>>().join(", ")

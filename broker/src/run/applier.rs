@@ -10,7 +10,8 @@ use super::config_warnings::ConfigWarnings;
 use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::Update;
-use crate::replica::Evidence;
+use crate::replica::{Evidence, dynamic_settings};
+use crate::sizing;
 
 pub(super) struct Applier {
     pub(super) broker: Arc<Broker>,
@@ -19,6 +20,7 @@ pub(super) struct Applier {
 impl Applier {
     pub(super) async fn run(self, mut updates: mpsc::Receiver<Update>) {
         let (mut first, mut warnings) = (true, ConfigWarnings::default());
+        let mut logged_sizes = String::new();
         loop {
             let update = tokio::select! {
                 update = updates.recv() => update,
@@ -37,6 +39,14 @@ impl Applier {
             let (settings, image) = (&self.broker.settings, &update.published.image);
             for warning in warnings.update(settings, image, &update.records) {
                 tracing::warn!("{warning}");
+            }
+            if first || update.records.iter().any(|it| matches!(it, Record::Config(_))) {
+                let sizes =
+                    sizing::describe(&dynamic_settings(settings, image, settings.node_id()));
+                if sizes != logged_sizes {
+                    tracing::info!("threads and memory budgets: {sizes}");
+                    logged_sizes = sizes;
+                }
             }
             self.apply(update).await;
             if std::mem::take(&mut first) {
