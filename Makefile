@@ -183,7 +183,7 @@ CAMPAIGNS ?= $(HOME)/.cache/janus/campaigns
 campaigns: build tools-test
 	$(CARGO_TARGET_DIR)/release/janus lab run campaigns --resume --out $(CAMPAIGNS) --table docs/benchmarks/campaigns.md
 
-# Compares Janus with Apache Kafka: about 40 minutes on an otherwise idle machine. MODE=zookeeper compares with
+# Compares Janus with Apache Kafka: about an hour on an otherwise idle machine. MODE=zookeeper compares with
 # Kafka 3.9. MODE=modes compares the two modes, which differ by a few per cent and need many rounds.
 bench: build tools-test
 	$(CARGO_TARGET_DIR)/release/janus bench run --out docs/benchmarks/$(MODE).md $(BENCH_FLAGS) \

@@ -35,7 +35,7 @@ pub(crate) struct List {}
 
 /// Benchmark two clusters in alternating rounds with the same client and settings
 ///
-/// A full run against Apache Kafka takes about 40 minutes and needs an otherwise idle machine. It
+/// A full run against Apache Kafka takes about an hour and needs an otherwise idle machine. It
 /// writes about 15 GB to the temporary directory (TMPDIR).
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  janus bench run\n  \

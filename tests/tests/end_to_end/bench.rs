@@ -4,6 +4,20 @@ use serde_json::Value;
 use tests::{Mode, janus};
 
 #[test]
+#[ignore = "starts nine clusters"]
+fn soak_the_scenarios_for_disks_hangs_and_growth_give_figures() {
+    let scenarios = "catch-up flush after-bulk-load hang growth";
+    let text = janus(&format!("bench run {scenarios} --quick --peer none -o json")).success();
+    let report: Value = serde_json::from_str(&text).unwrap();
+    assert_eq!(report["failures"], serde_json::json!([]));
+    let rows = report["rows"].as_array().unwrap();
+    let measured = rows.iter().filter(|row| row["janus"][0].is_f64());
+    let names: std::collections::BTreeSet<_> =
+        measured.map(|row| row["scenario"].as_str()).collect();
+    assert_eq!(names.len(), 8, "{names:?}");
+}
+
+#[test]
 fn a_quick_run_measures_and_leaves_nothing_behind() {
     let temporary = tempfile::tempdir().unwrap();
     for mode in Mode::ALL.into_iter().take(tests::sized(1, 2)) {

@@ -325,8 +325,8 @@ fn a_directory_that_is_in_use_or_of_another_cluster_is_refused() {
     });
 }
 
-/// Starts a broker whose disk takes a second for each write from then on.
-fn start_on_slow_disk(cluster: &Cluster, broker: i64) {
+/// Starts a broker whose disk has a fault from then on. Returns the file that names the fault.
+pub(crate) fn start_on_faulty_disk(cluster: &Cluster, broker: i64, fault: &str) -> PathBuf {
     let binaries = std::env::var_os("JANUS_BIN_DIR").expect("JANUS_BIN_DIR names the binaries");
     let library = Path::new(&binaries).join("libdisk_faults.so");
     assert!(library.exists(), "run: cargo build --release -p disk-faults");
@@ -337,7 +337,8 @@ fn start_on_slow_disk(cluster: &Cluster, broker: i64) {
         .variable("DISK_FAULTS_BELOW", cluster.log_dir(broker).to_str().unwrap())
         .variable("DISK_FAULTS_FILE", trouble.to_str().unwrap())
         .success();
-    fs::write(trouble, "slow 1000").unwrap();
+    fs::write(&trouble, fault).unwrap();
+    trouble
 }
 
 #[test]
@@ -354,7 +355,7 @@ fn a_slow_disk_holds_up_writers_only() {
         let partition = (0..3).find(|it| cluster.leader("read", *it) == broker).unwrap();
         cluster.kcat(&format!("-P -t read -p {partition} -X acks=all")).input("there\n").success();
         cluster.json(&format!("stop broker {broker}"));
-        start_on_slow_disk(cluster, broker);
+        start_on_faulty_disk(cluster, broker, "slow 1000");
         let epoch = || {
             assert_eq!(cluster.leader("written", 0), broker);
             cluster.json("topics describe written")[0]["partitions"][0]["leader_epoch"].clone()

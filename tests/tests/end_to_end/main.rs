@@ -19,6 +19,7 @@ mod disks;
 mod environment;
 mod error_codes;
 mod exactly_once;
+mod flushing;
 mod follower_fetching;
 mod gaps;
 mod groups;

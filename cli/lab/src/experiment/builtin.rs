@@ -53,6 +53,7 @@ const MORE: &[BuiltIn] = experiments![
     "disk-failing",
     "disk-slow",
     "power-loss",
+    "power-loss-all",
     "bit-flip",
     "ensemble-kill",
     "session-expiry",
@@ -60,6 +61,7 @@ const MORE: &[BuiltIn] = experiments![
     "unclean-election",
     "partition-count",
     "session-timeout",
+    "short-session",
 ];
 
 /// What has to be survived, and how often: `janus lab run campaigns`.
