@@ -38,6 +38,9 @@ const ADMIN_CLIENT: &str = "__admin_client";
 /// waiting, so it takes them milliseconds. Then clients had better look for another leader.
 const PROOF_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// How long acks=1 waits for a sync. The request's timeout is for replication, so clients may leave it at 0.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
+
 /// A response that has to wait for followers or for a sync.
 struct Pending {
     response: ProduceResponse,
@@ -128,7 +131,10 @@ pub(super) fn produce(
         point_to_leaders(&context, &mut response);
         return Either::Left(ready(response));
     }
-    let timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);
+    let mut timeout = Duration::from_millis(request.timeout_ms.max(0) as u64);
+    if acks == 1 && !unproven {
+        timeout = timeout.max(FLUSH_TIMEOUT);
+    }
     Either::Right(Pending { response, completion, timeout, context }.finish())
 }
 

@@ -1,7 +1,7 @@
 //! `flush.messages` with real threads, which the simulation lacks.
 
 use std::fs;
-use std::io::Write;
+use std::io::{ErrorKind, Write};
 use std::net::TcpStream;
 
 use kafka::ErrorCode;
@@ -38,10 +38,11 @@ fn a_slow_sync_delays_only_the_acknowledgements_of_its_partition() {
         });
 
         fs::write(&fault, "slow-sync 600000").unwrap();
-        // The request's own timeout ends the wait, while the sync goes on.
-        assert_eq!(write(&mut synced, "synced"), ErrorCode::RequestTimedOut);
+        synced.write_all(&one_record("synced", b"value")).unwrap();
+        eventually("a sync has begun", || fault.with_extension("met").exists().then_some(()));
         assert_eq!(write(&mut other, &neighbour), ErrorCode::None);
-        assert_eq!(write(&mut synced, "synced"), ErrorCode::RequestTimedOut);
+        synced.set_nonblocking(true).unwrap();
+        assert_eq!(synced.peek(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
         fs::write(&fault, "").unwrap();
         cluster.kill(&format!("broker {broker}"));
     });
