@@ -89,7 +89,7 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
     ("lab", &["client", "cluster", "kafka"]),
     ("console", &["client", "cluster", "kafka", "records"]),
     ("demo", &["client", "lab"]),
-    ("bench", &["client", "cluster", "kafka", "lab"]),
+    ("bench", &["client", "cluster", "kafka", "lab", "records"]),
     (
         "janus",
         &[

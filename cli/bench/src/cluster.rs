@@ -5,8 +5,6 @@ use async_trait::async_trait;
 use cluster::Role;
 use tempfile::TempDir;
 
-use crate::janus::Janus;
-
 /// One process of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Server {
@@ -29,7 +27,7 @@ pub trait Cluster: Send {
     fn settings(&self) -> Vec<String>;
 
     /// For the scenarios that only Janus runs.
-    fn as_janus(&mut self) -> Option<&mut Janus> {
+    fn as_adjustable(&mut self) -> Option<&mut dyn Adjustable> {
         None
     }
 
@@ -53,6 +51,19 @@ pub trait Cluster: Send {
 
     /// Ends every process, paused ones too, and removes the data. Nothing to end is no error.
     async fn stop(&mut self) -> Result<()>;
+}
+
+/// A cluster that a scenario can start in a way of its own.
+#[async_trait]
+pub trait Adjustable: Cluster {
+    /// Starts a new cluster with further settings, and waits until it serves.
+    async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()>;
+
+    /// Starts a new cluster whose brokers take `delay_ms` longer for each sync, and waits until it serves.
+    async fn serve_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()>;
+
+    /// Sends SIGSTOP to the broker that comes last in the bootstrap list.
+    async fn pause_last_broker(&mut self) -> Result<()>;
 }
 
 /// Where a cluster is made. It goes when it is dropped.

@@ -3,14 +3,10 @@
 use anyhow::Result;
 use hdrhistogram::Histogram;
 
-use crate::cluster::Cluster;
-use crate::janus::Janus;
+use crate::cluster::{Adjustable, Cluster};
 use crate::load::{Load, write_back};
-use crate::measure::{Measured, Sizes, load_of};
 use crate::scenario::{Compression, Metric, Scenario};
-
-/// The settings of a topic that syncs before every acknowledgement.
-pub(crate) const SYNCED: &[(&str, &str)] = &[("flush.messages", "1")];
+use crate::workload::{Measured, SYNCED, Sizes, load_of};
 
 const SYNC_DELAY_MS: u32 = 2;
 const SYNCED_PARTITIONS: i32 = 48;
@@ -73,7 +69,7 @@ pub(crate) async fn after_bulk_load(cluster: &mut dyn Cluster, sizes: Sizes) -> 
     Ok(Measured::new(&outcome.usage, values))
 }
 
-pub(crate) async fn slow_syncs(janus: &mut Janus, sizes: Sizes) -> Result<Measured> {
+pub(crate) async fn slow_syncs(janus: &mut dyn Adjustable, sizes: Sizes) -> Result<Measured> {
     janus.serve_with_slow_syncs(SYNC_DELAY_MS).await?;
     let (bootstrap, servers) = (janus.bootstrap()?, janus.servers()?);
     let synced =

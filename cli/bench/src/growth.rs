@@ -10,14 +10,13 @@ use kafka::messages::{ConsumerGroupHeartbeatRequest, MetadataRequest, OffsetComm
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::task::JoinSet;
 
-use crate::cluster::Cluster;
+use crate::cluster::Adjustable;
 use crate::coordinators::{CLIENTS, Coordinators, GROUP};
-use crate::janus::Janus;
 use crate::load::Load;
 use crate::machine::{Meter, Usage, memory_mb, tick_s};
-use crate::measure::{Measured, Sizes, load_of};
 use crate::probe::{self, Topic};
 use crate::scenario::{Dimension, Metric, Scenario};
+use crate::workload::{Measured, Sizes, load_of};
 
 /// Linear growth, and a quarter more for noise.
 const GROWTH_MAX: f64 = 12.5;
@@ -26,7 +25,7 @@ const REQUESTS_PER_CONNECTION: usize = 10;
 const ONE_BATCH_PER_SEGMENT: &[(&str, &str)] = &[("internal.segment.bytes", "200")];
 
 pub(crate) async fn measure(
-    janus: &mut Janus,
+    janus: &mut dyn Adjustable,
     dimension: Dimension,
     sizes: Sizes,
 ) -> Result<Measured> {
@@ -49,7 +48,7 @@ pub(crate) async fn measure(
 
 /// What `count` of them take in a new cluster: CPU time, and additional megabytes.
 async fn cost(
-    janus: &mut Janus,
+    janus: &mut dyn Adjustable,
     dimension: Dimension,
     count: u32,
     sizes: Sizes,

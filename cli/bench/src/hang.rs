@@ -12,13 +12,12 @@ use records::BatchBuilder;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::cluster::Cluster;
-use crate::janus::Janus;
+use crate::cluster::Adjustable;
 use crate::load;
 use crate::machine::Meter;
-use crate::measure::Measured;
 use crate::probe::{self, Topic};
 use crate::scenario::Metric;
+use crate::workload::Measured;
 
 /// What the manual recommends for a write gap below one second.
 pub(crate) const SETTINGS: [(&str, &str); 2] =
@@ -31,7 +30,7 @@ const BEFORE_HANG: Duration = Duration::from_secs(2);
 const AFTER_HANG: Duration = Duration::from_secs(3);
 const GAP_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) async fn measure(janus: &mut Janus) -> Result<Measured> {
+pub(crate) async fn measure(janus: &mut dyn Adjustable) -> Result<Measured> {
     janus.serve_with(&SETTINGS).await?;
     let (bootstrap, meter) = (janus.bootstrap()?, Meter::start(janus.servers()?)?);
     let topic = Topic::create(&bootstrap, &load::name(), PARTITIONS, &[]).await?;

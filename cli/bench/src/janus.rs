@@ -6,7 +6,7 @@ use cluster::secure::SecurityFiles;
 use cluster::{LocalCluster, Mode, Role, ServerId, Started, UpOptions, find_binaries};
 use tempfile::TempDir;
 
-use crate::cluster::{Cluster, Server, temporary_folder};
+use crate::cluster::{Adjustable, Cluster, Server, temporary_folder};
 use crate::machine::Machine;
 use crate::probe;
 
@@ -50,31 +50,6 @@ impl Janus {
         Self { security, ..self }
     }
 
-    /// Starts a new cluster with further settings, and waits until it serves.
-    pub(crate) async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()> {
-        self.prepare().await?;
-        self.launch_as(&self.cluster.clone(), settings).await?;
-        probe::wait_until_serving(&self.bootstrap()?).await
-    }
-
-    /// Starts a new cluster whose brokers take `delay_ms` longer for each sync, and waits until it serves.
-    pub(crate) async fn serve_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()> {
-        self.prepare().await?;
-        let cluster = self.cluster.clone().with_bad_disks()?;
-        self.launch_as(&cluster, &[]).await?;
-        for disk in self.brokers()?.into_iter().filter_map(|id| cluster.bad_disk(id)) {
-            std::fs::write(&disk.trouble, format!("slow-sync {delay_ms}"))
-                .with_context(|| format!("cannot write {}", disk.trouble.display()))?;
-        }
-        probe::wait_until_serving(&self.bootstrap()?).await
-    }
-
-    /// Sends SIGSTOP to the broker that comes last in the bootstrap list.
-    pub(crate) async fn pause_last_broker(&self) -> Result<()> {
-        let broker = self.brokers()?.pop().context("no broker is running")?;
-        self.cluster.pause(broker).await.map(drop)
-    }
-
     fn brokers(&self) -> Result<Vec<ServerId>> {
         Ok(self
             .cluster
@@ -108,7 +83,7 @@ impl Cluster for Janus {
         self.settings.iter().map(|(key, value)| format!("{key}={value}")).collect()
     }
 
-    fn as_janus(&mut self) -> Option<&mut Janus> {
+    fn as_adjustable(&mut self) -> Option<&mut dyn Adjustable> {
         Some(self)
     }
 
@@ -157,5 +132,30 @@ impl Cluster for Janus {
         }
         self.started = None;
         self.cluster.wipe().await
+    }
+}
+
+#[async_trait]
+impl Adjustable for Janus {
+    async fn serve_with(&mut self, settings: &[(&str, &str)]) -> Result<()> {
+        self.prepare().await?;
+        self.launch_as(&self.cluster.clone(), settings).await?;
+        probe::wait_until_serving(&self.bootstrap()?).await
+    }
+
+    async fn serve_with_slow_syncs(&mut self, delay_ms: u32) -> Result<()> {
+        self.prepare().await?;
+        let cluster = self.cluster.clone().with_bad_disks()?;
+        self.launch_as(&cluster, &[]).await?;
+        for disk in self.brokers()?.into_iter().filter_map(|id| cluster.bad_disk(id)) {
+            std::fs::write(&disk.trouble, format!("slow-sync {delay_ms}"))
+                .with_context(|| format!("cannot write {}", disk.trouble.display()))?;
+        }
+        probe::wait_until_serving(&self.bootstrap()?).await
+    }
+
+    async fn pause_last_broker(&mut self) -> Result<()> {
+        let broker = self.brokers()?.pop().context("no broker is running")?;
+        self.cluster.pause(broker).await.map(drop)
     }
 }

@@ -28,6 +28,7 @@ mod hang;
 mod load;
 mod probe;
 mod transactional_ids;
+mod workload;
 
 mod measure;
 mod schedule;
@@ -37,7 +38,7 @@ mod scale;
 mod markdown;
 mod report;
 
-pub use self::cluster::{Cluster, Server};
+pub use self::cluster::{Adjustable, Cluster, Server};
 pub use acls::SECURE_SETTINGS;
 pub use calibration::Calibration;
 pub use janus::{Janus, KAFKAS_DEFAULTS};

@@ -2,9 +2,9 @@
 
 use std::fmt::{self, Write};
 
-use crate::measure::QUIET_S;
 use crate::report::{Report, Row, Verdict};
 use crate::scenario::Better;
+use crate::workload::QUIET_S;
 
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

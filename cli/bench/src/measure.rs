@@ -8,117 +8,12 @@ use tokio::time::sleep;
 use cluster::Role;
 
 use crate::cluster::{Cluster, Server};
-use crate::load::{Batching, Load, Outcome, PARTITIONS, Pace};
-use crate::machine::{Meter, Usage, memory_mb, tick_s};
-use crate::probe::{self, Afterwards};
+use crate::load::{Load, Outcome};
+use crate::machine::{Meter, memory_mb, tick_s};
+use crate::probe;
 use crate::scenario::{Compression, Metric, Scenario, Values};
+use crate::workload::{Measured, Sizes, load_of};
 use crate::{disks, floor, growth, hang, transactional_ids};
-
-/// How long a cluster is left alone before it counts as idle. Whoever gives memory back does so within
-/// ten seconds, of which the beginning is some seconds after the load's end.
-pub(crate) const QUIET_S: u64 = 25;
-
-const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
-
-/// How much work a measurement is.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Sizes {
-    pub throughput_records: u64,
-    small_records: u64,
-    /// No load flat out takes longer.
-    seconds_max: u64,
-    requests_s: u64,
-    pub latency_s: u64,
-    /// Without work: first this long unobserved,
-    quiet_s: u64,
-    /// then this long observed.
-    idle_s: u64,
-    measures_floor: bool,
-    partitions: i32,
-    transactional_ids: usize,
-    /// The larger count of a growth scenario.
-    pub growth: u32,
-    /// Of the topics of loads, and of the one with many partitions.
-    afterwards: Afterwards,
-    partitions_afterwards: Afterwards,
-}
-
-impl Sizes {
-    pub(crate) const FULL: Self = Self {
-        // 1 GB of 1 KiB records.
-        throughput_records: 976_562,
-        small_records: 4_000_000,
-        seconds_max: 60,
-        requests_s: 10,
-        latency_s: 17,
-        quiet_s: QUIET_S,
-        idle_s: 15,
-        measures_floor: true,
-        partitions: 1_000,
-        transactional_ids: 100_000,
-        growth: 10_000,
-        afterwards: Afterwards::Delete,
-        // The next turn would wait for the file system, see `schedule`.
-        partitions_afterwards: Afterwards::Keep,
-    };
-
-    pub(crate) const QUICK: Self = Self {
-        throughput_records: 100_000,
-        small_records: 300_000,
-        seconds_max: 15,
-        requests_s: 2,
-        latency_s: 5,
-        quiet_s: 2,
-        idle_s: 3,
-        measures_floor: true,
-        partitions: 100,
-        transactional_ids: 2_000,
-        growth: 500,
-        afterwards: Afterwards::Delete,
-        partitions_afterwards: Afterwards::Keep,
-    };
-
-    /// A short load for a cluster that was warm before it was paused.
-    const WAKE_UP: Self = Self {
-        throughput_records: 200_000,
-        seconds_max: 5,
-        measures_floor: false,
-        afterwards: Afterwards::Keep,
-        ..Self::QUICK
-    };
-
-    /// A load of a warm-up.
-    fn warm_up(seconds: u64) -> Self {
-        Self {
-            throughput_records: u64::MAX,
-            small_records: u64::MAX,
-            seconds_max: seconds,
-            requests_s: seconds,
-            latency_s: seconds,
-            quiet_s: 0,
-            idle_s: 0,
-            measures_floor: false,
-            partitions: 200,
-            transactional_ids: 0,
-            growth: 0,
-            afterwards: Afterwards::Delete,
-            partitions_afterwards: Afterwards::Delete,
-        }
-    }
-}
-
-/// Figures, and how many cores the rest of the machine used meanwhile.
-#[derive(Debug)]
-pub(crate) struct Measured {
-    pub values: Values,
-    pub others_cores: f64,
-}
-
-impl Measured {
-    pub(crate) fn new(usage: &Usage, values: Values) -> Self {
-        Self { values, others_cores: usage.others_s / usage.wall_s }
-    }
-}
 
 /// Takes the figures of one scenario. The cluster serves, unless the scenario needs a new one.
 pub(crate) async fn measure(
@@ -138,7 +33,7 @@ pub(crate) async fn measure(
             measured
         }
         Scenario::FlushSlowDisk | Scenario::Hang | Scenario::Growth(_) => {
-            let janus = cluster.as_janus().context("only Janus runs this scenario")?;
+            let janus = cluster.as_adjustable().context("only Janus runs this scenario")?;
             let measured = match scenario {
                 Scenario::Growth(dimension) => growth::measure(janus, dimension, sizes).await,
                 Scenario::Hang => hang::measure(janus).await,
@@ -206,55 +101,6 @@ pub(crate) async fn warm_up(
         turn += 1;
     }
     Ok(())
-}
-
-/// The load of a scenario that is one.
-pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
-    let flat_out = Load {
-        value_bytes: 1024,
-        partitions: PARTITIONS,
-        compression: Compression::Plain,
-        pace: Pace::FlatOut,
-        batching: Batching::Throughput,
-        commit_interval: None,
-        records_max: sizes.throughput_records,
-        seconds_max: sizes.seconds_max,
-        topic_settings: &[],
-        afterwards: sizes.afterwards,
-    };
-    match scenario {
-        Scenario::Throughput(compression) => Some(Load { compression, ..flat_out }),
-        Scenario::FlushThroughput => Some(Load { topic_settings: disks::SYNCED, ..flat_out }),
-        Scenario::SmallRecords => {
-            Some(Load { value_bytes: 100, records_max: sizes.small_records, ..flat_out })
-        }
-        Scenario::Requests => Some(Load {
-            value_bytes: 100,
-            batching: Batching::OneRecord,
-            records_max: u64::MAX,
-            seconds_max: sizes.requests_s,
-            ..flat_out
-        }),
-        Scenario::Latency(rate) => Some(Load {
-            pace: Pace::PerSecond(rate),
-            batching: Batching::Latency,
-            records_max: u64::MAX,
-            seconds_max: sizes.latency_s,
-            ..flat_out
-        }),
-        Scenario::TransactionThroughput => Some(Load {
-            batching: Batching::ShortQueue,
-            commit_interval: Some(COMMIT_INTERVAL),
-            records_max: sizes.throughput_records / 2,
-            seconds_max: sizes.seconds_max.div_ceil(4),
-            ..flat_out
-        }),
-        Scenario::TransactionRate => Some(Load {
-            commit_interval: Some(Duration::ZERO),
-            ..load_of(Scenario::Requests, sizes)?
-        }),
-        _ => None,
-    }
 }
 
 fn values_of(scenario: Scenario, outcome: &Outcome, zookeeper: bool) -> Values {

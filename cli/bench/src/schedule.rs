@@ -25,10 +25,11 @@ use crate::cluster::Cluster;
 use crate::hang;
 use crate::load::{consumer, producer};
 use crate::machine::Machine;
-use crate::measure::{self, Sizes, load_of};
+use crate::measure;
 use crate::probe;
 use crate::report::{Failure, Report, Rows, Side, Verdict};
 use crate::scenario::{Compression, Marks, Scenario};
+use crate::workload::{Sizes, load_of};
 
 /// How long everything rests before thousands of files are created. Ext4 without a journal does not
 /// use an inode again in the first six minutes after its file was deleted, and looks at every one of
@@ -214,7 +215,7 @@ impl Run<'_> {
 
     async fn measure(&mut self, scenario: Scenario, turn: u32, index: usize) {
         let subject = &mut self.subjects[index];
-        if scenario.is_janus_only() && subject.cluster.as_janus().is_none() {
+        if scenario.is_janus_only() && subject.cluster.as_adjustable().is_none() {
             return;
         }
         let (side, name) = (subject.side, subject.cluster.name());

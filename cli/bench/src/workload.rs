@@ -1,0 +1,166 @@
+//! The sizes and the loads of the scenarios, and the result of one measurement.
+
+use std::time::Duration;
+
+use crate::load::{Batching, Load, PARTITIONS, Pace};
+use crate::machine::Usage;
+use crate::probe::Afterwards;
+use crate::scenario::{Compression, Scenario, Values};
+
+/// The settings of a topic that syncs before every acknowledgement.
+pub(crate) const SYNCED: &[(&str, &str)] = &[("flush.messages", "1")];
+
+/// How long a cluster is left alone before it counts as idle. Whoever gives memory back does so within
+/// ten seconds, of which the beginning is some seconds after the load's end.
+pub(crate) const QUIET_S: u64 = 25;
+
+const COMMIT_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How much work a measurement is.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Sizes {
+    pub throughput_records: u64,
+    pub small_records: u64,
+    /// No load flat out takes longer.
+    pub seconds_max: u64,
+    pub requests_s: u64,
+    pub latency_s: u64,
+    /// Without work: first this long unobserved,
+    pub quiet_s: u64,
+    /// then this long observed.
+    pub idle_s: u64,
+    pub measures_floor: bool,
+    pub partitions: i32,
+    pub transactional_ids: usize,
+    /// The larger count of a growth scenario.
+    pub growth: u32,
+    /// Of the topics of loads, and of the one with many partitions.
+    pub afterwards: Afterwards,
+    pub partitions_afterwards: Afterwards,
+}
+
+impl Sizes {
+    pub(crate) const FULL: Self = Self {
+        // 1 GB of 1 KiB records.
+        throughput_records: 976_562,
+        small_records: 4_000_000,
+        seconds_max: 60,
+        requests_s: 10,
+        latency_s: 17,
+        quiet_s: QUIET_S,
+        idle_s: 15,
+        measures_floor: true,
+        partitions: 1_000,
+        transactional_ids: 100_000,
+        growth: 10_000,
+        afterwards: Afterwards::Delete,
+        // The next turn would wait for the file system, see `schedule`.
+        partitions_afterwards: Afterwards::Keep,
+    };
+
+    pub(crate) const QUICK: Self = Self {
+        throughput_records: 100_000,
+        small_records: 300_000,
+        seconds_max: 15,
+        requests_s: 2,
+        latency_s: 5,
+        quiet_s: 2,
+        idle_s: 3,
+        measures_floor: true,
+        partitions: 100,
+        transactional_ids: 2_000,
+        growth: 500,
+        afterwards: Afterwards::Delete,
+        partitions_afterwards: Afterwards::Keep,
+    };
+
+    /// A short load for a cluster that was warm before it was paused.
+    pub(crate) const WAKE_UP: Self = Self {
+        throughput_records: 200_000,
+        seconds_max: 5,
+        measures_floor: false,
+        afterwards: Afterwards::Keep,
+        ..Self::QUICK
+    };
+
+    /// A load of a warm-up.
+    pub(crate) fn warm_up(seconds: u64) -> Self {
+        Self {
+            throughput_records: u64::MAX,
+            small_records: u64::MAX,
+            seconds_max: seconds,
+            requests_s: seconds,
+            latency_s: seconds,
+            quiet_s: 0,
+            idle_s: 0,
+            measures_floor: false,
+            partitions: 200,
+            transactional_ids: 0,
+            growth: 0,
+            afterwards: Afterwards::Delete,
+            partitions_afterwards: Afterwards::Delete,
+        }
+    }
+}
+
+/// Figures, and how many cores the rest of the machine used meanwhile.
+#[derive(Debug)]
+pub(crate) struct Measured {
+    pub values: Values,
+    pub others_cores: f64,
+}
+
+impl Measured {
+    pub(crate) fn new(usage: &Usage, values: Values) -> Self {
+        Self { values, others_cores: usage.others_s / usage.wall_s }
+    }
+}
+
+/// The load of a scenario that is one.
+pub(crate) fn load_of(scenario: Scenario, sizes: Sizes) -> Option<Load> {
+    let flat_out = Load {
+        value_bytes: 1024,
+        partitions: PARTITIONS,
+        compression: Compression::Plain,
+        pace: Pace::FlatOut,
+        batching: Batching::Throughput,
+        commit_interval: None,
+        records_max: sizes.throughput_records,
+        seconds_max: sizes.seconds_max,
+        topic_settings: &[],
+        afterwards: sizes.afterwards,
+    };
+    match scenario {
+        Scenario::Throughput(compression) => Some(Load { compression, ..flat_out }),
+        Scenario::FlushThroughput => Some(Load { topic_settings: SYNCED, ..flat_out }),
+        Scenario::SmallRecords => {
+            Some(Load { value_bytes: 100, records_max: sizes.small_records, ..flat_out })
+        }
+        Scenario::Requests => Some(Load {
+            value_bytes: 100,
+            batching: Batching::OneRecord,
+            records_max: u64::MAX,
+            seconds_max: sizes.requests_s,
+            ..flat_out
+        }),
+        Scenario::Latency(rate) => Some(Load {
+            pace: Pace::PerSecond(rate),
+            batching: Batching::Latency,
+            records_max: u64::MAX,
+            seconds_max: sizes.latency_s,
+            ..flat_out
+        }),
+        Scenario::TransactionThroughput => Some(Load {
+            batching: Batching::ShortQueue,
+            commit_interval: Some(COMMIT_INTERVAL),
+            records_max: sizes.throughput_records / 2,
+            seconds_max: sizes.seconds_max.div_ceil(4),
+            ..flat_out
+        }),
+        Scenario::TransactionRate => Some(Load {
+            commit_interval: Some(Duration::ZERO),
+            ..load_of(Scenario::Requests, sizes)?
+        }),
+        _ => None,
+    }
+}
