@@ -8,7 +8,7 @@ use kafka::ErrorCode;
 use kafka::messages::InitProducerIdRequest;
 use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use lab::history::Outcome;
-use metadata::Uuid;
+use metadata::{ConfigResource, Uuid};
 use records::BatchBuilder;
 
 use super::wire::{Failure, SERVER_TIMEOUT_MS, accept};
@@ -143,7 +143,13 @@ impl Client {
 
     /// With `flush.messages=1`, the leader has synced an acknowledged record, and with acks=all the whole ISR has.
     fn check_synced(&self, leader: i32, topic: Uuid, to: &Partition, number: u64) {
-        if !syncs_every_record(&self.history, &to.topic) {
+        // A recovery restores a topic that only its logs prove without its configuration.
+        let resource = ConfigResource::Topic(to.topic.as_str().into());
+        let has_lost_config = self.evidence.borrow().metadata_lost
+            && self.metadata.with(|image| {
+                image.configs.get(&resource).is_none_or(|it| !it.contains_key("flush.messages"))
+            });
+        if has_lost_config || !syncs_every_record(&self.history, &to.topic) {
             return;
         }
         let mut brokers = vec![leader];

@@ -14,7 +14,7 @@ use metadata::ClusterImage;
 
 use self::operator::Incident;
 use crate::cluster::{Backup, Cluster, Layout, Leaver, id_of, ports_of};
-use crate::history::{Fault, History, Kind, Partition, Place, Trouble};
+use crate::history::{Fault, History, Kind, Operation, Partition, Place, Trouble};
 use crate::judge::{Evidence, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::kernel;
@@ -42,6 +42,8 @@ pub struct Faults {
     active: Vec<(Time, Trouble)>,
     /// Brokers that stopped uncleanly since all ISRs were full.
     stopped: BTreeSet<i32>,
+    /// Whether a client may reassign a partition to two brokers.
+    has_reassignments: bool,
     /// One of `stopped` lost data.
     lossy: bool,
     /// The incarnations of brokers that were stopped. Until such a broker has registered anew, an ISR that still names it
@@ -78,7 +80,9 @@ impl Faults {
         let interval_ms =
             history.settings.iter().rfind(|it| it.key == key).and_then(|it| it.value.parse().ok());
         let checkpoint_interval = interval_ms.unwrap_or(5_000) * MILLISECOND;
+        let mut steps = history.clients.iter().flat_map(|it| &it.steps);
         Self {
+            has_reassignments: steps.any(|it| matches!(it.operation, Operation::Move { .. })),
             checkpoint_interval,
             coming: coming.into(),
             old_level: history.level,
@@ -250,6 +254,10 @@ impl Faults {
                     // Above the last checkpoint, corruption looks like a torn append. A full disk takes no checkpoint.
                     return "; nothing corrupted: the recovery point may not be checkpointed"
                         .into();
+                }
+                // Corruption stays undetected until it is read, and the intact replica may be the one that is removed.
+                if self.has_reassignments && evidence.damaged.iter().any(|it| *it != id_of(node)) {
+                    return "; nothing corrupted: this may become the last intact replica".into();
                 }
                 self.lossy = true;
                 evidence.damaged.insert(id_of(node));
