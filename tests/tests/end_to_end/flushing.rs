@@ -38,8 +38,11 @@ fn a_slow_sync_delays_only_the_acknowledgements_of_its_partition() {
         });
 
         fs::write(&fault, "slow-sync 600000").unwrap();
+        let segment = cluster.log_dir(broker).join("synced-0/00000000000000000000.log");
+        let size = || segment.metadata().unwrap().len();
+        let before = size();
         synced.write_all(&one_record("synced", b"value")).unwrap();
-        eventually("a sync has begun", || fault.with_extension("met").exists().then_some(()));
+        eventually("the record is appended", || (size() > before).then_some(()));
         assert_eq!(write(&mut other, &neighbour), ErrorCode::None);
         synced.set_nonblocking(true).unwrap();
         assert_eq!(synced.peek(&mut [0]).unwrap_err().kind(), ErrorKind::WouldBlock);
