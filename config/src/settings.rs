@@ -71,7 +71,7 @@ impl Settings {
         &self.warnings
     }
 
-    /// Replaces the default of a key. A value that somebody has set still takes precedence.
+    /// Replaces the default of a key. An explicitly configured value still takes precedence.
     pub fn set_default(&mut self, key: &str, value: impl ToString) {
         self.defaults.insert(table(key).name, value.to_string());
     }

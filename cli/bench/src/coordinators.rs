@@ -9,6 +9,8 @@ use client::{CALL_TIMEOUT, Connection, check};
 use kafka::messages::FindCoordinatorRequest;
 use kafka::{ErrorCode, Request, Str};
 
+use crate::probe::first_broker;
+
 /// FindCoordinator's key types.
 pub(crate) const GROUP: i8 = 0;
 pub(crate) const TRANSACTION: i8 = 1;
@@ -27,8 +29,7 @@ pub(crate) struct Coordinators {
 
 impl Coordinators {
     pub(crate) async fn connect(bootstrap: &str, key_type: i8) -> Result<Self> {
-        let address = bootstrap.split(',').next().unwrap_or(bootstrap);
-        let bootstrap = Connection::open(address, CALL_TIMEOUT).await?;
+        let bootstrap = Connection::open(first_broker(bootstrap), CALL_TIMEOUT).await?;
         Ok(Self { key_type, bootstrap, connections: BTreeMap::new() })
     }
 

@@ -1,10 +1,9 @@
 //! Scenarios in which the disk or the page cache matters.
 
 use anyhow::Result;
-use hdrhistogram::Histogram;
 
 use crate::cluster::{Adjustable, Cluster};
-use crate::load::{Load, write_back};
+use crate::load::{Load, quantile_ms, write_back};
 use crate::scenario::{Compression, Metric, Scenario};
 use crate::workload::{Measured, SYNCED, Sizes, load_of};
 
@@ -18,10 +17,6 @@ fn bulk(sizes: Sizes) -> Load {
 
 fn paced(rate: u32, sizes: Sizes) -> Load {
     load_of(Scenario::Latency(rate), sizes).expect("this scenario is a load")
-}
-
-fn quantile_ms(latency_us: &Histogram<u64>, quantile: f64) -> f64 {
-    latency_us.value_at_quantile(quantile) as f64 / 1e3
 }
 
 pub(crate) async fn catch_up(cluster: &mut dyn Cluster, sizes: Sizes) -> Result<Measured> {

@@ -89,7 +89,7 @@ async fn connect(bootstrap: &str, count: u32) -> Result<Vec<Connection>> {
     let limit = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })
         .context("cannot raise the limit on open files")?;
-    let address = bootstrap.split(',').next().unwrap_or(bootstrap);
+    let address = probe::first_broker(bootstrap);
     let mut connections = Vec::new();
     for number in 1..=count {
         let opened = Connection::open(address, CALL_TIMEOUT).await;

@@ -1,4 +1,4 @@
-//! The write gap when a broker hangs.
+//! Measures the longest time without a produce acknowledgement after a broker gets SIGSTOP.
 //!
 //! The writers send plain requests with a short timeout. librdkafka checks its timeouts only once a second, which
 //! would hide the cluster's part of the gap.

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use cluster::Role;
 
 use crate::cluster::{Cluster, Server};
-use crate::load::{Load, Outcome};
+use crate::load::{self, Load, Outcome};
 use crate::machine::{Meter, memory_mb, tick_s};
 use crate::probe;
 use crate::scenario::{Compression, Metric, Scenario, Values};
@@ -130,7 +130,7 @@ fn values_of(scenario: Scenario, outcome: &Outcome, zookeeper: bool) -> Values {
             (Metric::lower("client CPU each", "us"), us_each(usage.client_s)),
         ],
         Scenario::Latency(rate) => {
-            let quantile_ms = |it| outcome.latency_us.value_at_quantile(it) as f64 / 1e3;
+            let quantile_ms = |it| load::quantile_ms(&outcome.latency_us, it);
             let p99 = Metric::lower("p99", "ms");
             let p99 = if rate == 5_000 { p99.times_better(10.0) } else { p99 };
             vec![

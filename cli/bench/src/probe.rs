@@ -170,12 +170,15 @@ async fn create_topic(admin: &Admin, name: &str, partitions: i32, timeout: Durat
     Ok(())
 }
 
+pub(crate) fn first_broker(bootstrap: &str) -> &str {
+    bootstrap.split(',').next().unwrap_or(bootstrap)
+}
+
 /// The metadata of one topic, from the first broker of `bootstrap`.
 pub(crate) async fn describe(bootstrap: &str, topic: &str) -> Result<MetadataResponse> {
-    let address = bootstrap.split(',').next().unwrap_or(bootstrap);
     let wanted = MetadataRequestTopic { name: Some(topic.to_owned().into()), ..Default::default() };
     let request = MetadataRequest { topics: Some(vec![wanted]), ..Default::default() };
-    Ok(Connection::open(address, ANSWER_TIMEOUT).await?.call(&request).await?)
+    Ok(Connection::open(first_broker(bootstrap), ANSWER_TIMEOUT).await?.call(&request).await?)
 }
 
 /// A load that only needs to be delivered.

@@ -10,8 +10,8 @@ use crate::scenario::{Compression, Scenario, Values};
 /// The settings of a topic that syncs before every acknowledgement.
 pub(crate) const SYNCED: &[(&str, &str)] = &[("flush.messages", "1")];
 
-/// How long a cluster is left alone before it counts as idle. Whoever gives memory back does so within
-/// ten seconds, of which the beginning is some seconds after the load's end.
+/// How long a cluster gets no traffic before it counts as idle. Brokers evict their log tails some seconds after a
+/// load, and jemalloc releases that memory within ten more.
 pub(crate) const QUIET_S: u64 = 25;
 
 const COMMIT_INTERVAL: Duration = Duration::from_millis(100);

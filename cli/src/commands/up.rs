@@ -278,7 +278,7 @@ impl Interrupts {
         })
     }
 
-    /// Whether one of them has ever come. The signal handler records that, so it is true before [`Self::next`] returns.
+    /// Whether SIGINT, SIGTERM or SIGHUP was received. The signal handler sets this before [`Self::next`] returns.
     pub(crate) fn has_arrived(&self) -> bool {
         self.has_arrived.load(Ordering::SeqCst)
     }

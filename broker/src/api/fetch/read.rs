@@ -5,7 +5,7 @@ use kafka::Chunks;
 use kafka::messages::fetch::AbortedTransaction;
 use partition_log::{AbortLookup, Read, ReadError};
 
-/// After copying this much, a fetch lets the other connections of its thread run.
+/// After a read of this size, the fetch yields its network thread to other connections.
 const YIELD_BYTES: usize = 256 << 10;
 
 pub(super) struct Batches {
@@ -13,7 +13,7 @@ pub(super) struct Batches {
     pub(super) aborted: Vec<AbortedTransaction>,
 }
 
-/// Reads what the page cache has on this thread, and waits for the disk on another. `None` if that thread has failed.
+/// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if that one panicked.
 pub(super) async fn execute(
     read: Read,
     aborts: AbortLookup,

@@ -274,6 +274,10 @@ impl Reader {
     }
 }
 
+pub(crate) fn quantile_ms(latency_us: &Histogram<u64>, quantile: f64) -> f64 {
+    latency_us.value_at_quantile(quantile) as f64 / 1e3
+}
+
 /// Writes all dirty pages to disk, so that an earlier load is not part of the next one.
 pub(crate) async fn write_back() -> Result<()> {
     Ok(tokio::task::spawn_blocking(rustix::fs::sync).await?)
