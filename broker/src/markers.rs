@@ -1,5 +1,6 @@
 //! Appends transaction markers to the partitions that this broker leads, and waits until they are replicated.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{join, join_all};
@@ -14,10 +15,18 @@ use tokio::time::timeout;
 
 use crate::clock::now_ms;
 use crate::groups::{Groups, OFFSETS_TOPIC};
-use crate::replica::{Completion, ReplicaError, Replicas};
+use crate::replica::{Completion, Partition, ReplicaError, Replicas};
 
 /// The request has no timeout of its own. A coordinator retries, and a repeated marker is harmless.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Who asks for markers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Requester {
+    Coordinator,
+    /// A tool that aborts a hanging transaction.
+    Client,
+}
 
 /// The results are in the order of the request.
 pub async fn write_markers(
@@ -25,16 +34,14 @@ pub async fn write_markers(
     groups: &Groups,
     image: &ClusterImage,
     request: WriteTxnMarkersRequest,
+    requester: Requester,
 ) -> WriteTxnMarkersResponse {
     let count = targets(&request).count();
     let (completion, now_ms) = (Completion::new(count), now_ms());
     let mut codes = vec![ErrorCode::RequestTimedOut; count];
     let mut for_groups = Vec::new();
     for (slot, (marker, topic, index)) in targets(&request).enumerate() {
-        let known = image.topics.get(topic).filter(|it| image.partition(&it.name, index).is_some());
-        let hosted = known
-            .ok_or(ReplicaError::UnknownTopicOrPartition)
-            .and_then(|it| replicas.find(it.id, index));
+        let hosted = find(replicas, image, topic, index);
         if topic == OFFSETS_TOPIC && hosted.is_ok() {
             for_groups.push(async move { (slot, complete_offsets(groups, index, marker).await) });
         } else if let Err(error) =
@@ -49,13 +56,52 @@ pub async fn write_markers(
     for (slot, code) in completed {
         codes[slot] = code;
     }
-    let mut codes =
-        codes.into_iter().enumerate().map(|(slot, code)| match completion.outcome(slot) {
-            Some(Ok(())) => ErrorCode::None,
-            Some(Err(error)) => error.code(),
-            None => code,
-        });
+    let results = targets(&request).enumerate().map(|(slot, (marker, topic, index))| {
+        let code = code_of(&completion, slot).unwrap_or(codes[slot]);
+        async move {
+            if code != ErrorCode::InvalidProducerEpoch || requester == Requester::Client {
+                return code;
+            }
+            let hosted = find(replicas, image, topic, index);
+            skip_superseded(hosted, marker).await.unwrap_or_else(|error| error.code())
+        }
+    });
+    let mut codes = join_all(Vec::from_iter(results)).await.into_iter();
     response(&request, || codes.next().expect("one code per partition"))
+}
+
+fn find(
+    replicas: &Replicas,
+    image: &ClusterImage,
+    topic: &str,
+    index: i32,
+) -> Result<Arc<Partition>, ReplicaError> {
+    let known = image.topics.get(topic).filter(|it| image.partition(&it.name, index).is_some());
+    replicas.find(known.ok_or(ReplicaError::UnknownTopicOrPartition)?.id, index)
+}
+
+fn code_of(completion: &Completion, slot: usize) -> Option<ErrorCode> {
+    Some(completion.outcome(slot)?.map_or_else(|error| error.code(), |()| ErrorCode::None))
+}
+
+/// A coordinator whose log was restored from an older copy can be behind the partitions. It would retry for ever, so its
+/// marker counts as written once the records that supersede it are replicated.
+async fn skip_superseded(
+    hosted: Result<Arc<Partition>, ReplicaError>,
+    marker: Marker,
+) -> Result<ErrorCode, ReplicaError> {
+    let partition = hosted?;
+    let Some(completion) = partition.await_superseding(&marker)? else {
+        return Ok(ErrorCode::InvalidProducerEpoch);
+    };
+    tracing::warn!(
+        "{}: skipping the marker of producer {} with epoch {}, because the log has later records of that producer",
+        partition.id,
+        marker.producer_id,
+        marker.producer_epoch
+    );
+    let _ = timeout(REPLICATION_TIMEOUT, completion.wait()).await;
+    Ok(code_of(&completion, 0).unwrap_or(ErrorCode::RequestTimedOut))
 }
 
 /// The group coordinator writes the markers of its topic, because they decide its pending offsets.

@@ -120,6 +120,19 @@ impl ProducerState {
         Ok(())
     }
 
+    /// With epoch bumps, a marker of the current epoch is the previous transaction's. No marker can exceed the largest epoch.
+    fn is_repeated(&self, marker: &Marker) -> bool {
+        let epoch = marker.producer_epoch;
+        marker.bumps_epoch() && epoch == self.producer_epoch && epoch < i16::MAX
+    }
+
+    /// Whether the producer is past the marker's transaction. A repeated marker is harmless (KAFKA-19999) until the next
+    /// transaction is open (KAFKA-19446).
+    fn supersedes(&self, marker: &Marker) -> bool {
+        marker.producer_epoch < self.producer_epoch
+            || self.is_repeated(marker) && self.transaction_start.is_some()
+    }
+
     fn add(&mut self, header: &BatchHeader, marker: Option<ControlRecord>, now_ms: i64) {
         if self.producer_epoch != header.producer_epoch {
             self.batches.clear();
@@ -223,20 +236,21 @@ impl Producers {
         Ok(state.transaction_start.is_some() && state.producer_epoch == epoch)
     }
 
+    pub(crate) fn supersedes(&self, marker: &Marker) -> bool {
+        self.states.get(&marker.producer_id).is_some_and(|state| state.supersedes(marker))
+    }
+
     pub(crate) fn check_marker(&self, marker: &Marker) -> Result<(), ProducerError> {
         let Marker { producer_id, producer_epoch: epoch, .. } = *marker;
         let state = self.states.get(&producer_id);
         let Some(state) = state.filter(|_| !mutants::active(Mutant::AcceptLateMarker)) else {
             return Ok(());
         };
-        state.check_epoch(producer_id, epoch)?;
-        // With epoch bumps, a marker of the current epoch repeats the previous transaction's. That is harmless
-        // (KAFKA-19999) until the next transaction is open (KAFKA-19446). No marker can exceed the largest epoch.
-        let is_repeated = marker.bumps_epoch() && epoch == state.producer_epoch && epoch < i16::MAX;
-        if is_repeated
-            && (state.transaction_start.is_some() || mutants::active(Mutant::RejectRepeatedMarker))
+        if state.supersedes(marker)
+            || mutants::active(Mutant::RejectRepeatedMarker) && state.is_repeated(marker)
         {
-            return Err(ProducerError::InvalidEpoch { producer_id, got: epoch, current: epoch });
+            let current = state.producer_epoch;
+            return Err(ProducerError::InvalidEpoch { producer_id, got: epoch, current });
         }
         let (got, current) = (marker.coordinator_epoch, state.coordinator_epoch);
         if got < current {

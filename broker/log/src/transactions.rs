@@ -45,6 +45,11 @@ impl Log {
         Ok(Some(self.verifications.start(write, unused, now_ms)))
     }
 
+    /// Whether the marker's producer has written past its transaction, so that this log will never accept the marker.
+    pub fn supersedes(&self, marker: &Marker) -> bool {
+        self.producers.supersedes(marker)
+    }
+
     /// Appends a marker as the leader, unless its producer epoch or coordinator epoch is stale.
     pub fn append_marker(
         &mut self,

@@ -8,7 +8,7 @@ use transaction::Protocol;
 
 use super::Context;
 use crate::clock::monotonic_ms;
-use crate::markers::{response, write_markers};
+use crate::markers::{Requester, response, write_markers};
 use crate::replica::Replicas;
 
 pub(super) async fn write_txn_markers(
@@ -31,7 +31,8 @@ pub(super) async fn write_txn_markers(
             return response(&request, || ErrorCode::NotLeaderOrFollower);
         }
     }
-    write_markers(&broker.replicas, &broker.groups, &image, request).await
+    let requester = context.caller.broker().map_or(Requester::Client, |_| Requester::Coordinator);
+    write_markers(&broker.replicas, &broker.groups, &image, request, requester).await
 }
 
 /// When this broker became the leader of the last of the partitions that get a marker of the classic protocol.

@@ -22,7 +22,7 @@ use transaction::{Markers, Outcome};
 use super::channel::{Batched, Channel, leader_changed};
 use crate::control::Images;
 use crate::groups::Groups;
-use crate::markers::write_markers;
+use crate::markers::{Requester, write_markers};
 use crate::peer::PeerOptions;
 use crate::replica::Replicas;
 
@@ -161,7 +161,8 @@ impl MarkerSender {
         let marker = writable(&markers.marker, partitions);
         let result = if leader == self.me {
             let request = WriteTxnMarkersRequest::of(vec![marker]);
-            write_markers(&self.replicas, &self.groups, &self.images.load(), request)
+            let image = self.images.load();
+            write_markers(&self.replicas, &self.groups, &image, request, Requester::Coordinator)
                 .await
                 .markers
                 .pop()

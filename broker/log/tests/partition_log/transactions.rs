@@ -132,10 +132,14 @@ fn a_repeated_marker_is_accepted_until_the_next_transaction_opens() {
     let next = log.start_verification(&bumping(1, 0), 0).unwrap();
     log.append_marker(&marker(1, 2), 1, 0).unwrap();
     log.append_marker(&marker(1, 2), 1, 0).unwrap();
+    let superseded =
+        |log: &Log| [marker(0, 0), marker(1, 2), marker(2, 2)].map(|it| log.supersedes(&it));
+    assert_eq!(superseded(log), [true, false, false]);
     assert!(is_stale(append(log, bumping(0, 1), next, 0)));
     append(log, bumping(1, 0), next, 0).unwrap();
     assert!(is_stale(log.append_marker(&marker(1, 2), 1, 0)));
     assert!(is_stale(log.append_marker(&marker(0, 0), 1, 0)));
+    assert_eq!(superseded(log), [true, true, false]);
     let zombie = log.append_marker(&Marker { coordinator_epoch: 4, ..marker(2, 2) }, 1, 0);
     assert!(matches!(zombie, Err(AppendError::CoordinatorFenced(_))));
     assert_eq!((log.last_stable_offset(4), log.log_end_offset()), (3, 4));

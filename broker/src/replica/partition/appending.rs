@@ -10,7 +10,7 @@ use partition_log::{
 };
 use records::Marker;
 
-use super::state::{append_failed, gone};
+use super::state::{append_failed, gone, perform};
 use super::{LeaderAppended, Partition};
 use crate::replica::ReplicaError;
 use crate::replica::waiting::Completion;
@@ -92,6 +92,24 @@ impl Partition {
         self.append_internal(leader_epoch, wait, |log, epoch| {
             log.append_marker(marker, epoch, now_ms)
         })
+    }
+
+    /// If the log [supersedes](Log::supersedes) the marker, returns a completion for the replication of its current end.
+    pub fn await_superseding(
+        self: &Arc<Self>,
+        marker: &Marker,
+    ) -> Result<Option<Arc<Completion>>, ReplicaError> {
+        let mut state = self.lock();
+        state.replica.may_append(true)?;
+        let log = state.log.as_ref().ok_or_else(gone)?;
+        if !log.supersedes(marker) {
+            return Ok(None);
+        }
+        let (end_offset, completion) = (log.log_end_offset(), Completion::new(1));
+        completion.expect();
+        state.replica.wait(end_offset, (completion.clone(), 0), perform);
+        completion.settle(None, Ok(()));
+        Ok(Some(completion))
     }
 
     /// See [`Log::start_verification`].
