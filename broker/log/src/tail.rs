@@ -16,6 +16,8 @@ use crate::lock::lock;
 
 /// What an entry costs beyond its bytes: its place in two queues and the header of a buffer.
 const ENTRY_BYTES: usize = 128;
+/// How many of the newest entries are searched one by one.
+const RECENT_ENTRIES: usize = 16;
 
 /// The order of all appends of a broker, and what they cost.
 #[derive(Debug)]
@@ -140,7 +142,12 @@ impl Tail {
         if entries.queue.front().is_none_or(|first| offset < first.base_offset) {
             return None;
         }
-        let start = entries.queue.partition_point(|entry| entry.last_offset < offset);
+        // Most readers are at the end, and a binary search over a long tail misses the CPU cache at every step.
+        let recent = entries.queue.iter().rev().take(RECENT_ENTRIES);
+        let start = match recent.take_while(|entry| entry.last_offset >= offset).count() {
+            RECENT_ENTRIES => entries.queue.partition_point(|entry| entry.last_offset < offset),
+            count => entries.queue.len() - count,
+        };
         let mut found = Vec::new();
         for entry in entries.queue.range(start..) {
             if enough(entry) {
