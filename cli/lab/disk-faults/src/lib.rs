@@ -64,6 +64,10 @@ impl Disk {
     /// The disk that an open file is on, if it is the bad one.
     fn of(descriptor: c_int) -> Option<&'static Self> {
         let disk = DISK.as_ref()?;
+        // Most writes go to sockets, and resolving a path costs more than such a write.
+        if !matches!(status(descriptor)?.st_mode & libc::S_IFMT, libc::S_IFREG | libc::S_IFDIR) {
+            return None;
+        }
         let path = std::fs::read_link(format!("/proc/self/fd/{descriptor}")).ok()?;
         path.starts_with(&disk.below).then_some(disk)
     }
@@ -97,12 +101,14 @@ impl Disk {
     }
 }
 
-fn length(descriptor: c_int) -> Option<u64> {
+fn status(descriptor: c_int) -> Option<libc::stat64> {
     let mut status = MaybeUninit::<libc::stat64>::uninit();
     // SAFETY: fstat64 fills it when it returns 0.
-    let status = unsafe {
-        (libc::fstat64(descriptor, status.as_mut_ptr()) == 0).then(|| status.assume_init())?
-    };
+    unsafe { (libc::fstat64(descriptor, status.as_mut_ptr()) == 0).then(|| status.assume_init()) }
+}
+
+fn length(descriptor: c_int) -> Option<u64> {
+    let status = status(descriptor)?;
     (status.st_mode & libc::S_IFMT == libc::S_IFREG).then_some(status.st_size as u64)
 }
 
