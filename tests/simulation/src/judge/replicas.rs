@@ -1,7 +1,7 @@
 //! Compares what the replicas of a partition have on their disks: below the high watermark it is the same.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use metadata::ClusterImage;
@@ -47,17 +47,19 @@ pub fn check_replicas(
             .layout
             .broker_nodes()
             .filter(|node| is_sound(id_of(*node)) && partition.isr.contains(&id_of(*node)));
-        let replicas: Vec<(i32, Batches)> = replicas
-            .map(|node| {
-                (id_of(node), read_batches(&cluster.replica(node, &current_name(partition))))
-            })
+        let directories: Vec<(i32, PathBuf)> = replicas
+            .map(|node| (id_of(node), cluster.replica(node, &current_name(partition))))
             .collect();
+        let replicas: Vec<(i32, Batches)> =
+            directories.iter().map(|(id, directory)| (*id, read_batches(directory))).collect();
         let Some(start) = log.found.keys().next() else { continue };
         let first = match Policy::of(history, name).expires {
             // Each replica deletes old segments at its own time.
             true => {
                 let starts = replicas.iter().filter_map(|(_, it)| it.range(start..).next());
-                starts.map(|(first, _)| *first).max().unwrap_or(*start)
+                // A truncation can leave a replica without any batch.
+                let bases = directories.iter().filter_map(|(_, it)| first_base_offset(it));
+                starts.map(|(first, _)| *first).chain(bases).fold(*start, i64::max)
             }
             false => *start,
         };
@@ -65,7 +67,8 @@ pub fn check_replicas(
         let first =
             if evidence.outdated_disk { first.max(evidence.trimmed_to(log)) } else { first };
         let shared = |batches: &Batches| -> Batches {
-            batches.range(first..=*last).map(|(offset, batch)| (*offset, *batch)).collect()
+            let shared = batches.range(first..).take_while(|(offset, _)| *offset <= last);
+            shared.map(|(offset, batch)| (*offset, *batch)).collect()
         };
         let Some((one, batches)) = replicas.first() else { continue };
         let batches = shared(batches);
@@ -147,10 +150,17 @@ fn read_records(directory: &Path) -> Option<BTreeMap<i64, Record>> {
     Some(found)
 }
 
-fn read_segments(directory: &Path) -> impl Iterator<Item = Vec<u8>> {
+fn segment_paths(directory: &Path) -> impl Iterator<Item = PathBuf> {
     let files = std::fs::read_dir(directory).into_iter().flatten().flatten().map(|it| it.path());
-    let logs = files.filter(|path| path.extension().is_some_and(|it| it == "log"));
-    logs.map(|path| std::fs::read(path).unwrap_or_default())
+    files.filter(|path| path.extension().is_some_and(|it| it == "log"))
+}
+
+fn first_base_offset(directory: &Path) -> Option<i64> {
+    segment_paths(directory).filter_map(|path| path.file_stem()?.to_str()?.parse().ok()).min()
+}
+
+fn read_segments(directory: &Path) -> impl Iterator<Item = Vec<u8>> {
+    segment_paths(directory).map(|path| std::fs::read(path).unwrap_or_default())
 }
 
 fn read_batches(directory: &Path) -> Batches {
