@@ -18,10 +18,13 @@ impl Subscriber<'_> {
     pub(super) async fn consumer_heartbeat(&mut self) -> Result<(), Failure> {
         let (epoch, before) = (self.epoch, self.owned.clone());
         self.exchange_heartbeat().await?;
-        if self.owned != before {
+        // The second response can revoke more, which the member still owns until it has acknowledged that too.
+        let acknowledged = self.owned.clone();
+        if acknowledged != before {
             self.exchange_heartbeat().await?;
         }
-        let revoked = before.iter().find(|old| self.owned.iter().all(|it| it.1 != old.1));
+        let revoked =
+            before.iter().find(|old| acknowledged.union(&self.owned).all(|it| it.1 != old.1));
         if let Some((_, index)) = revoked.filter(|_| self.epoch > epoch) {
             self.check_fenced_commit(*index, epoch).await;
         }
