@@ -161,7 +161,8 @@ impl Client {
                 brokers.extend(partition.iter().flat_map(|it| it.isr.iter()));
             });
         }
-        if let Some(broker) = find_unsynced(&brokers, to, number) {
+        let missing = self.evidence.borrow().missing_directory.clone();
+        if let Some(broker) = find_unsynced(&brokers, to, number, missing.as_deref()) {
             let what = format!(
                 "record {number} of {to} was acknowledged before broker {broker} had synced it"
             );

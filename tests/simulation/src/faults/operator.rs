@@ -79,6 +79,7 @@ impl Faults {
     }
 
     pub(super) fn advance_incident(&mut self, cluster: &Cluster, evidence: &mut Evidence) {
+        evidence.missing_directory.clone_from(&cluster.missing_directory);
         let incident = &mut self.incident;
         let is_busy = incident.due.is_some() || cluster.world.runs(cluster.layout.operator_node());
         if !self.active.is_empty() {

@@ -2,6 +2,7 @@
 //! left at the end.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
 use lab::history::{Action, Key, Operation, Outcome, Poll, Send};
 use metadata::Uuid;
@@ -59,6 +60,8 @@ pub struct Evidence {
     pub unverified_disk: bool,
     /// A broker got back an older copy of its logs, which the other replicas' removal bound does not account for.
     pub outdated_disk: bool,
+    /// A data directory that is left out of its broker's `log.dirs`.
+    pub missing_directory: Option<PathBuf>,
     /// Every id that a broker has assigned.
     pub producer_ids: BTreeSet<i64>,
     pub transactions: Transactions,

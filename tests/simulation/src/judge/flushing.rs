@@ -2,6 +2,8 @@
 //!
 //! The checker asks the simulated disks what is not synced, so it needs no power failure at the right moment.
 
+use std::path::Path;
+
 use bytes::Bytes;
 use metadata::BrokerId;
 
@@ -18,13 +20,20 @@ pub fn syncs_every_record(history: &History, topic: &str) -> bool {
     !is_altered && history.topic(topic).and_then(|it| it.setting("flush.messages")) == Some("1")
 }
 
-/// The first of `brokers` that has written the record with this number to its log, and not synced it.
-pub fn find_unsynced(brokers: &[BrokerId], partition: &Partition, number: u64) -> Option<BrokerId> {
+/// The first of `brokers` that has written the record with this number to its log, and not synced it. A log in the
+/// `missing` directory is not the broker's replica.
+pub fn find_unsynced(
+    brokers: &[BrokerId],
+    partition: &Partition,
+    number: u64,
+    missing: Option<&Path>,
+) -> Option<BrokerId> {
     let directory = format!("{}-{}", partition.topic, partition.index);
     let tails: Vec<_> = kernel(|kernel| kernel.disk.unsynced_tails().collect())?;
     tails.into_iter().find_map(|(node, path, tail)| {
         let is_segment = path.extension().is_some_and(|it| it == "log")
-            && path.parent().is_some_and(|it| it.ends_with(&directory));
+            && path.parent().is_some_and(|it| it.ends_with(&directory))
+            && missing.is_none_or(|missing| !path.ancestors().any(|it| it.ends_with(missing)));
         let has_record = || decode_all(&Bytes::from(tail)).any(|(_, found)| found == number);
         (is_segment && brokers.contains(&id_of(node)) && has_record()).then(|| id_of(node))
     })
