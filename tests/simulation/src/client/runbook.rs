@@ -240,6 +240,8 @@ impl Client {
             plan.topic,
             if options.replace { " --replace" } else { "" }
         ));
+        self.evidence.borrow_mut().transactions.state_lost |=
+            options.replace && plan.topic == "__transaction_state";
         for (broker, request) in plan.requests() {
             if let Some(error) = self.wire.ask(*broker, request, 0).await?.error {
                 return Err(error.into());

@@ -41,6 +41,7 @@ pub struct Transactions {
     /// The first topic id of each internal topic that a transaction depended on.
     pub state_topics: BTreeMap<&'static str, Uuid>,
     /// After a loss of metadata, one of `state_topics` was created again, or the offsets topic missed markers.
+    /// Or an outdated replica led `__transaction_state`, so that the operator had to replace its log.
     pub state_lost: bool,
     /// Topics that were missing from the metadata for a while. Coordinators wrote no markers to them then.
     pub forgotten_topics: BTreeSet<Uuid>,
