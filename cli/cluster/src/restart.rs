@@ -13,10 +13,24 @@ impl LocalCluster {
     /// Controlled stop and start of one server; returns when it serves. False: it did not stop in
     /// time and was killed.
     pub async fn restart(&self, id: ServerId) -> Result<bool> {
+        self.check_configuration(id)?;
         let in_time = self.stop(id).await?;
         self.start(id).await?;
         self.wait_until_serving(&[id]).await?;
         Ok(in_time)
+    }
+
+    /// A server with an invalid file would stop and not start again.
+    fn check_configuration(&self, id: ServerId) -> Result<()> {
+        let role = match id.role {
+            Role::Broker => config::Role::Broker,
+            Role::Controller => config::Role::Controller,
+            Role::ZooKeeper => return Ok(()),
+        };
+        match config::Server::load(role, &id.properties(&self.data), &[], config::environment()) {
+            Ok(_) => Ok(()),
+            Err(errors) => bail!("{id} was not restarted; correct its configuration:\n{errors}"),
+        }
     }
 
     /// Brokers first, one by one, each when every partition has all its replicas in sync; then the
@@ -35,6 +49,7 @@ impl LocalCluster {
                  `janus start {id}`"
             );
         }
+        state.needed().try_for_each(|server| self.check_configuration(server.id))?;
         for broker in state.of_role(Role::Broker) {
             self.wait_until_in_sync(patience).await?;
             self.restart(broker.id).await?;

@@ -121,6 +121,14 @@ fn servers_are_paused_resumed_stopped_and_restarted() {
     assert_eq!(folder.json("start all")["servers"], json!([{"role": "broker", "id": 2}]));
 
     let before = pids(&folder.status());
+    let file = folder.data().join("broker-3/server.properties");
+    let valid = std::fs::read_to_string(&file).unwrap();
+    std::fs::write(&file, format!("{valid}num.io.threads=many\n")).unwrap();
+    for target in ["broker 3", "all"] {
+        assert!(folder.fail(&format!("restart {target}"), 1).contains("num.io.threads"));
+        assert_eq!(pids(&folder.status()), before, "an invalid file stops no server");
+    }
+    std::fs::write(&file, valid).unwrap();
     folder.run("restart all");
     let after = folder.wait_for_status(|status| status["under_replicated"] == 0);
     assert_eq!(states(&after), ["running"; 3]);
