@@ -20,7 +20,7 @@ use crate::replica::{Completion, Partition, ReplicaError, Replicas};
 /// The request has no timeout of its own. A coordinator retries, and a repeated marker is harmless.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Who asks for markers.
+/// The sender of a WriteTxnMarkers request.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Requester {
     Coordinator,

@@ -120,13 +120,13 @@ impl ProducerState {
         Ok(())
     }
 
-    /// With epoch bumps, a marker of the current epoch is the previous transaction's. No marker can exceed the largest epoch.
+    /// Under KIP-890 a marker bumps the producer epoch, so one with the current epoch is a retry, unless the epoch is exhausted.
     fn is_repeated(&self, marker: &Marker) -> bool {
         let epoch = marker.producer_epoch;
         marker.bumps_epoch() && epoch == self.producer_epoch && epoch < i16::MAX
     }
 
-    /// Whether the producer is past the marker's transaction. A repeated marker is harmless (KAFKA-19999) until the next
+    /// Whether the marker belongs to an earlier transaction. A repeated marker is harmless (KAFKA-19999) until the next
     /// transaction is open (KAFKA-19446).
     fn supersedes(&self, marker: &Marker) -> bool {
         marker.producer_epoch < self.producer_epoch

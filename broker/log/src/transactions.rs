@@ -45,7 +45,7 @@ impl Log {
         Ok(Some(self.verifications.start(write, unused, now_ms)))
     }
 
-    /// Whether the marker's producer has written past its transaction, so that this log will never accept the marker.
+    /// Whether the marker is stale: its producer has a higher epoch in this log, or has opened its next transaction.
     pub fn supersedes(&self, marker: &Marker) -> bool {
         self.producers.supersedes(marker)
     }

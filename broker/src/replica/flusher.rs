@@ -34,7 +34,7 @@ impl Flusher {
             Duration::from_millis(settings.i64("janus.log.flush.linger.ms").unsigned_abs());
     }
 
-    /// Schedules [`Partition::flush_requested`] on a flush thread, after the linger.
+    /// Schedules [`Partition::flush_requested`] on a flush thread, after `janus.log.flush.linger.ms`.
     pub(super) fn request(self: &Arc<Self>, partition: Arc<Partition>) {
         let linger = self.lock().linger;
         if linger.is_zero() {

@@ -20,7 +20,7 @@ impl LocalCluster {
         Ok(in_time)
     }
 
-    /// A server with an invalid file would stop and not start again.
+    /// Validates `server.properties`, so that a restart does not stop a server that cannot start again.
     fn check_configuration(&self, id: ServerId) -> Result<()> {
         let role = match id.role {
             Role::Broker => config::Role::Broker,

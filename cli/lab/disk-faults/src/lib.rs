@@ -64,7 +64,7 @@ impl Disk {
     /// The disk that an open file is on, if it is the bad one.
     fn of(descriptor: c_int) -> Option<&'static Self> {
         let disk = DISK.as_ref()?;
-        // Most writes go to sockets, and resolving a path costs more than such a write.
+        // Skip sockets and pipes first: the `readlink` below costs more than a socket write.
         if !matches!(status(descriptor)?.st_mode & libc::S_IFMT, libc::S_IFREG | libc::S_IFDIR) {
             return None;
         }
