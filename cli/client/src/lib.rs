@@ -29,6 +29,7 @@ mod offsets;
 mod patience;
 pub mod placement;
 mod position;
+mod propagation;
 mod reassignment;
 mod strays;
 mod throttle;
@@ -114,16 +115,7 @@ impl Client {
 
     /// The state of some topics, or of all of them.
     pub async fn metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
-        let by_name = |name: &String| MetadataRequestTopic {
-            name: Some(name.as_str().into()),
-            ..Default::default()
-        };
-        let request = MetadataRequest {
-            topics: topics.map(|topics| topics.iter().map(by_name).collect()),
-            allow_auto_topic_creation: false,
-            ..Default::default()
-        };
-        let response = self.call(&request).await?;
+        let response = self.call(&metadata_request(topics)).await?;
         self.brokers = response
             .brokers
             .iter()
@@ -281,6 +273,18 @@ impl Client {
             error if coordinator_is_missing(error) => Err(error),
             _ => Ok(id),
         })
+    }
+}
+
+fn metadata_request(topics: Option<&[String]>) -> MetadataRequest {
+    let by_name = |name: &String| MetadataRequestTopic {
+        name: Some(name.as_str().into()),
+        ..Default::default()
+    };
+    MetadataRequest {
+        topics: topics.map(|topics| topics.iter().map(by_name).collect()),
+        allow_auto_topic_creation: false,
+        ..Default::default()
     }
 }
 

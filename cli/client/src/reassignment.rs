@@ -17,13 +17,12 @@ use kafka::messages::{
 
 use crate::copies::Copies;
 use crate::placement::{self, Placement, Racks, Sizes};
+use crate::propagation::PROPAGATION_MAX;
 use crate::{ADMIN_TIMEOUT_MS, Client, PartitionName, check};
 
 /// So many partitions move at once: followers that copy everything would slow down those that keep up.
 const MOVES_AT_ONCE: usize = 100;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a broker may take to learn of a completed reassignment.
-const PROPAGATION_MAX: Duration = Duration::from_secs(5);
 
 /// Where partitions are, and which brokers could hold them.
 #[derive(Clone, Debug, Default)]
@@ -184,12 +183,13 @@ impl Client {
         if was_throttled {
             self.remove_throttled_rates().await?;
         }
+        self.wait_for_propagation(&distinct(moves.iter().map(|it| &it.topic))).await;
         Ok(())
     }
 
     /// A reassignment also ends when another client cancels or replaces it.
     async fn verify_arrival(&mut self, moves: &[Placement]) -> Result<()> {
-        let topics = Vec::from_iter(BTreeSet::from_iter(moves.iter().map(|it| it.topic.clone())));
+        let topics = distinct(moves.iter().map(|it| &it.topic));
         let deadline = Instant::now() + PROPAGATION_MAX;
         loop {
             let current = Layout::of(&self.metadata(Some(&topics)).await?).partitions;
@@ -217,6 +217,7 @@ impl Client {
         if self.unthrottle(partitions).await? {
             self.remove_throttled_rates().await?;
         }
+        self.wait_for_propagation(&distinct(partitions.iter().map(|(topic, _)| topic))).await;
         Ok(())
     }
 
@@ -371,6 +372,10 @@ impl Client {
         let what = format!("cannot unregister broker {broker_id}");
         check(what, response.error_code, response.error_message.as_deref())
     }
+}
+
+fn distinct<'a>(topics: impl Iterator<Item = &'a String>) -> Vec<String> {
+    BTreeSet::from_iter(topics).into_iter().cloned().collect()
 }
 
 #[cfg(test)]

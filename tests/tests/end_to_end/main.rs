@@ -37,6 +37,7 @@ mod manual;
 mod metadata;
 mod metrics;
 mod outages;
+mod propagation;
 mod proxies;
 mod reassignments;
 mod recovery;

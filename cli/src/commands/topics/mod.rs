@@ -137,7 +137,10 @@ pub(super) async fn wait_until_visible(
         let led =
             |topic: &MetadataResponseTopic| topic.partitions.iter().all(|it| it.leader_id >= 0);
         match topic {
-            Some(topic) if led(&topic) || Instant::now() >= deadline => return Ok(topic),
+            Some(topic) if led(&topic) || Instant::now() >= deadline => {
+                client.wait_for_propagation(&[name.to_owned()]).await;
+                return Ok(topic);
+            }
             None if Instant::now() >= deadline => bail!(
                 "topic '{name}' was created but is not in the broker metadata after {} s; run \
                  `janus status` for details",
@@ -163,6 +166,7 @@ impl Alter {
         }
         if let Some(count) = self.partitions {
             client.add_partitions(&self.name, count).await?;
+            client.wait_for_propagation(std::slice::from_ref(&self.name)).await;
         }
         let document = json!({ "name": self.name, "altered": true });
         Ok(common.output().say(&document, || format!("altered topic {}", self.name))?)
@@ -178,7 +182,9 @@ impl Delete {
             );
         }
         common.agree_to_delete(&self.names.join(", "), self.yes)?;
-        common.client().await?.delete_topics(&self.names).await?;
+        let mut client = common.client().await?;
+        client.delete_topics(&self.names).await?;
+        client.wait_for_propagation(&self.names).await;
         let document = json!({ "deleted": self.names });
         Ok(common.output().say(&document, || format!("deleted {}", self.names.join(", ")))?)
     }

@@ -1,0 +1,44 @@
+//! Brokers receive metadata independently, and the next command may connect to any of them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use kafka::messages::{MetadataRequest, MetadataResponse};
+
+use crate::{Client, Connection, metadata_request};
+
+/// How long a broker may take to learn of a change.
+pub(crate) const PROPAGATION_MAX: Duration = Duration::from_secs(5);
+/// A broker that takes longer is treated as down.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The replicas of each partition.
+type Assignment = BTreeMap<(String, i32), Vec<i32>>;
+
+impl Client {
+    /// Waits until every broker that responds assigns the partitions of `topics` like this client's broker does. The
+    /// change is already committed, so a broker that is down or lags for too long is not an error.
+    pub async fn wait_for_propagation(&mut self, topics: &[String]) {
+        let Ok(metadata) = self.metadata(Some(topics)).await else { return };
+        let (expected, request) = (assignment(&metadata), metadata_request(Some(topics)));
+        let waits = self.brokers.values().map(|address| wait_for(address, &request, &expected));
+        let _ = tokio::time::timeout(PROPAGATION_MAX, futures::future::join_all(waits)).await;
+    }
+}
+
+async fn wait_for(address: &str, request: &MetadataRequest, expected: &Assignment) {
+    let Ok(mut connection) = Connection::open(address, RESPONSE_TIMEOUT).await else { return };
+    while connection.call(request).await.is_ok_and(|it| assignment(&it) != *expected) {
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn assignment(metadata: &MetadataResponse) -> Assignment {
+    let partitions = metadata.topics.iter().flat_map(|topic| {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let partitions = topic.partitions.iter();
+        partitions.map(|it| ((name.to_owned(), it.partition_index), it.replica_nodes.clone()))
+    });
+    partitions.collect()
+}
