@@ -64,6 +64,9 @@ pub struct Peers<'a> {
     /// A broker that was silent for longer and is still active is alive: a dead one would have been
     /// fenced by now.
     pub silence_max_ms: i64,
+    /// The broker session. It is at least a long poll shorter than `silence_max_ms`, so a broker that fetched within
+    /// it did not lose its connection together with a silent one.
+    pub session_ms: i64,
     /// Whether a broker is active, registered with that epoch (-1: with any).
     pub is_active: &'a dyn Fn(BrokerId, i64) -> bool,
     /// Since when a broker has fetched nothing at all from this one.
@@ -75,6 +78,10 @@ impl Peers<'_> {
     /// this broker began to lead the partition, does not count.
     fn is_silent(&self, broker: BrokerId, since_ms: i64) -> bool {
         self.now_ms - (self.silent_since_ms)(broker).max(since_ms) > self.silence_max_ms
+    }
+
+    fn is_fetching(&self, broker: BrokerId) -> bool {
+        self.now_ms - (self.silent_since_ms)(broker) <= self.session_ms
     }
 }
 
@@ -272,7 +279,7 @@ impl Leader {
         let may_leave = !silent.is_empty()
             && !mutants::active(Mutant::WaitForCutOff)
             && self.isr.len() - silent.len() >= self.effective_min_isr(min_isr)
-            && !self.active(peers).all(|id| is_silent(&id));
+            && self.active(peers).any(|id| peers.is_fetching(id));
         if may_leave { silent } else { Vec::new() }
     }
 

@@ -47,6 +47,7 @@ type Failure = Box<dyn Error>;
 const ME: BrokerId = 1;
 const LAG_MAX_MS: i64 = 30_000;
 const SILENCE_MAX_MS: i64 = 4_500;
+const SESSION_MS: i64 = 3_500;
 
 struct Story {
     now_ms: i64,
@@ -176,6 +177,7 @@ impl Story {
             now_ms: self.now_ms,
             lag_max_ms: LAG_MAX_MS,
             silence_max_ms: SILENCE_MAX_MS,
+            session_ms: SESSION_MS,
             is_active: &is_active,
             silent_since_ms: &silent_since_ms,
         };

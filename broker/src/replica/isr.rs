@@ -139,6 +139,7 @@ impl IsrChanges {
             now_ms,
             lag_max_ms: self.options.lag_max_ms,
             silence_max_ms: self.silence_max_ms(now_ms),
+            session_ms: self.lease.session_ms().unwrap_or_default(),
             is_active: &|id, epoch| {
                 let broker = image.brokers.get(&id);
                 image.is_active(id) && broker.is_some_and(|it| epoch < 0 || it.epoch == epoch)
