@@ -26,8 +26,9 @@ async fn connect_through(network: &Network<i64>, cluster: &Cluster) {
 
 #[test]
 fn changes_to_topics_return_once_a_lagging_broker_has_them() {
+    // The proxies outlive the cluster, which needs them for its graceful shutdown.
+    let (runtime, network) = (tokio::runtime::Runtime::new().unwrap(), Network::default());
     with_any_cluster(&[], |cluster| {
-        let (runtime, network) = (tokio::runtime::Runtime::new().unwrap(), Network::default());
         runtime.block_on(connect_through(&network, cluster));
         cluster.json(&format!("restart broker {LAGGING}"));
         let delay = Weather { delay: Duration::from_millis(400), ..Weather::default() };
@@ -49,7 +50,9 @@ fn changes_to_topics_return_once_a_lagging_broker_has_them() {
 
         // A broker that does not respond is not waited for.
         cluster.json("pause broker 2");
-        assert_eq!(count_after("topics delete orders --yes"), 0);
+        cluster.json(&format!("topics delete orders --yes --bootstrap {}", brokers[0]));
+        assert_eq!(cluster.json(&format!("topics list --bootstrap {}", brokers[2])), json!([]));
         cluster.json("resume broker 2");
+        network.heal();
     });
 }
