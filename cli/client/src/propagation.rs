@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use kafka::messages::{MetadataRequest, MetadataResponse};
 
-use crate::{Client, Connection, metadata_request};
+use crate::{Client, Connection, PartitionName, metadata_request};
 
-/// How long a broker may take to learn of a change.
+/// Maximum wait for a committed metadata change to propagate to a broker.
 pub(crate) const PROPAGATION_MAX: Duration = Duration::from_secs(5);
-/// A broker that takes longer is treated as down.
+/// Request timeout, after which a broker is treated as down.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The replicas of each partition.
-type Assignment = BTreeMap<(String, i32), Vec<i32>>;
+/// Replica assignment: the broker IDs of each partition.
+type Assignment = BTreeMap<PartitionName, Vec<i32>>;
 
 impl Client {
-    /// Waits until every broker that responds assigns the partitions of `topics` like this client's broker does. The
+    /// Waits until every broker that responds has the same replica assignment for `topics` as this client's broker. The
     /// change is already committed, so a broker that is down or lags for too long is not an error.
     pub async fn wait_for_propagation(&mut self, topics: &[String]) {
         let Ok(metadata) = self.metadata(Some(topics)).await else { return };
