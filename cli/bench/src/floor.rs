@@ -11,6 +11,7 @@ use std::thread;
 use anyhow::{Context, Result};
 
 use crate::load::PARTITIONS;
+use crate::pages::SparePages;
 
 /// The producer's `batch.size`.
 const BATCH_BYTES: usize = 128 << 10;
@@ -20,6 +21,7 @@ pub(crate) fn cpu_s(bytes: u64) -> Result<f64> {
 }
 
 fn measure(batches: usize) -> io::Result<f64> {
+    let mut pages = SparePages::new((batches * BATCH_BYTES) as u64)?;
     let (mut producer, leader) = connect()?;
     let (to_consumer, consumer) = connect()?;
     let ((to_first, first), (to_second, second)) = (connect()?, connect()?);
@@ -34,7 +36,10 @@ fn measure(batches: usize) -> io::Result<f64> {
         ];
         scope.spawn(move || relay(batches, consumer, Vec::new(), Vec::new()));
         let batch = vec![7; BATCH_BYTES];
-        let sent = (0..batches).try_for_each(|_| producer.write_all(&batch));
+        let sent = (1..=batches).try_for_each(|number| {
+            pages.release((number * BATCH_BYTES) as u64)?;
+            producer.write_all(&batch)
+        });
         drop(producer);
         let cpu_s: io::Result<f64> =
             servers.into_iter().map(|it| it.join().expect("no relay panics")).sum();

@@ -20,6 +20,7 @@ mod acls;
 mod calibration;
 mod floor;
 mod machine;
+mod pages;
 
 mod coordinators;
 mod disks;

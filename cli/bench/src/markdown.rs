@@ -143,7 +143,9 @@ impl Report {
     }
 
     fn method(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let warm_up: Vec<String> = self.warm_up_s.iter().map(|it| format!("{it} s")).collect();
+        let warm_up = self.warm_up_s.iter().zip(["Janus", "the other cluster"]);
+        let warm_up: Vec<String> =
+            warm_up.map(|(time, who)| format!("{time} s for {who}")).collect();
         let turns = self.turns;
         writeln!(f, "\n## Method\n")?;
         writeln!(
@@ -159,7 +161,10 @@ impl Report {
              system time of all brokers and controllers (/proc/PID/stat), from the first record \
              produced to the last record consumed. ZooKeeper and the client are reported \
              separately. Memory is the proportional set size. Latency is measured from the \
-             scheduled send time to delivery to the consumer.\n- The consumer verifies sequence \
+             scheduled send time to delivery to the consumer.\n- Before a load of a fixed size, the \
+             harness fills four times that much page cache, up to 4 GiB, and frees it as the load \
+             proceeds. So no server waits for a hypervisor to provide pages. The same applies to \
+             the floor.\n- The consumer verifies sequence \
              numbers in every partition. A lost, duplicated or reordered record invalidates the \
              round and fails the run.\n- Cold start is the time from process start, with \
              formatted disks, until all replicas acknowledge a record in a new topic. Idle \
@@ -169,7 +174,7 @@ impl Report {
              journal creates files slowly after recent deletions. Topics from earlier rounds are \
              kept for the same reason. The producer already has a producer ID and has sent a \
              record to another topic.",
-            warm_up.join(" for Janus, "),
+            warm_up.join(", "),
         )
     }
 }

@@ -19,6 +19,7 @@ use hdrhistogram::Histogram;
 
 use crate::cluster::Server;
 use crate::machine::{Meter, Usage, memory_mb};
+use crate::pages::SparePages;
 use crate::probe::{Afterwards, Topic};
 use crate::scenario::Compression;
 
@@ -182,6 +183,9 @@ impl Load {
         servers: Vec<Server>,
         cancelled: Arc<AtomicBool>,
     ) -> Result<Outcome> {
+        let bytes = self.records_max.checked_mul(self.value_bytes as u64);
+        // A load that is limited by time alone gets none.
+        let mut pages = SparePages::new(bytes.unwrap_or(0)).context("cannot reserve memory")?;
         let run = new_run();
         let shared = Arc::new(Shared::new(cancelled));
         let reader = Reader::start(bootstrap, topic, self.partitions, run, &shared)?;
@@ -197,7 +201,7 @@ impl Load {
             producer.time_acknowledgements(&shared);
         }
         let meter = Meter::start(servers.clone())?;
-        producer.send_load(self, &shared)?;
+        producer.send_load(self, &mut pages, &shared)?;
         let memory_mb = memory_mb(&servers)?;
         producer.flush(&shared)?;
         let received = reader.finish(producer.sent(), &shared)?;

@@ -17,6 +17,7 @@ use rdkafka::{ClientContext, Message};
 use super::consumer::{Shared, latency_histogram};
 use super::payload::{Header, Values};
 use super::{Load, Pace};
+use crate::pages::SparePages;
 
 /// Deliveries are looked for, and the clock is looked at, once in so many records.
 const RECORDS_BETWEEN_LOOKS: u64 = 64;
@@ -209,10 +210,15 @@ impl Producer {
     }
 
     /// Sends until the load has its records or its time is over.
-    pub(crate) fn send_load(&mut self, load: &Load, shared: &Shared) -> Result<()> {
+    pub(crate) fn send_load(
+        &mut self,
+        load: &Load,
+        pages: &mut SparePages,
+        shared: &Shared,
+    ) -> Result<()> {
         let limit = Duration::from_secs(load.seconds_max);
         match load.pace {
-            Pace::FlatOut => self.flat_out(load, limit, shared),
+            Pace::FlatOut => self.flat_out(load, limit, pages, shared),
             Pace::PerSecond(rate) => {
                 let records = load.records_max.min(u64::from(rate) * load.seconds_max);
                 self.on_schedule(rate, records, shared)
@@ -220,7 +226,13 @@ impl Producer {
         }
     }
 
-    fn flat_out(&mut self, load: &Load, limit: Duration, shared: &Shared) -> Result<()> {
+    fn flat_out(
+        &mut self,
+        load: &Load,
+        limit: Duration,
+        pages: &mut SparePages,
+        shared: &Shared,
+    ) -> Result<()> {
         let begin = Instant::now();
         let mut last_commit = begin;
         for number in 0..load.records_max {
@@ -237,6 +249,7 @@ impl Producer {
             self.send(shared.now_us(), shared)?;
             if number % RECORDS_BETWEEN_LOOKS == 0 {
                 self.producer.poll(Duration::ZERO);
+                pages.release(number * load.value_bytes as u64).context("cannot free memory")?;
                 if begin.elapsed() > limit {
                     break;
                 }

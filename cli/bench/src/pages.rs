@@ -1,0 +1,58 @@
+//! Memory that has been written to already, freed just before a load needs it.
+//!
+//! A hypervisor may take back a guest's free pages within seconds. The next write to such a page costs several times as
+//! much as the copy, so a result would mostly depend on how many pages happened to be left.
+
+use std::fs::File;
+use std::io::{self, Read};
+
+/// Three replicas, and once more for the buffers of clients and sockets.
+const BYTES_PER_SENT_BYTE: u64 = 4;
+const BYTES_MAX: u64 = 4 << 30;
+const STEP_BYTES: u64 = 8 << 20;
+
+/// The cached pages of a sparse file. They take no disk space, and the kernel can evict them when memory is short.
+#[derive(Debug)]
+pub(crate) struct SparePages {
+    file: File,
+    total_bytes: u64,
+    held_bytes: u64,
+}
+
+impl SparePages {
+    /// Takes enough for a load that sends `sent_bytes`.
+    pub(crate) fn new(sent_bytes: u64) -> io::Result<Self> {
+        let total_bytes = sent_bytes.saturating_mul(BYTES_PER_SENT_BYTE).min(BYTES_MAX);
+        let mut file = tempfile::tempfile()?;
+        file.set_len(total_bytes)?;
+        let mut buffer = vec![0; 1 << 20];
+        while file.read(&mut buffer)? > 0 {}
+        Ok(Self { file, total_bytes, held_bytes: total_bytes })
+    }
+
+    /// Frees the pages for the first `sent_bytes` of the load.
+    pub(crate) fn release(&mut self, sent_bytes: u64) -> io::Result<()> {
+        let needed = sent_bytes.saturating_mul(BYTES_PER_SENT_BYTE).div_ceil(STEP_BYTES);
+        let held_bytes = self.total_bytes.saturating_sub(needed.saturating_mul(STEP_BYTES));
+        if held_bytes < self.held_bytes {
+            self.file.set_len(held_bytes)?;
+            self.held_bytes = held_bytes;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pages_are_freed_in_steps_ahead_of_the_load() {
+        let mut pages = SparePages::new(5 << 20).unwrap();
+        let held_mib = [0, 1, 2, 3, 9].map(|sent_mib: u64| {
+            pages.release(sent_mib << 20).unwrap();
+            pages.file.metadata().unwrap().len() >> 20
+        });
+        assert_eq!(held_mib, [20, 12, 12, 4, 0]);
+    }
+}
