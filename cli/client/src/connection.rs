@@ -107,6 +107,11 @@ impl Connection {
         Ok(connection)
     }
 
+    /// Replaces the request timeout.
+    pub(crate) fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
     /// Whether the broker is a Janus broker, and so serves JanusStrays.
     pub fn is_janus(&self) -> bool {
         self.versions.contains_key(&kafka::ApiKey::JanusStrays.code())

@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use anyhow::Result;
 use kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 
-use crate::{Client, Connection, PartitionName, check};
+use crate::{CALL_TIMEOUT, Client, Connection, PartitionName, check};
 
 const EVERYTHING: DescribeLogDirsRequest = DescribeLogDirsRequest { topics: None };
+/// A broker that hangs stays in the metadata until its session expires.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The log directories of one broker, together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,5 +61,14 @@ impl Client {
     /// Asks one broker for its log directories.
     pub async fn disks(&mut self, broker: i32) -> Result<Disks> {
         Disks::of(self.call_broker(broker, &EVERYTHING).await?)
+    }
+
+    /// Asks all brokers concurrently, and omits those that do not respond.
+    pub async fn disks_by_broker(&self) -> BTreeMap<i32, Disks> {
+        let requests = self.brokers.iter().map(|(id, address)| async move {
+            let connection = Connection::open(address, CONNECT_TIMEOUT).await.ok()?;
+            Some((*id, Disks::fetch(&mut connection.with_timeout(CALL_TIMEOUT)).await.ok()?))
+        });
+        futures::future::join_all(requests).await.into_iter().flatten().collect()
     }
 }

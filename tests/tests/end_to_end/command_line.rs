@@ -2,7 +2,7 @@
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use tests::{Cluster, with_cluster};
+use tests::{Cluster, Mode, with_cluster, with_cluster_in};
 
 /// What a value of the contract's JSON must be.
 type Kind = fn(&Value) -> bool;
@@ -105,6 +105,27 @@ fn a_cluster_starts_while_its_killed_servers_are_still_ending() {
         }
         cluster.json("up --detach");
         cluster.create_topic("orders", 1, &[]);
+    });
+}
+
+#[test]
+fn describing_a_topic_does_not_wait_for_a_broker_that_hangs() {
+    with_cluster_in(Mode::Raft, &["broker.session.timeout.ms=25000"], |cluster| {
+        cluster.create_topic("orders", 3, &[]);
+        let first = cluster.bootstrap.split(',').next().unwrap();
+        let leaders_without_size = || -> Vec<Value> {
+            let topics = cluster.json(&format!("topics describe orders --bootstrap {first}"));
+            let partitions = topics[0]["partitions"].as_array().unwrap().iter();
+            partitions
+                .filter(|it| it["size_bytes"].is_null())
+                .map(|it| it["leader"].clone())
+                .collect()
+        };
+        assert!(leaders_without_size().is_empty());
+        cluster.json("pause broker 2");
+        assert_eq!(leaders_without_size(), [2]);
+        assert_eq!(leaders_without_size(), [2], "the first command outlasted the session");
+        cluster.json("resume broker 2");
     });
 }
 

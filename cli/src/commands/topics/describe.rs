@@ -11,7 +11,7 @@ use serde_json::json;
 
 use crate::arguments::Common;
 use crate::output::Table;
-use client::{Client, Disks, Resource, check};
+use client::{Resource, check};
 
 /// The number that DescribeConfigs gives to values that were set for the topic itself.
 const SOURCE_TOPIC: i8 = 1;
@@ -125,7 +125,7 @@ impl Describe {
         let mut client = common.client().await?;
         let names = self.name.map(|name| vec![name]);
         let metadata = client.metadata(names.as_deref()).await?;
-        let disks = disks(&mut client).await;
+        let disks = client.disks_by_broker().await;
         let mut topics = Vec::new();
         for topic in &metadata.topics {
             let name = topic.name.as_deref().unwrap_or_default();
@@ -155,18 +155,6 @@ impl Describe {
         }
         Ok(common.output().show(&topics, || table(&topics))?)
     }
-}
-
-/// What replicas take on every broker that answers.
-async fn disks(client: &mut Client) -> BTreeMap<i32, Disks> {
-    let brokers: Vec<i32> = client.brokers().collect();
-    let mut disks = BTreeMap::new();
-    for id in brokers {
-        if let Ok(found) = client.disks(id).await {
-            disks.insert(id, found);
-        }
-    }
-    disks
 }
 
 fn describe(topic: &MetadataResponseTopic) -> Description {
