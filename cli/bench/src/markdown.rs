@@ -163,8 +163,8 @@ impl Report {
              separately. Memory is the proportional set size. Latency is measured from the \
              scheduled send time to delivery to the consumer.\n- Before a load of a fixed size, the \
              harness fills four times that much page cache, up to 4 GiB, and frees it as the load \
-             proceeds. So no server waits for a hypervisor to provide pages. The same applies to \
-             the floor.\n- The consumer verifies sequence \
+             proceeds, so that fewer writes wait for a hypervisor to provide pages. The floor gets \
+             the same.\n- The consumer verifies sequence \
              numbers in every partition. A lost, duplicated or reordered record invalidates the \
              round and fails the run.\n- Cold start is the time from process start, with \
              formatted disks, until all replicas acknowledge a record in a new topic. Idle \
