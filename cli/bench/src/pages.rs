@@ -1,12 +1,12 @@
-//! Memory that has been written to already, freed just before a load needs it.
+//! Pre-faulted memory that the benchmark frees during a load, for the brokers' page cache to reuse.
 //!
-//! A hypervisor may take back a guest's free pages within seconds. The next write to such a page costs several times as
-//! much as the copy, so a result would mostly depend on how many pages happened to be left.
+//! With free page reporting, a hypervisor reclaims a guest's free pages within seconds. A log append to such a page causes
+//! a page fault on the host, which costs several times as much as the write itself and would dominate the results.
 
 use std::fs::File;
 use std::io::{self, Read};
 
-/// Three replicas, and once more for the buffers of clients and sockets.
+/// Replication factor 3, plus one copy for client and socket buffers.
 const BYTES_PER_SENT_BYTE: u64 = 4;
 const BYTES_MAX: u64 = 4 << 30;
 const STEP_BYTES: u64 = 8 << 20;
@@ -20,7 +20,7 @@ pub(crate) struct SparePages {
 }
 
 impl SparePages {
-    /// Takes enough for a load that sends `sent_bytes`.
+    /// Pre-faults page cache for a load that produces `sent_bytes`.
     pub(crate) fn new(sent_bytes: u64) -> io::Result<Self> {
         let total_bytes = sent_bytes.saturating_mul(BYTES_PER_SENT_BYTE).min(BYTES_MAX);
         let mut file = tempfile::tempfile()?;

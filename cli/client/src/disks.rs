@@ -10,7 +10,7 @@ use kafka::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use crate::{CALL_TIMEOUT, Client, Connection, PartitionName, check};
 
 const EVERYTHING: DescribeLogDirsRequest = DescribeLogDirsRequest { topics: None };
-/// A broker that hangs stays in the metadata until its session expires.
+/// Timeout for connection setup, including ApiVersions. A hung broker stays in the metadata until it is fenced.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The log directories of one broker, together.

@@ -184,7 +184,7 @@ impl Load {
         cancelled: Arc<AtomicBool>,
     ) -> Result<Outcome> {
         let bytes = self.records_max.checked_mul(self.value_bytes as u64);
-        // A load that is limited by time alone gets none.
+        // A load without a record limit (`u64::MAX`) overflows here and pre-faults no memory.
         let mut pages = SparePages::new(bytes.unwrap_or(0)).context("cannot reserve memory")?;
         let run = new_run();
         let shared = Arc::new(Shared::new(cancelled));
