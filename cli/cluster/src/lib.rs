@@ -33,6 +33,7 @@ mod disk;
 mod features;
 pub mod format;
 mod health;
+mod java;
 mod links;
 mod network;
 mod ports;

@@ -293,7 +293,7 @@ impl LocalCluster {
             Role::Controller => ours(CONTROLLER_BINARY),
             Role::ZooKeeper => {
                 let (java, arguments) = zookeeper::command(id, &self.data)?;
-                (java, arguments, "install Java with `apt-get install openjdk-17-jre-headless`")
+                (java, arguments, "set JAVA_HOME to a working Java installation")
             }
         };
         let library = self.disk_faults.as_ref();

@@ -1,4 +1,4 @@
-//! The ZooKeeper servers of a local cluster: Debian's package `zookeeper`, one JVM each.
+//! The ZooKeeper servers of a local cluster, one JVM each.
 
 use std::fmt::Write;
 use std::fs;
@@ -6,16 +6,14 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use super::java::{LOGGING, Search, ZooKeeper};
 use super::secure::ZOOKEEPER_JAAS;
 use super::state::{ClusterState, Role, Server, ServerId, zookeeper_ports};
 
-/// Where the package puts the classes, and those that write its log to our file.
-const JAR: &str = "/usr/share/java/zookeeper.jar";
-const LOGGING: &str = "/usr/share/java/slf4j-simple.jar";
 /// Few threads, a heap that begins small, and no late optimisation: the ensemble of a cluster for trying things
 /// out starts in a second or two. The heap may become as large as ZooKeeper's own scripts allow: the metadata of
 /// 100,000 partitions does not fit into 256 MB.
@@ -41,18 +39,24 @@ pub(super) enum Part {
     Follower,
 }
 
-/// Whether this machine has what [`command`] runs.
+/// Whether this machine has Java and ZooKeeper.
 pub fn can_start_zookeeper() -> bool {
-    Path::new(JAR).exists()
+    let search = Search::of_this_process();
+    search.zookeeper().is_ok() && search.java().is_ok()
 }
 
-/// The program and its arguments.
+/// The program and its arguments. Writes the logging configuration if the installation needs one.
 pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>)> {
-    if !can_start_zookeeper() {
-        bail!(
-            "{JAR} not found; install ZooKeeper with `apt-get install zookeeper`, or specify a \
-             running ensemble with --zookeeper HOST:PORT,..."
-        );
+    let search = Search::of_this_process();
+    let found = search.zookeeper().and_then(|zookeeper| Ok((zookeeper, search.java()?)));
+    let (zookeeper, java) = found.map_err(|error| {
+        anyhow!("{error}. To use a running ensemble instead, specify --zookeeper HOST:PORT,...")
+    })?;
+    let mut class_path = zookeeper.class_path();
+    if let ZooKeeper::Release(_) = zookeeper {
+        let logging = id.folder(data).join("logging");
+        write_logging(&logging).with_context(|| format!("cannot write {}", logging.display()))?;
+        class_path = format!("{}:{class_path}", logging.display());
     }
     let mut arguments: Vec<String> = JVM.iter().map(ToString::to_string).collect();
     let jaas = id.folder(data).join(ZOOKEEPER_JAAS);
@@ -60,10 +64,16 @@ pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>
         arguments.push(format!("-Djava.security.auth.login.config={}", jaas.display()));
     }
     arguments.push("-cp".into());
-    arguments.push(format!("{JAR}:{LOGGING}"));
+    arguments.push(class_path);
     arguments.push("org.apache.zookeeper.server.quorum.QuorumPeerMain".into());
     arguments.push(id.properties(data).display().to_string());
-    Ok((PathBuf::from("java"), arguments))
+    Ok((java, arguments))
+}
+
+fn write_logging(directory: &Path) -> std::io::Result<()> {
+    fs::create_dir_all(directory)?;
+    let mut missing = LOGGING.iter().filter(|(name, _)| !directory.join(name).exists());
+    missing.try_for_each(|(name, text)| fs::write(directory.join(name), text))
 }
 
 /// Writes the server's configuration and its number.

@@ -240,3 +240,17 @@ fn a_wait_says_what_for_and_ends() {
         "{error}"
     );
 }
+
+#[test]
+fn zookeeper_home_selects_another_installation_which_logs_to_the_same_file() {
+    let folder = Folder::new();
+    let home = std::env::var("KAFKA_ZOOKEEPER_HOME").expect("`make e2e` sets it");
+    let mut up = folder.command(
+        "up --detach --port 0 --mode zookeeper --zookeepers 1 --brokers 1 --controllers 1",
+    );
+    let up = up.env("ZOOKEEPER_HOME", &home).output().unwrap();
+    assert!(up.status.success(), "{}", describe(&up));
+    folder.run("topics create orders");
+    let log = std::fs::read_to_string(folder.data().join("zookeeper-1/server.log")).unwrap();
+    assert!(log.contains(&format!("{home}/libs/zookeeper-3.")), "{log}");
+}

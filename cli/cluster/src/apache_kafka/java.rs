@@ -7,6 +7,7 @@
 use std::path::{Path, PathBuf};
 
 use super::KafkaOptions;
+use crate::java::Search;
 use crate::state::{Role, ServerId};
 
 /// The performance flags of Kafka's `kafka-run-class.sh`.
@@ -86,8 +87,8 @@ fn java(
     words: &[&str],
 ) -> CommandLine {
     let mut line = options.launcher.clone();
-    let home = std::env::var_os("JAVA_HOME").filter(|home| !home.is_empty());
-    let java = home.map_or_else(|| "java".into(), |home| Path::new(&home).join("bin/java"));
+    // A launcher may find a Java that this process does not see.
+    let java = Search::of_this_process().java().unwrap_or_else(|_| "java".into());
     line.push(java.display().to_string());
     line.extend(flags);
     for (property, file, _) in LOGGING {

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use super::{Deployment, Host, INSTALL_DIRECTORY};
+use crate::java::{FIND_ZOOKEEPER, LOGGING};
 use crate::properties::applies;
 use crate::secure::server_settings;
 use crate::{Mode, Role};
@@ -43,6 +44,8 @@ impl Deployment {
             files.push(("janus-controller.service", CONTROLLER_UNIT.to_owned()));
             if self.mode == Mode::ZooKeeper {
                 files.extend(self.zookeeper(index));
+                files.push(("find-zookeeper", FIND_ZOOKEEPER.to_owned()));
+                files.extend(LOGGING.map(|(name, text)| (name, text.to_owned())));
             }
         }
         files

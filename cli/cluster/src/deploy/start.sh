@@ -20,6 +20,26 @@ keep() {
         fail "$2 differs from $PWD/$1; move it aside if this host no longer needs it"
 }
 
+# Sets java and class_path.
+locate_zookeeper() {
+    found=$(sh find-zookeeper)
+    java=$(echo "$found" | head -n 1) class_path=$(echo "$found" | tail -n 1)
+    for path in "$java" "$class_path"; do
+        # The unit hides home and temporary directories, and systemd interprets other characters.
+        case $path in
+        /home/* | /root/* | /tmp/* | /var/tmp/* | [!/]* | *[!A-Za-z0-9/._+:*-]*)
+            fail "the ZooKeeper service cannot use $path; install it in /opt, and set JAVA_HOME or ZOOKEEPER_HOME to that absolute path"
+            ;;
+        esac
+    done
+    case $class_path in *'*') class_path=/etc/zookeeper/logging:$class_path ;; esac
+}
+
+zookeeper_unit() {
+    sed -e "s,^ExecStart=/usr/bin/java ,ExecStart=$java ," \
+        -e "s, -cp /usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar , -cp $class_path ," zookeeper.service
+}
+
 check() {
     for program in janus janus-broker janus-controller; do
         command -v $program >/dev/null || fail "$program is not in the PATH; install Janus first"
@@ -28,20 +48,31 @@ check() {
         keep $file /etc/janus/$file
     done
     [ -e zoo.cfg ] || return 0
-    [ -e /usr/share/java/zookeeper.jar ] ||
-        fail 'ZooKeeper is missing; run: apt-get install --no-install-recommends zookeeper'
+    locate_zookeeper
     keep zoo.cfg /etc/zookeeper/zoo.cfg
     keep zookeeper-jaas.conf /etc/zookeeper/jaas.conf
-    keep zookeeper.service /etc/systemd/system/zookeeper.service
+    installed=/etc/systemd/system/zookeeper.service
+    [ ! -e $installed ] || zookeeper_unit | cmp -s - $installed ||
+        fail "$installed differs from $PWD/zookeeper.service; move it aside if this host no longer needs it"
     [ ! -d /var/lib/zookeeper/version-2 ] || keep myid /var/lib/zookeeper/myid
     [ ! -d /var/lib/zookeeper/version-2 ] || [ -e /etc/zookeeper/zoo.cfg ] ||
         fail '/var/lib/zookeeper has the data of another ensemble'
 }
 
 install_zookeeper() {
+    getent passwd zookeeper >/dev/null ||
+        useradd --system --user-group --home-dir /var/lib/zookeeper --shell /usr/sbin/nologin zookeeper
+    [ -d /etc/zookeeper ] || install -d -m 755 /etc/zookeeper
+    [ -d /var/lib/zookeeper ] || install -d -m 750 -o zookeeper -g zookeeper /var/lib/zookeeper
     install -m 644 zoo.cfg /etc/zookeeper/zoo.cfg
-    install -m 644 zookeeper.service /etc/systemd/system/
+    case $class_path in /etc/zookeeper/logging:*)
+        install -d -m 755 /etc/zookeeper/logging
+        install -m 644 logback.xml log4j.properties /etc/zookeeper/logging/
+        ;;
+    esac
+    zookeeper_unit | install -m 644 /dev/stdin /etc/systemd/system/zookeeper.service
     cat myid >/var/lib/zookeeper/myid
+    chmod 644 /var/lib/zookeeper/myid
     [ ! -e zookeeper-jaas.conf ] || install -m 640 -g zookeeper zookeeper-jaas.conf /etc/zookeeper/jaas.conf
 }
 

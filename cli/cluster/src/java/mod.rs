@@ -1,0 +1,172 @@
+//! Finds Java and ZooKeeper on this machine.
+//!
+//! `find-zookeeper.sh` does the same on the hosts of a deployment. The tests compare the two.
+
+use std::env;
+use std::ffi::OsString;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+#[cfg(test)]
+mod tests;
+
+/// The search as a shell script.
+pub(crate) const FIND_ZOOKEEPER: &str = include_str!("find-zookeeper.sh");
+/// The names and contents of the files that must be on the class path of [`ZooKeeper::Release`].
+pub(crate) const LOGGING: [(&str, &str); 2] = [
+    ("logback.xml", include_str!("logback.xml")),
+    ("log4j.properties", include_str!("log4j.properties")),
+];
+
+/// Usual locations, relative to the root directory. A final `*` matches any suffix.
+const JAVA_HOMES: [&str; 4] = ["usr/lib/jvm/*", "usr/lib64/jvm/*", "usr/java/*", "opt/java/*"];
+const ZOOKEEPER_HOMES: [&str; 6] = [
+    "usr/share/java",
+    "opt/zookeeper*",
+    "opt/apache-zookeeper*",
+    "usr/local/zookeeper*",
+    "usr/local/apache-zookeeper*",
+    "usr/lib/zookeeper",
+];
+const KAFKA_HOMES: [&str; 2] = ["opt/kafka*", "usr/local/kafka*"];
+
+/// A program that is not installed, with the places that were searched.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum NotFound {
+    #[error(
+        "Java not found in {}; install it (on Debian: `apt-get install default-jre-headless`), or \
+         set JAVA_HOME to its directory",
+        .0.join(", ")
+    )]
+    Java(Vec<String>),
+    #[error(
+        "ZooKeeper not found in {}; install it (on Debian: `apt-get install zookeeper`), or set \
+         ZOOKEEPER_HOME to an unpacked binary release of Apache ZooKeeper or Apache Kafka 3",
+        .0.join(", ")
+    )]
+    ZooKeeper(Vec<String>),
+}
+
+/// A directory with ZooKeeper's jars.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum ZooKeeper {
+    /// Debian's package. The directory is shared, and the jar's manifest names its dependencies.
+    Package(PathBuf),
+    /// A release of Apache ZooKeeper or Apache Kafka. All jars in the directory belong to it.
+    Release(PathBuf),
+}
+
+impl ZooKeeper {
+    fn in_home(home: &Path) -> Option<Self> {
+        if home.join("zookeeper.jar").is_file() {
+            return Some(Self::Package(home.to_owned()));
+        }
+        let is_server = |jar: &PathBuf| {
+            let name = jar.file_name().and_then(|it| it.to_str());
+            let version = name.and_then(|it| it.strip_prefix("zookeeper-")?.strip_suffix(".jar"));
+            version.is_some_and(|it| it.starts_with(|first: char| first.is_ascii_digit()))
+        };
+        let directories = ["lib", "libs"].map(|it| home.join(it));
+        directories.into_iter().find(|it| entries(it).iter().any(is_server)).map(Self::Release)
+    }
+
+    /// The class path, without the logging configuration.
+    pub(crate) fn class_path(&self) -> String {
+        match self {
+            Self::Package(jars) => {
+                format!("{0}/zookeeper.jar:{0}/slf4j-simple.jar", jars.display())
+            }
+            Self::Release(jars) => format!("{}/*", jars.display()),
+        }
+    }
+}
+
+/// One place of a search: its name in the error message, and the directories that it stands for.
+type Place = (String, Vec<PathBuf>);
+
+/// The environment and the file system that are searched.
+pub(crate) struct Search {
+    root: PathBuf,
+    variables: Vec<(OsString, OsString)>,
+}
+
+impl Search {
+    pub(crate) fn of_this_process() -> Self {
+        Self { root: "/".into(), variables: env::vars_os().collect() }
+    }
+
+    /// The `java` program.
+    pub(crate) fn java(&self) -> Result<PathBuf, NotFound> {
+        let in_home =
+            |(name, homes): Place| (name, homes.iter().map(|it| it.join("bin")).collect());
+        let mut places = vec![in_home(self.named_by("JAVA_HOME")), ("PATH".into(), self.path())];
+        places.extend(JAVA_HOMES.map(|it| in_home(self.usual(it))));
+        first(places, |bin| Some(bin.join("java")).filter(|it| is_executable(it)))
+            .map_err(NotFound::Java)
+    }
+
+    /// ZooKeeper's jars. Those that come with Kafka are the last resort.
+    pub(crate) fn zookeeper(&self) -> Result<ZooKeeper, NotFound> {
+        let mut places = vec![self.named_by("ZOOKEEPER_HOME"), self.home_of("zkServer.sh")];
+        places.extend(ZOOKEEPER_HOMES.map(|it| self.usual(it)));
+        places.extend([self.named_by("KAFKA_HOME"), self.home_of("zookeeper-server-start.sh")]);
+        places.extend(KAFKA_HOMES.map(|it| self.usual(it)));
+        first(places, ZooKeeper::in_home).map_err(NotFound::ZooKeeper)
+    }
+
+    fn variable(&self, name: &str) -> Option<&OsString> {
+        let found = self.variables.iter().find(|(key, value)| key == name && !value.is_empty());
+        found.map(|(_, value)| value)
+    }
+
+    fn path(&self) -> Vec<PathBuf> {
+        self.variable("PATH").into_iter().flat_map(env::split_paths).collect()
+    }
+
+    fn named_by(&self, variable: &str) -> Place {
+        match self.variable(variable).map(PathBuf::from) {
+            Some(home) => (format!("{variable} ({})", home.display()), vec![home]),
+            None => (format!("{variable} (not set)"), Vec::new()),
+        }
+    }
+
+    /// The release whose `bin` directory has a script that is on the `PATH`, possibly as a link.
+    fn home_of(&self, script: &str) -> Place {
+        let found = self.path().into_iter().map(|it| it.join(script)).find(|it| is_executable(it));
+        let home = found.and_then(|it| Some(it.canonicalize().ok()?.ancestors().nth(2)?.into()));
+        (format!("PATH ({script})"), Vec::from_iter(home))
+    }
+
+    fn usual(&self, pattern: &str) -> Place {
+        let path = self.root.join(pattern);
+        let name = path.display().to_string();
+        let homes = match (name.strip_suffix('*'), path.parent()) {
+            (Some(prefix), Some(parent)) => {
+                let mut homes = entries(parent);
+                homes.retain(|it| it.to_string_lossy().starts_with(prefix));
+                homes
+            }
+            _ => vec![path.clone()],
+        };
+        (name, homes)
+    }
+}
+
+/// The first match, or the names of all places.
+fn first<T>(places: Vec<Place>, find: impl Fn(&Path) -> Option<T>) -> Result<T, Vec<String>> {
+    let found = places.iter().flat_map(|(_, directories)| directories).find_map(|it| find(it));
+    found.ok_or_else(|| places.into_iter().map(|(name, _)| name).collect())
+}
+
+/// Sorted by name. Empty if the directory cannot be read.
+fn entries(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    let mut paths: Vec<PathBuf> = entries.map(|it| it.path()).collect();
+    paths.sort();
+    paths
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0)
+}

@@ -1,0 +1,137 @@
+//! The search and its shell script, on directories that imitate installations.
+
+use std::os::unix::fs::symlink;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use super::*;
+
+/// A root directory whose `PATH` is `bin`.
+struct Machine {
+    search: Search,
+    _root: TempDir,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let root = tempfile::tempdir().unwrap();
+        let search = Search { root: root.path().canonicalize().unwrap(), variables: Vec::new() };
+        let mut machine = Self { search, _root: root };
+        machine.set("PATH", "bin");
+        // The script's only external program.
+        let programs = Search::of_this_process().path().into_iter().map(|it| it.join("readlink"));
+        machine.link("readlink", &programs.into_iter().find(|it| it.exists()).unwrap());
+        machine
+    }
+
+    fn set(&mut self, name: &str, path: &str) {
+        self.search.variables.push((name.into(), self.search.root.join(path).into()));
+    }
+
+    fn add(&self, file: &str) -> PathBuf {
+        let path = self.search.root.join(file);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, "").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        path
+    }
+
+    fn link(&self, name: &str, target: &Path) {
+        fs::create_dir_all(self.search.root.join("bin")).unwrap();
+        symlink(target, self.search.root.join("bin").join(name)).unwrap();
+    }
+
+    /// Java and the class path, or the error, without the root. The script must agree.
+    #[track_caller]
+    fn find(&self) -> String {
+        let Search { root, variables } = &self.search;
+        let found = self.search.zookeeper().and_then(|zookeeper| {
+            Ok(format!("{}\n{}\n", self.search.java()?.display(), zookeeper.class_path()))
+        });
+        let mut script = Command::new("/bin/sh");
+        script.args(["-c", FIND_ZOOKEEPER, "find-zookeeper"]).arg(root);
+        let output = script.env_clear().envs(variables.clone()).output().unwrap();
+        assert_eq!(output.status.success(), found.is_ok(), "{output:?}");
+        let found = found.unwrap_or_else(|error| format!("error: {error}\n"));
+        assert_eq!(String::from_utf8([output.stdout, output.stderr].concat()).unwrap(), found);
+        found.replace(root.to_str().unwrap(), "")
+    }
+}
+
+#[test]
+fn each_zookeeper_takes_precedence_over_those_before_it() {
+    let mut machine = Machine::new();
+    machine.add("bin/java");
+    let check = |machine: &Machine, class_path: &str| {
+        assert_eq!(machine.find(), format!("/bin/java\n{class_path}\n"));
+    };
+    machine.add("opt/kafka_2.13-3.9.1/libs/zookeeper-3.8.4.jar");
+    check(&machine, "/opt/kafka_2.13-3.9.1/libs/*");
+    machine.add("a/libs/zookeeper-3.8.4.jar");
+    machine.link("zookeeper-server-start.sh", &machine.add("a/bin/zookeeper-server-start.sh"));
+    check(&machine, "/a/libs/*");
+    machine.add("b/libs/zookeeper-3.8.4.jar");
+    machine.set("KAFKA_HOME", "b");
+    check(&machine, "/b/libs/*");
+    machine.add("opt/apache-zookeeper-3.9.3-bin/lib/zookeeper-3.9.3.jar");
+    check(&machine, "/opt/apache-zookeeper-3.9.3-bin/lib/*");
+    machine.add("opt/zookeeper/lib/zookeeper-3.9.3.jar");
+    check(&machine, "/opt/zookeeper/lib/*");
+    machine.add("usr/share/java/zookeeper.jar");
+    check(&machine, "/usr/share/java/zookeeper.jar:/usr/share/java/slf4j-simple.jar");
+    machine.add("c/lib/zookeeper-3.9.3.jar");
+    machine.link("zkServer.sh", &machine.add("c/bin/zkServer.sh"));
+    check(&machine, "/c/lib/*");
+    machine.add("my zookeeper/lib/zookeeper-3.9.3.jar");
+    machine.set("ZOOKEEPER_HOME", "my zookeeper");
+    check(&machine, "/my zookeeper/lib/*");
+}
+
+#[test]
+fn debians_scripts_lead_to_its_jars_although_they_are_elsewhere() {
+    let mut machine = Machine::new();
+    machine.add("bin/java");
+    machine.add("usr/share/java/zookeeper.jar");
+    machine.link("zkServer.sh", &machine.add("usr/share/zookeeper/bin/zkServer.sh"));
+    machine.set("ZOOKEEPER_HOME", "usr/share/zookeeper");
+    assert!(machine.find().contains("\n/usr/share/java/zookeeper.jar:"));
+}
+
+#[test]
+fn each_java_takes_precedence_over_those_before_it() {
+    let mut machine = Machine::new();
+    machine.add("usr/share/java/zookeeper.jar");
+    machine.set("JAVA_HOME", "jdk");
+    for java in
+        ["opt/java/openjdk/bin/java", "usr/lib/jvm/jre/bin/java", "bin/java", "jdk/bin/java"]
+    {
+        machine.add(java);
+        assert_eq!(machine.find().lines().next().unwrap(), format!("/{java}"));
+    }
+}
+
+#[test]
+fn errors_name_the_places_and_the_variable() {
+    let mut machine = Machine::new();
+    machine.set("ZOOKEEPER_HOME", "mistyped");
+    // Neither is a server.
+    machine.add("opt/kafka/libs/kafka_2.13-4.3.0.jar");
+    machine.add("opt/zookeeper/lib/zookeeper-jute-3.9.3.jar");
+    let error = machine.find();
+    for part in [
+        "ZooKeeper not found in ZOOKEEPER_HOME (/mistyped), PATH (zkServer.sh), /usr/share/java, ",
+        "KAFKA_HOME (not set)",
+        "/opt/kafka*",
+        "or set ZOOKEEPER_HOME",
+    ] {
+        assert!(error.contains(part), "{error}");
+    }
+    machine.add("usr/share/java/zookeeper.jar");
+    let error = machine.find();
+    assert!(
+        error.contains("Java not found in JAVA_HOME (not set), PATH, /usr/lib/jvm/*"),
+        "{error}"
+    );
+    assert!(error.contains("or set JAVA_HOME"), "{error}");
+}
