@@ -16,6 +16,26 @@ type Samples = BTreeMap<String, f64>;
 struct Scrape {
     server: String,
     samples: Samples,
+    /// The declared type of each family.
+    types: BTreeMap<String, String>,
+}
+
+impl Scrape {
+    fn parse(server: String, text: &str) -> Self {
+        let samples = read(text).unwrap_or_else(|error| panic!("{server}: {error}"));
+        let types = text.lines().filter_map(|it| it.strip_prefix("# TYPE ")?.split_once(' '));
+        let types = types.map(|(family, kind)| (family.to_owned(), kind.to_owned())).collect();
+        Self { server, samples, types }
+    }
+
+    /// Whether a sample is a counter, or counts the observations of a summary or histogram.
+    fn is_cumulative(&self, name: &str) -> bool {
+        let family = name.strip_suffix("_count").or(name.strip_suffix("_bucket"));
+        match self.types.get(name) {
+            Some(kind) => kind == "counter",
+            None => family.is_some_and(|it| self.types.contains_key(it)),
+        }
+    }
 }
 
 /// GET: the status and the body.
@@ -39,8 +59,7 @@ fn scrape(cluster: &Cluster) -> Vec<Scrape> {
     let scraped = servers(cluster).into_iter().map(|(server, endpoint)| {
         let (status, text) = get(&endpoint, "/metrics");
         assert_eq!(status, 200, "{server}: {text}");
-        let samples = read(&text).unwrap_or_else(|error| panic!("{server}: {error}"));
-        Scrape { server, samples }
+        Scrape::parse(server, &text)
     });
     scraped.collect()
 }
@@ -297,11 +316,25 @@ fn reference_rows(text: &str) -> BTreeSet<[String; 4]> {
 fn check_growth(before: &Scrape, after: &Scrape) {
     for (series, value) in &before.samples {
         let name = series.split('{').next().unwrap();
-        if ["_total", "_count", "_bucket"].iter().any(|suffix| name.ends_with(suffix)) {
+        if before.is_cumulative(name) {
             let later = after.samples.get(series);
             assert!(later >= Some(value), "{}: {series}: {value}, {later:?}", after.server);
         }
     }
+}
+
+#[test]
+fn only_the_declared_type_says_whether_a_sample_may_shrink() {
+    let may_shrink = |family: &str, kind: &str, series: &str| {
+        let text = |value| format!("# HELP {family} a\n# TYPE {family} {kind}\n{series} {value}\n");
+        let [before, after] = [3, 2].map(|value| Scrape::parse("server".into(), &text(value)));
+        std::panic::catch_unwind(|| check_growth(&before, &after)).is_ok()
+    };
+    assert!(may_shrink("connection_count", "gauge", "connection_count"));
+    assert!(may_shrink("time", "summary", "time{quantile=\"0.5\"}"));
+    assert!(!may_shrink("requests_total", "counter", "requests_total"));
+    assert!(!may_shrink("time", "summary", "time_count"));
+    assert!(!may_shrink("time", "histogram", "time_bucket{le=\"1\"}"));
 }
 
 /// Buckets are cumulative, and the last holds everything.
