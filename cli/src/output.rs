@@ -167,7 +167,7 @@ impl Table {
 
     fn aligned(&self, color: bool) -> String {
         let mut table = comfy_table::Table::new();
-        table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
+        table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(self.headers.iter().map(|header| {
             let cell = Cell::new(header.to_uppercase());
             if color { cell.fg(Color::Cyan) } else { cell }

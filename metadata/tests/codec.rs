@@ -3,7 +3,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "the golden file is one")]
 
-mod support;
+use crate::support;
 
 use std::fmt::Write;
 
@@ -158,7 +158,7 @@ proptest! {
 }
 
 fn command() -> impl Strategy<Value = Command> {
-    use support::{controller, id, listener, name, resource, topic_partition, uuid, values};
+    use crate::support::{controller, id, listener, name, resource, topic_partition, uuid, values};
     let assignments = || vec(vec(id(), 0..3), 0..3);
     let operation = prop_oneof![
         "\\PC{0,5}".prop_map(ConfigOperation::Set),

@@ -1,14 +1,13 @@
 //! Images against arbitrary records: snapshots, differences, hashes and indexes.
 
-mod support;
-
 use std::collections::BTreeSet;
 
 use metadata::contract::partition;
 use metadata::{BrokerId, ClusterImage, Partition, Record, Topic, TopicPartition};
 use proptest::collection::vec;
 use proptest::prelude::*;
-use support::record;
+
+use crate::support::record;
 
 /// What records can take back. The rest is never removed.
 fn is_removable(record: &Record) -> bool {

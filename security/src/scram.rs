@@ -5,8 +5,7 @@ use std::ops::RangeInclusive;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use hmac::digest::KeyInit;
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256, Sha512};
 
@@ -147,7 +146,7 @@ impl ScramCredential {
 /// The stored key and the server key.
 fn keys<H: Digest, M: Mac + KeyInit>(salted_password: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let sign = |message: &str| {
-        let mac = <M as Mac>::new_from_slice(salted_password).expect("HMAC accepts any key length");
+        let mac = M::new_from_slice(salted_password).expect("HMAC accepts any key length");
         mac.chain_update(message).finalize().into_bytes()
     };
     (H::digest(sign("Client Key")).to_vec(), sign("Server Key").to_vec())

@@ -5,7 +5,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Mutex;
 
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
@@ -84,7 +84,7 @@ where
         event: &Event<'_>,
     ) -> fmt::Result {
         let metadata = event.metadata();
-        let time = Zoned::now().strftime("%Y-%m-%d %H:%M:%S,%3f").to_string();
+        let time = ZonedDateTime::now().strftime("%Y-%m-%d %H:%M:%S,%3f").to_string();
         write!(writer, "[{time}] {} ", metadata.level())?;
         context.field_format().format_fields(writer.by_ref(), event)?;
         writeln!(writer, " ({})", metadata.target())

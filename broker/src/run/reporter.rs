@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use metadata::log_report::{LogReport, LogState};
 use metadata::{ClusterImage, Position, tombstone};
-use recovery::copy::{ImageCopy, Origin};
+use metadata_copy::{ImageCopy, Origin};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;

@@ -81,7 +81,7 @@ pub async fn run(
     peer: Option<&mut dyn Cluster>,
     tell: &(dyn Fn(&str) + Sync),
 ) -> Result<Report> {
-    let date = jiff::Zoned::now().strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
+    let date = jiff::ZonedDateTime::now().strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
     // What was built, whatever is edited meanwhile.
     let commit = commit();
     let temporary = std::env::temp_dir();

@@ -64,7 +64,7 @@ fn time_ms(text: &str) -> Option<i64> {
         return Some(milliseconds).filter(|it| *it >= 0);
     }
     let time = text.parse::<Timestamp>().ok().or_else(|| {
-        let local = text.parse::<DateTime>().ok()?.to_zoned(TimeZone::system()).ok()?;
+        let local = text.parse::<DateTime>().ok()?.to_zoned_datetime(TimeZone::system()).ok()?;
         Some(local.timestamp())
     });
     time.map(Timestamp::as_millisecond).filter(|it| *it >= 0)

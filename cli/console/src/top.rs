@@ -169,7 +169,7 @@ fn bars(values: &[u32], columns: usize) -> String {
 
 fn clock(at_ms: u64) -> String {
     let time = Timestamp::from_millisecond(at_ms as i64).unwrap_or_default();
-    time.to_zoned(TimeZone::system()).strftime("%H:%M:%S").to_string()
+    time.to_zoned_datetime(TimeZone::system()).strftime("%H:%M:%S").to_string()
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use cluster::BadDisk;
-use rand::Rng;
+use rand::RngExt;
 
 use crate::experiment::Disk;
 
@@ -92,7 +92,7 @@ fn files(folder: &Path) -> io::Result<Vec<PathBuf>> {
 pub(crate) fn flip_bit(
     disk: &BadDisk,
     partition: &str,
-    random: &mut impl Rng,
+    random: &mut impl RngExt,
 ) -> io::Result<Option<String>> {
     let mut segments = files(&disk.data.join(partition))?;
     segments.retain(|path| path.extension().is_some_and(|extension| extension == "log"));

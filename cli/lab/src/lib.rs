@@ -8,11 +8,9 @@
 //!    └──> history ──> checker ──> verdict: lost, duplicated, reordered, phantom, ... ──> report
 //! ```
 //!
-//! Read `experiment` (what can be asked for), `run` (one cluster's life, and one repeat), `history`
-//! (what is judged, and the judge), `gap`, then `load` (what makes a history). `client`, `publisher`
+//! Read `experiment` (what can be asked for), `run` (one cluster's life, and one repeat), the crate
+//! `history` (the checker), `gap`, then `load` (what makes a history). `client`, `publisher`
 //! and `final_read` are the pieces of a load that the shop uses too.
-
-pub mod history;
 
 pub mod client;
 pub mod final_read;

@@ -26,7 +26,7 @@ pub struct Security {
     pub secret: Option<Secret>,
     /// For the controller listener.
     pub controllers: grpc::Tls,
-    pub zookeeper: metadata_zookeeper::Security,
+    pub zookeeper: tls::ZooKeeperSecurity,
     /// For connections to other brokers.
     pub inter_broker_tls: Option<Connector>,
     /// `None`: the cluster secret is the only login.

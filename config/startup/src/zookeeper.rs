@@ -2,8 +2,7 @@
 
 use authentication::jaas;
 use config::{ConfigError, Settings};
-use metadata_zookeeper::Security;
-use tls::Connector;
+use tls::{Connector, ZooKeeperSecurity};
 
 use crate::reload::Reloader;
 
@@ -13,7 +12,7 @@ pub(crate) fn load(
     settings: &Settings,
     file: &jaas::File,
     reloader: &Reloader,
-) -> Result<Security, ConfigError> {
+) -> Result<ZooKeeperSecurity, ConfigError> {
     let tls =
         settings.bool("zookeeper.ssl.client.enable").then(|| connector(settings)).transpose()?;
     if let Some(tls) = &tls {
@@ -32,7 +31,7 @@ pub(crate) fn load(
             &suggestion,
         ));
     }
-    Ok(Security { tls, login, set_acl })
+    Ok(ZooKeeperSecurity { tls, login, set_acl })
 }
 
 fn login(settings: &Settings, file: &jaas::File) -> Result<Option<(String, String)>, ConfigError> {

@@ -6,8 +6,8 @@ use metadata::ClusterImage;
 use metadata::identity::is_same_store;
 use serde::Serialize;
 
-use crate::copy::ImageCopy;
 use crate::survey::Survey;
+use metadata_copy::ImageCopy;
 
 /// A user, resource pattern or set of quotas whose state in `copy` may be newer than the recovered one.
 #[derive(Clone, Debug, PartialEq, Serialize)]

@@ -19,7 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status, Streaming};
 
 use crate::Error;
-use crate::copy::ImageCopy;
+use metadata_copy::ImageCopy;
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);

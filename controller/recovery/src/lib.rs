@@ -5,11 +5,10 @@
 //! ```
 //!
 //! Nothing changes before the operator has confirmed. If the store is intact, only the last step runs: that completes
-//! an earlier recovery, or continues after the loss of a broker's disk. `copy` is also used by the servers.
+//! an earlier recovery, or continues after the loss of a broker's disk.
 
 mod access;
 mod cluster;
-pub mod copy;
 mod error;
 mod plan;
 mod run;

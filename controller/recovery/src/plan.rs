@@ -11,9 +11,9 @@ use serde::Serialize;
 
 use crate::Error;
 use crate::access::{self, OmittedAccess};
-use crate::copy::{ImageCopy, Origin};
 use crate::survey::Survey;
 use crate::topics::{self, OmittedConfig, OmittedTopic, RestoredTopic};
+use metadata_copy::{ImageCopy, Origin};
 
 #[derive(Clone, Debug, Default)]
 pub struct Options {

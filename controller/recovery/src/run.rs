@@ -13,10 +13,10 @@ use tokio::time::Instant;
 use crate::Error;
 use crate::access::OmittedAccess;
 use crate::cluster::{Cluster, add_voter};
-use crate::copy::{ImageCopy, Origin};
 use crate::plan::{CopySummary, Options, Plan, Waiting};
 use crate::survey::{Survey, settled_quorum};
 use crate::topics::{OmittedConfig, OmittedTopic, RestoredTopic};
+use metadata_copy::{ImageCopy, Origin};
 
 /// The surviving servers may have missed one mode switch, and another one may have begun since.
 const GENERATIONS_SKIPPED: u32 = 2;

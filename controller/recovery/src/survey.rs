@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::Error;
 use crate::cluster::{Cluster, POLL_INTERVAL, Quorum};
-use crate::copy::{ImageCopy, Origin};
+use metadata_copy::{ImageCopy, Origin};
 
 /// An intact store has an active controller within this time, and the controller of a lost one has resigned.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);

@@ -18,10 +18,10 @@ use security::{
 };
 
 use crate::cluster::Quorum;
-use crate::copy::{ImageCopy, Origin};
 use crate::run::next_generation;
 use crate::survey::Survey;
 use crate::{Error, Plan};
+use metadata_copy::{ImageCopy, Origin};
 
 /// Name and id.
 type TestTopic = (&'static str, u128);

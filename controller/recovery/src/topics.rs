@@ -9,8 +9,8 @@ use metadata::tombstone::deleted_topics;
 use metadata::{BrokerId, ClusterImage, ConfigResource, Uuid};
 use serde::Serialize;
 
-use crate::copy::{ImageCopy, Origin};
 use crate::survey::Survey;
+use metadata_copy::{ImageCopy, Origin};
 
 /// No topic has this many partitions. The number comes from the name of a directory.
 const PARTITIONS_MAX: i32 = 100_000;

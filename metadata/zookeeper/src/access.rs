@@ -1,8 +1,9 @@
 //! How a server authenticates to ZooKeeper, and the ACLs that it puts on znodes.
 
+use std::io;
 use std::time::Duration;
-use std::{fmt, io};
 
+pub use tls::ZooKeeperSecurity as Security;
 use zookeeper_client::{
     Acl, Acls, Client, Connector, CreateMode, CreateOptions, Error, Permission, SaslOptions,
     StateWatcher, TlsCa, TlsCerts, TlsDynamicCerts, TlsIdentity, TlsOptions,
@@ -20,46 +21,28 @@ static READABLE: [Acl; 2] = [
     Acl::new_const(Permission::READ, "world", "anyone"),
 ];
 
-/// The credentials for ZooKeeper. They come from local files, never from the metadata.
-#[derive(Clone, Default)]
-pub struct Security {
-    pub tls: Option<tls::Connector>,
-    /// The user name and password for SASL DIGEST-MD5.
-    pub login: Option<(String, String)>,
-    /// `zookeeper.set.acl`
-    pub set_acl: bool,
-}
-
-impl Security {
-    /// Starts a session. Its reconnections use reloaded certificates.
-    pub async fn connect(&self, mut connector: Connector, servers: &str) -> Result<Client, Error> {
-        if let Some((user, password)) = self.login.clone() {
-            connector = connector.with_sasl(SaslOptions::digest_md5(user, password));
+/// Starts a session. Its reconnections use reloaded certificates.
+pub(crate) async fn connect(
+    security: &Security,
+    mut connector: Connector,
+    servers: &str,
+) -> Result<Client, Error> {
+    if let Some((user, password)) = security.login.clone() {
+        connector = connector.with_sasl(SaslOptions::digest_md5(user, password));
+    }
+    let Some(tls) = &security.tls else { return connector.connect(servers).await };
+    let current = TlsDynamicCerts::new(certificates(tls)?);
+    let connector = connector.with_tls(TlsOptions::new().with_certs(current.clone()));
+    let client = Box::pin(connector.secure_connect(servers)).await.inspect_err(|_| {
+        for server in servers.split(',') {
+            tokio::spawn(tokio::time::timeout(
+                DIAGNOSIS_TIMEOUT,
+                diagnose(tls.clone(), server.into()),
+            ));
         }
-        let Some(tls) = &self.tls else { return connector.connect(servers).await };
-        let current = TlsDynamicCerts::new(certificates(tls)?);
-        let connector = connector.with_tls(TlsOptions::new().with_certs(current.clone()));
-        let client = Box::pin(connector.secure_connect(servers)).await.inspect_err(|_| {
-            for server in servers.split(',') {
-                tokio::spawn(tokio::time::timeout(
-                    DIAGNOSIS_TIMEOUT,
-                    diagnose(tls.clone(), server.into()),
-                ));
-            }
-        })?;
-        tokio::spawn(follow_reloads(tls.clone(), current, client.state_watcher()));
-        Ok(client)
-    }
-
-    pub(crate) fn access(&self) -> Access {
-        if self.set_acl { Access::Protected } else { Access::Open }
-    }
-}
-
-impl fmt::Debug for Security {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Security").field("set_acl", &self.set_acl).finish_non_exhaustive()
-    }
+    })?;
+    tokio::spawn(follow_reloads(tls.clone(), current, client.state_watcher()));
+    Ok(client)
 }
 
 /// Logs why a handshake fails. The client library reports a rejected certificate only as a timeout.
@@ -102,6 +85,10 @@ pub(crate) enum Access {
 }
 
 impl Access {
+    pub(crate) fn of(security: &Security) -> Self {
+        if security.set_acl { Self::Protected } else { Self::Open }
+    }
+
     pub(crate) fn persistent(self, path: &str) -> CreateOptions<'static> {
         CreateMode::Persistent.with_acls(Acls::new(self.acls(path)))
     }

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use zookeeper_client::{Client, Error};
 
-use crate::access::Security;
+use crate::access::{Access, Security};
 use crate::config::{Ensemble, OpenError};
 use crate::lease::{self, Renewal};
 use crate::session::{self, retried};
@@ -131,7 +131,7 @@ impl Holder {
     async fn hold(&mut self, client: &Client) -> Result<Stop, Error> {
         let path = format!("{BROKER_IDS}/{}", self.config.broker_id);
         let since =
-            session::claim(client, self.config.security.access(), &path, &self.value()).await?;
+            session::claim(client, Access::of(&self.config.security), &path, &self.value()).await?;
         let renewed = self.renewed.clone();
         let leased = lease::keep(client, |renewal| {
             renewed.send_replace(renewal);
@@ -147,7 +147,7 @@ impl Holder {
                 Some(stat) if stat.czxid > since => return Ok(Stop::Replaced),
                 _ => {
                     tracing::warn!("{path} was deleted by another client; recreating it");
-                    session::claim(client, self.config.security.access(), &path, &self.value())
+                    session::claim(client, Access::of(&self.config.security), &path, &self.value())
                         .await?;
                     continue;
                 }

@@ -26,7 +26,7 @@ pub(crate) async fn check_operations(
     })
     .await?;
     let parents = retried(|| existing_parents(root, ensemble)).await?;
-    let denial = retried(|| dry_run(root, config.security.access(), &parents, &[])).await?;
+    let denial = retried(|| dry_run(root, Access::of(&config.security), &parents, &[])).await?;
     denial.map_or(Ok(()), |reason| Err(config.unsupported(reason).into()))
 }
 
@@ -40,7 +40,7 @@ pub(crate) async fn check_transaction_size(
     for _ in 0..SIZE_ATTEMPTS {
         // This also shows that small requests get through.
         let parents = retried(|| existing_parents(root, ensemble)).await?;
-        match dry_run(root, config.security.access(), &parents[..1], &data).await {
+        match dry_run(root, Access::of(&config.security), &parents[..1], &data).await {
             Ok(None) => return Ok(()),
             Ok(Some(reason)) => return Err(config.unsupported(reason).into()),
             Err(error) if is_lost(&error) => {}

@@ -34,6 +34,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
 use zookeeper_client::{Client, Error, MultiReadResult, MultiWriteResult, Stat};
 
+use crate::access::Access;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::leadership::{Standing, Term};
 use crate::lease;
@@ -245,7 +246,7 @@ impl Election {
             epoch,
             epoch_version: view.term_version,
             client: session.bulk.clone(),
-            access: self.config.security.access(),
+            access: Access::of(&self.config.security),
         };
         self.standing.lead(self.config.controller_id, term);
         Ok(live)
@@ -347,7 +348,7 @@ impl Election {
         if view.lock.is_some() {
             writer.add_delete(CONTROLLER, None)?;
         }
-        let access = self.config.security.access();
+        let access = Access::of(&self.config.security);
         let kind = if left.is_some() {
             access.persistent(CONTROLLER)
         } else {

@@ -3,6 +3,7 @@
 use metadata::target::Contents;
 use zookeeper_client::{Client, Error};
 
+use crate::access;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::session::{SessionError, children, chrooted, read, retried};
 use crate::znodes::json::{self, ReadError};
@@ -53,7 +54,7 @@ pub(crate) async fn connect(config: &ZooKeeperConfig) -> Result<(Client, Ensembl
     let ensemble =
         Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
     let connector = Client::connector().with_session_timeout(ensemble.session_timeout);
-    let root = config.security.connect(connector, &ensemble.servers).await?;
+    let root = access::connect(&config.security, connector, &ensemble.servers).await?;
     retried(|| root.sync("/")).await?;
     check_tree(&chrooted(root.clone(), &ensemble)?, config).await?;
     Ok((root, ensemble))

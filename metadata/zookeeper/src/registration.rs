@@ -59,7 +59,7 @@ async fn register(
     term: u64,
     known: &mut Option<TreeId>,
 ) -> Result<Session, SessionError> {
-    let access = config.security.access();
+    let access = Access::of(&config.security);
     let root = connect(ensemble, &config.security).await?;
     let client = chrooted(root.clone(), ensemble)?;
     check_tree(&client, config).await?;

@@ -2,7 +2,7 @@
 
 use zookeeper_client::{Client, Error};
 
-use crate::access::{Access, Security};
+use crate::access::{self, Access, Security};
 use crate::config::{Ensemble, OpenError};
 
 /// Why a session cannot be used.
@@ -33,7 +33,7 @@ pub(crate) async fn ended(client: &Client) -> Error {
 pub(crate) async fn connect(ensemble: &Ensemble, security: &Security) -> Result<Client, Error> {
     let Ensemble { servers, session_timeout, .. } = ensemble;
     let connector = Client::connector().with_session_timeout(*session_timeout);
-    let client = security.connect(connector.with_detached(), servers).await?;
+    let client = access::connect(security, connector.with_detached(), servers).await?;
     tracing::info!(
         "Established session {} with ZooKeeper {servers}: negotiated timeout {} ms, requested {} ms",
         client.session_id(),

@@ -7,7 +7,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-use hmac::{Hmac, Mac};
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::Sha256;
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
@@ -104,7 +104,8 @@ impl Credentials {
     fn token(&self) -> Option<String> {
         let (secret, cluster_id, peer) = self.signer.as_ref()?;
         let mac = mac(&secret.primary(), cluster_id, *peer).finalize().into_bytes();
-        Some(format!("{}:{}:{mac:x}", peer.role.as_str(), peer.node_id))
+        let mac: String = mac.iter().map(|byte| format!("{byte:02x}")).collect();
+        Some(format!("{}:{}:{mac}", peer.role.as_str(), peer.node_id))
     }
 }
 
@@ -205,8 +206,7 @@ impl Guard {
 }
 
 fn mac(key: &[u8], cluster_id: &str, peer: Peer) -> Hmac<Sha256> {
-    let mut mac =
-        <Hmac<Sha256> as Mac>::new_from_slice(key).expect("HMAC takes keys of any length");
+    let mut mac = Hmac::<Sha256>::new_from_slice(key).expect("HMAC takes keys of any length");
     // The parts have variable lengths, so they need a separator that none of them contains.
     for part in ["janus", cluster_id, peer.role.as_str(), &peer.node_id.to_string()] {
         mac.update(part.as_bytes());
@@ -252,6 +252,15 @@ mod tests {
         let raft = guard.only(Role::Controller);
         assert_eq!(pass(broker(&ours, "cluster-a"), raft), Err(tonic::Code::PermissionDenied));
         assert_eq!(pass(Credentials::none(), Guard::new(None, "cluster-a")), Ok(None));
+    }
+
+    #[test]
+    fn a_token_is_the_same_in_every_release() {
+        let ours = secret("0123456789abcdef");
+        assert_eq!(
+            Credentials::new(Some(&ours), "cluster", Role::Broker, 7).token().unwrap(),
+            "broker:7:e5534d44099a578b0acb751d51f55e0fcd73a25e9c05bc2983ee698ecb159e50"
+        );
     }
 
     #[test]

@@ -17,6 +17,7 @@ pub mod issue;
 mod stores;
 mod stream;
 mod verify;
+mod zookeeper;
 
 pub use certificate::Certificate;
 pub use context::Pem;
@@ -24,6 +25,7 @@ pub use endpoint::{Acceptor, Connector, Stores};
 pub use error::Error;
 pub use handshakes::{Handshake, Handshakes};
 pub use stream::Stream;
+pub use zookeeper::ZooKeeperSecurity;
 
 /// Settings by their Kafka names, without a listener prefix.
 pub type Properties = std::collections::BTreeMap<String, String>;

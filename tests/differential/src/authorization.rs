@@ -3,7 +3,7 @@
 use anyhow::{Context, Result, ensure};
 use kafka::{ApiKey, SERVED};
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::session::{Episode, Request, Session, Step};

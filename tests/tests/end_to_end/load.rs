@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use lab::history::Judgement;
+use history::Judgement;
 use lab::load::{Load, LoadOptions, LoadReport};
 use tests::{Cluster, eventually, report};
 use tokio::runtime::Runtime;

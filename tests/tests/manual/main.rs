@@ -2,5 +2,6 @@
 
 mod compatibility;
 mod configuration;
+mod deployment;
 mod examples;
 mod links;

@@ -11,7 +11,7 @@ use group::{
 };
 use kafka::messages::consumer_group_describe::DescribedGroup;
 
-use crate::requests::{GROUP, TOPIC, TOPIC_ID, fetch};
+use super::requests::{GROUP, TOPIC, TOPIC_ID, fetch};
 
 pub(crate) struct Harness {
     shard: Coordinator,

@@ -8,8 +8,8 @@ use group::request::{
 use group::{Config, GroupConfigError, GroupError, Reply, Request, Shard, WriteError};
 use kafka::ErrorCode;
 
-use crate::harness::Harness;
-use crate::requests::*;
+use super::harness::Harness;
+use super::requests::*;
 
 const ALL: [i32; 4] = [0, 1, 2, 3];
 

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use group::request::{ConsumerHeartbeat, Join, LEAVE_EPOCH};
 use group::{GroupError, Name, Reply, Request, WriteError};
 
-use crate::harness::Harness;
-use crate::requests::*;
+use super::harness::Harness;
+use super::requests::*;
 
 const REJOIN: Reply = Reply::Heartbeat(Err(GroupError::RebalanceInProgress));
 

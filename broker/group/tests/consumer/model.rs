@@ -9,8 +9,8 @@ use group::{GroupError, Name, Reply, ReplyToken, Request, Shard, WriteError};
 use proptest::prelude::*;
 use uuid::Uuid;
 
-use crate::harness::Harness;
-use crate::requests::*;
+use super::harness::Harness;
+use super::requests::*;
 
 const CLIENTS: usize = 3;
 

@@ -5,9 +5,9 @@ use group::request::{CommitOffsets, DeleteOffsets};
 use group::{GroupError, Request, Shard, WriteError};
 use proptest::prelude::*;
 
-use crate::harness::Harness;
-use crate::migration::{everything, rebalance};
-use crate::requests::*;
+use super::harness::Harness;
+use super::migration::{everything, rebalance};
+use super::requests::*;
 
 fn within(producer_id: i64, commit: CommitOffsets) -> CommitOffsets {
     CommitOffsets {

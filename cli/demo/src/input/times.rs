@@ -116,7 +116,8 @@ impl Format for TimeFormat {
                     "" => None,
                     rest => Some(time_of_day(rest.strip_prefix([' ', 'T', ','])?)?),
                 };
-                let zoned = date.to_datetime(time.unwrap_or_default()).to_zoned(TimeZone::UTC);
+                let zoned =
+                    date.to_datetime(time.unwrap_or_default()).to_zoned_datetime(TimeZone::UTC);
                 (zoned.ok()?.timestamp().as_millisecond(), time.is_some())
             }
         };

@@ -1,6 +1,6 @@
 //! What the shop sells, how popular each thing is, and what goes with what.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 
 /// A category: its name, the category of what goes with it, and its products with their prices.

@@ -1,6 +1,6 @@
 //! The known share of fraud: four ways of stealing, each with purchases that could be honest.
 
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use serde::Serialize;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Action, History, Operation, Outcome, Send};
 use crate::publisher::lock;
+use history::{Action, History, Operation, Outcome, Send};
 
 use super::Run;
 use super::payload::value_of;

@@ -33,8 +33,8 @@ use tokio::task::JoinHandle;
 use crate::client::{self, Settings, Topic};
 use crate::final_read::{Extent, ReadEnd};
 use crate::gap::{Gaps, PhaseGap};
-use crate::history::{self, Action, FinalRead, History, Key, Verdict};
 use crate::publisher::{RunClock, SharedGaps, lock};
+use history::{Action, FinalRead, History, Key, Verdict};
 
 pub use evidence::Acknowledgement;
 pub use payload::HEADER_BYTES;

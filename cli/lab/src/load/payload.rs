@@ -1,6 +1,6 @@
 //! What a record of the load says: whose it is, which one, when it was due; and checkable bytes.
 
-use crate::history::Value;
+use history::Value;
 
 /// Magic, run, value, due time: eight bytes each.
 pub const HEADER_BYTES: usize = 32;

@@ -11,8 +11,8 @@ use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
 
 use crate::client;
-use crate::history::{Action, Key, Operation, Outcome, Poll};
 use crate::publisher::{RunClock, lock};
+use history::{Action, Key, Operation, Outcome, Poll};
 
 use super::payload::{Payload, decode};
 use super::{LoadOptions, Run, evidence};

@@ -15,8 +15,8 @@ use super::evidence::{Acknowledgement, SendOutcome, partition_of};
 use super::payload::{encode, producer_of, value_of};
 use super::{LoadOptions, Run};
 use crate::client;
-use crate::history::{Action, Key, Operation, Outcome, Send, Span, Step};
 use crate::publisher::{Schedule, lock};
+use history::{Action, Key, Operation, Outcome, Send, Span, Step};
 
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// Of one blocking call, so that an interrupted run exits soon.

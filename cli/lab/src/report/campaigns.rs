@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use super::data::{Report, Run, SystemReport, median, worst};
-use crate::history::Judgement;
+use history::Judgement;
 
 /// Repeats that did not pass are named, up to so many.
 const TOLD_MAX: usize = 50;
@@ -43,7 +43,7 @@ pub fn campaigns_table(campaigns: &[Campaign]) -> String {
     );
     if let Some(Campaign { report, .. }) = campaigns.iter().max_by_key(|it| it.report.ended_ms) {
         let ended = Timestamp::from_millisecond(report.ended_ms).unwrap_or_default();
-        let ended = ended.to_zoned(TimeZone::system()).strftime("%-d %B %Y, %H:%M");
+        let ended = ended.to_zoned_datetime(TimeZone::system()).strftime("%-d %B %Y, %H:%M");
         let of_janus = |run: &&Run| run.mode.is_some();
         let last = report.runs.iter().rfind(of_janus).map(|run| &run.build);
         let earlier = runs().filter(of_janus).filter(|run| Some(&run.build) != last).count();

@@ -6,11 +6,11 @@ use serde::{Deserialize, Serialize};
 
 use super::not_shown::not_shown;
 use crate::experiment::{Limits, Measure, Timeouts};
-use crate::history::Judgement;
 use crate::run::cycle::{
     Checks, CloseUp, Cost, Cycle, Event, Judge, Offending, Phases, Share, Timeline, Unobserved,
 };
 use crate::run::{Host, Plan, Results, Setup, cycle::Gaps};
+use history::Judgement;
 
 /// What a run says at its end. The names are fixed: scripts read them.
 #[derive(Debug, Clone, Serialize, Deserialize)]

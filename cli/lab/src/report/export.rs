@@ -3,7 +3,7 @@
 use maud::{Markup, html};
 
 use super::data::{Report, Run};
-use crate::history::Judgement;
+use history::Judgement;
 
 /// One run among those that are exported together.
 pub(super) struct Part<'a> {

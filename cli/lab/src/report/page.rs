@@ -6,7 +6,7 @@
 use maud::{DOCTYPE, Markup, PreEscaped, Render, html};
 
 use super::data::NotShown;
-use crate::history::Judgement;
+use history::Judgement;
 
 // The console has the same sheet and marks.
 const STYLE: PreEscaped<&str> = PreEscaped(include_str!("../../../style/style.css"));

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::experiment::{Experiment, Sweep};
-use crate::history::Judgement;
 use crate::run::cycle::Cycle;
 use crate::run::{Host, Invocation, RunOptions, Setup};
+use history::Judgement;
 
 const MARKUP: &str = "=Kafka <img src=x onerror=alert(1)> </script><!-- \"&\u{1b}";
 const EXPERIMENT: &str = "about = '<img src=y>'\n[[fault]]\nat_s = 1\nkill = 'all'\nfor_s = 1";
@@ -51,7 +51,7 @@ fn report_of(directory: &Path, stored: &Value, change: impl FnOnce(&mut Cycle)) 
         invocation,
     };
     let results = Results {
-        began: jiff::Zoned::now(),
+        began: jiff::ZonedDateTime::now(),
         took: Default::default(),
         host: Host::default(),
         cycles: vec![cycle],

@@ -6,7 +6,7 @@ use cluster::ServerId;
 use serde::{Deserialize, Serialize};
 
 use super::setup::Setup;
-use crate::history::Judgement;
+use history::Judgement;
 
 /// One repeat with one system. Times in `_us` or `_s` count from the first fault.
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -25,8 +25,8 @@ use serde_json::Value;
 
 use super::cycle::Cycle;
 use crate::experiment::{Experiment, Timeouts};
-use crate::history::{self, FinalRead, History};
 use crate::system::System;
+use history::{FinalRead, History};
 
 /// A server's log is kept up to so many bytes for each repeat.
 const LOG_BYTES_MAX: u64 = 4 << 20;

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail};
 use client::words::plural;
 use cluster::{BadDisk, ServerId, Weather};
 use futures::future::try_join_all;
-use rand::Rng;
+use rand::RngExt;
 use rand::rngs::StdRng;
 use rand::seq::index;
 use tokio::sync::oneshot;

@@ -37,8 +37,8 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::experiment::{Experiment, Limits};
-use crate::history::Judgement;
 use crate::system::{System, cannot};
+use history::Judgement;
 
 use cycle::Cycle;
 use folder::Marks;
@@ -116,7 +116,7 @@ pub enum Moment<'a> {
 #[derive(Debug)]
 pub struct Results {
     /// When it began.
-    pub began: jiff::Zoned,
+    pub began: jiff::ZonedDateTime,
     /// How long it took.
     pub took: Duration,
     /// On what.
@@ -140,7 +140,7 @@ pub async fn run(
     let begin = Instant::now();
     let topics = Topics::new(&plan.experiment);
     let mut results = Results {
-        began: jiff::Zoned::now(),
+        began: jiff::ZonedDateTime::now(),
         took: Duration::ZERO,
         host: Host::now(),
         cycles: Vec::new(),

@@ -2,7 +2,7 @@
 //! to report that record and nothing else.
 
 use super::cycle::{Judge, Place};
-use crate::history::{Action, FinalRead, History, Missing, Outcome, Send, Verdict, check};
+use history::{Action, FinalRead, History, Missing, Outcome, Send, Verdict, check};
 
 /// Removes a record that was acknowledged and read, and compares both verdicts.
 pub(super) fn prove(
@@ -60,7 +60,7 @@ pub(super) fn partition_of(key: &str) -> i32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{Operation, Poll};
+    use history::{Operation, Poll};
 
     #[test]
     fn the_removed_record_is_reported_and_no_other() {

@@ -25,10 +25,10 @@ use super::{measures, proof, replicas};
 use crate::client::prompt_settings;
 use crate::experiment::{Experiment, Limits, Measure};
 use crate::gap::Silence;
-use crate::history::{FinalRead, History, Judgement};
 use crate::load::{Load, LoadOptions, LoadReport};
 use crate::publisher::lock;
 use crate::system::{Milestone, System};
+use history::{FinalRead, History, Judgement};
 
 /// How long a cluster may take to be healthy before the first fault and after the last one.
 const HEALTH_TIMEOUT: Duration = Duration::from_secs(60);

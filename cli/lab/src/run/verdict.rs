@@ -5,7 +5,7 @@ use client::words::plural;
 use super::cycle::{Checks, Gaps, Judge};
 use super::inject::Injected;
 use crate::experiment::Limits;
-use crate::history::{Judgement, Verdict};
+use history::{Judgement, Verdict};
 
 /// Everything from which the verdict follows.
 pub(super) struct Weighing<'a> {
@@ -104,11 +104,11 @@ impl Weighing<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::history::{FinalRead, History};
+    use history::{FinalRead, History};
 
     #[test]
     fn what_was_not_seen_to_its_end_is_no_pass() {
-        let verdict = crate::history::check(&History::new(), FinalRead::Complete);
+        let verdict = history::check(&History::new(), FinalRead::Complete);
         let verdict = Verdict { verdict: Judgement::Pass, ..verdict };
         let weigh = |remarks: &[String], cut_off| {
             let judge = Judge { noticed: true, ..Judge::default() };

@@ -4,7 +4,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use anyhow::Result;
-use lab::history::{Verdict, check};
+use history::{Verdict, check};
 use lab::report::together;
 use lab::run::read_history;
 use serde::Serialize;

@@ -2,8 +2,8 @@
 
 use anyhow::{Result, anyhow};
 use client::words::plural;
+use history::Judgement;
 use indicatif::ProgressBar;
-use lab::history::Judgement;
 use lab::report::{Report, Run, SystemReport, median, worst};
 use lab::run::{Moment, Plan};
 

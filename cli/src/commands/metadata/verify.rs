@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use clap::Args;
 use futures::future::join_all;
-use recovery::copy::{ImageCopy, Origin};
+use metadata_copy::{ImageCopy, Origin};
 use serde::Serialize;
 
 use super::difference;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use metadata::log_report::{LogReport, LogReports};
 use metadata::{BrokerId, ControllerEpoch};
-use recovery::copy::{ImageCopy, Origin};
+use metadata_copy::{ImageCopy, Origin};
 use tokio::time::Instant;
 
 /// Two for each broker of a very large cluster.

@@ -11,7 +11,7 @@ use metadata::log_report::LogReports;
 use metadata::recovery::{Step, carry_on, position};
 use metadata::switch::Hint;
 use metadata::{BrokerId, ClusterImage, Command, Mode, Record, Uuid, codec};
-use recovery::copy::{ImageCopy, Origin};
+use metadata_copy::{ImageCopy, Origin};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, Streaming};
 use tracing::{info, warn};

@@ -5,7 +5,7 @@
 
 use anyhow::Result;
 use kafka::Encoder;
-use rand::Rng;
+use rand::RngExt;
 use serde_json::{Value, json};
 
 use super::{NEVER_MS, Workload, succeeded};
@@ -32,7 +32,7 @@ struct Member {
 }
 
 impl Group {
-    pub(super) fn new(random: &mut impl Rng) -> Self {
+    pub(super) fn new(random: &mut impl RngExt) -> Self {
         Self {
             classic_percent: 50 * random.random_range(0..3),
             instance_ids: [0, 1].map(|it| random.random_bool(0.4).then(|| format!("instance{it}"))),

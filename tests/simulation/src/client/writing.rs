@@ -7,7 +7,7 @@ use bytes::Bytes;
 use kafka::ErrorCode;
 use kafka::messages::InitProducerIdRequest;
 use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use lab::history::Outcome;
+use lab_history::Outcome;
 use metadata::{ConfigResource, Uuid};
 use records::BatchBuilder;
 

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use lab::history::{Action, Key, Operation, Outcome, Poll, Send};
+use lab_history::{Action, Key, Operation, Outcome, Poll, Send};
 use metadata::Uuid;
 
 use super::Violation;
@@ -87,7 +87,7 @@ pub struct Event {
 /// One partition of one topic.
 pub struct Log {
     pub partition: Partition,
-    pub history: lab::history::History,
+    pub history: lab_history::History,
     key: Key,
     /// What all in-sync replicas have, by offset.
     pub acknowledged: BTreeMap<i64, u64>,
@@ -154,7 +154,7 @@ impl Evidence {
 
     pub fn log(&mut self, topic: Uuid, partition: &Partition) -> &mut Log {
         self.logs.entry((topic, partition.index)).or_insert_with(|| {
-            let mut history = lab::history::History::new();
+            let mut history = lab_history::History::new();
             let key = history.key(&partition.to_string());
             Log {
                 partition: partition.clone(),

@@ -17,7 +17,7 @@ mod users;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use lab::history::FinalRead;
+use lab_history::FinalRead;
 use metadata::{ClusterImage, Uuid};
 
 pub use evidence::{Event, Evidence, LAST_READER, OPERATOR, PATIENCE, Record, now};
@@ -92,7 +92,7 @@ pub fn check_evidence(history: &History, evidence: &mut Evidence, image: &Cluste
 /// The history checker of the lab, without its findings that deletions explain.
 fn check_order(log: &Log, policy: Policy, trimmed_to: i64, evidence: &mut Evidence) {
     let complete = !policy.expires && !policy.compacts && trimmed_to == 0;
-    let verdict = lab::history::check(&log.history, FinalRead::Partial);
+    let verdict = lab_history::check(&log.history, FinalRead::Partial);
     for (kind, finding) in verdict.violations() {
         if complete || !matches!(kind, "lost" | "skipped") {
             let example = finding.examples.first().cloned().unwrap_or_default();

@@ -1,11 +1,11 @@
 //! What transactional producers did and polling consumers received, and the checks on it.
 //!
-//! The rules that need no knowledge of retention or compaction are those of `lab::history`.
+//! The rules that need no knowledge of retention or compaction are those of `lab_history`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use lab::history::{Action, FinalRead, Operation, Outcome, Poll, Send, Span, Step};
+use lab_history::{Action, FinalRead, Operation, Outcome, Poll, Send, Span, Step};
 use metadata::Uuid;
 
 use super::committed_view::add_replica_views;
@@ -18,7 +18,7 @@ use crate::kernel::Time;
 /// Topic id and partition.
 pub type LogId = (Uuid, i32);
 
-/// The findings of `lab::history` that apply to a history without its plain sends and compacted records.
+/// The findings of `lab_history` that apply to a history without its plain sends and compacted records.
 const LAB_FINDINGS: [&str; 6] = [
     "aborted_read",
     "precommitted_read",
@@ -93,7 +93,7 @@ pub fn check_transactions(history: &History, cluster: &Cluster, evidence: &mut E
     for transaction in transactions.all.iter_mut().filter(|it| it.commit_requested.is_some()) {
         transaction.committed |= transaction.writes.iter().any(|it| seen.contains(&it.number));
     }
-    let verdict = lab::history::check(&transactions.lab_history(evidence), FinalRead::Partial);
+    let verdict = lab_history::check(&transactions.lab_history(evidence), FinalRead::Partial);
     let applies = |kind: &str| LAB_FINDINGS.contains(&kind);
     for (kind, finding) in verdict.violations().filter(|(kind, _)| applies(kind)) {
         evidence.object(kind, "transaction", finding.examples.first().cloned().unwrap_or_default());
@@ -187,8 +187,8 @@ impl Transactions {
             })
     }
 
-    fn lab_history(&self, evidence: &Evidence) -> lab::history::History {
-        let mut history = lab::history::History::new();
+    fn lab_history(&self, evidence: &Evidence) -> lab_history::History {
+        let mut history = lab_history::History::new();
         let keys: BTreeMap<LogId, u32> = evidence
             .logs
             .iter()

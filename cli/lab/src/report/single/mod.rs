@@ -11,7 +11,7 @@ use maud::{Markup, html};
 use super::data::{MedianRepeat, Report, SystemReport};
 use super::page::{Cell, Frame, not_covered, who};
 use crate::experiment::{Experiment, Measure};
-use crate::history::Judgement;
+use history::Judgement;
 
 /// Everything the page is made from.
 pub(super) struct Single<'a> {

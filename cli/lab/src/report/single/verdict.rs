@@ -5,11 +5,11 @@ use maud::{Markup, html};
 
 use super::{Single, column, gap_of};
 use crate::experiment::Measure;
-use crate::history::Judgement;
 use crate::report::charts::{NO_BREAK, ms};
 use crate::report::data::{OffendingOf, SystemReport, median, worst};
 use crate::report::page::{Cell, Row, cells, facts, hero, lead, note, section, sign, table, who};
 use crate::run::cycle::{Event, Place, Unobserved};
+use history::Judgement;
 
 /// Lost records that are listed; the rest is in `report.json`.
 const RECORDS_SHOWN: usize = 100;

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::comparison;
 use super::data::{NotShown, Report, Run, SystemReport, median, together};
 use crate::experiment::Measure;
-use crate::history::Judgement;
+use history::Judgement;
 
 /// Ratios up to here count as none. Set before any run.
 const BAND: f64 = 1.2;

@@ -5,7 +5,6 @@ use maud::{Markup, html};
 
 use super::{Answer, BAND, Compared, Suite};
 use crate::experiment::Timeouts;
-use crate::history::Judgement;
 use crate::report::charts::{NO_BREAK, Scale, horizontal, mark, ms, number, plot, text, vertical};
 use crate::report::data::{Report, Run};
 use crate::report::page::{
@@ -13,6 +12,7 @@ use crate::report::page::{
 };
 use crate::report::single::gap_of;
 use crate::run::cycle::Unobserved;
+use history::Judgement;
 
 impl Suite {
     /// The whole page.

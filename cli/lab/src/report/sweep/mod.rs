@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::charts::{NO_BREAK, megabytes, ms, number};
 use super::data::{NotShown, Report, Run, median, together};
 use crate::experiment::{Experiment, Metric, Sweep};
-use crate::history::Judgement;
+use history::Judgement;
 
 /// What a sweep says at its end. The names are fixed: scripts read them.
 #[derive(Debug, Clone, Serialize)]

@@ -4,11 +4,11 @@ use client::words::{count, list, plural, thousands};
 use maud::{Markup, html};
 
 use super::{Plot, Point, Series, SweepReport};
-use crate::history::Judgement;
 use crate::report::page::{
     Cell, Frame, Row, cells, command, facts, figure, hero, lead, not_covered, section, table, who,
 };
 use crate::run::cycle::Unobserved;
+use history::Judgement;
 
 impl SweepReport {
     /// The whole page.

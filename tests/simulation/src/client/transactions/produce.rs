@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use kafka::ErrorCode;
 use kafka::messages::produce::{PartitionProduceData, ProduceRequest, TopicProduceData};
-use lab::history::Outcome;
+use lab_history::Outcome;
 use records::BatchBuilder;
 
 use super::{Producer, Retries};

@@ -1,6 +1,6 @@
 //! One small history per rule of the checker, in the file form, with what it must find.
 
-use lab::history::{self, FinalRead, Judgement, Verdict};
+use history::{FinalRead, Judgement, Verdict};
 
 fn check(text: &str) -> Verdict {
     let history = history::read(text.as_bytes()).unwrap();

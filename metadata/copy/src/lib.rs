@@ -70,7 +70,7 @@ impl ImageCopy {
         Self { origin, node, position, fingerprint: image.fingerprint.value(), image, logs: None }
     }
 
-    pub(crate) fn of_logs(cluster_id: &str) -> Self {
+    pub fn of_logs(cluster_id: &str) -> Self {
         let image =
             ClusterImage::from_records(&[Record::Cluster(Cluster { id: cluster_id.to_owned() })]);
         Self::new(Origin::Logs, -1, Position::default(), Arc::new(image))
@@ -90,7 +90,7 @@ impl ImageCopy {
     }
 
     /// Where it was found, for a sentence.
-    pub(crate) fn owner(&self) -> String {
+    pub fn owner(&self) -> String {
         match self.origin {
             Origin::Broker | Origin::Superseded => format!("broker {}", self.node),
             Origin::Logs => "the brokers' logs".into(),
@@ -99,7 +99,7 @@ impl ImageCopy {
     }
 
     /// Whether this is `earlier`, or a later state of the same history.
-    pub(crate) fn continues(&self, earlier: &Self) -> bool {
+    pub fn continues(&self, earlier: &Self) -> bool {
         let mark = Mark::of(earlier.position, &earlier.image);
         match identity::check(&mark, StoreState::new(self.position, &self.image)) {
             Ok(()) => {

@@ -1,10 +1,10 @@
 //! The test of the test: every fault planted into a clean history is found, clean ones pass.
 
-use lab::history::{
+use history::{
     Action, FinalRead, History, Judgement, Operation, Outcome, Poll, Send, Verdict, check,
 };
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 
 const KEYS: u32 = 4;
 const RECORDS_PER_KEY: i64 = 500;

@@ -1,0 +1,4 @@
+//! Tests of the controller with its real stores, as one program.
+
+mod parity;
+mod processes;

@@ -1,0 +1,11 @@
+//! Tests of the metadata through its public interface, as one program.
+
+mod access;
+mod adoption;
+mod codec;
+mod control;
+mod features;
+mod images;
+mod memory;
+mod properties;
+mod support;
