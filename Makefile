@@ -1,4 +1,4 @@
-# Two commands do it all on a fresh Debian 12 machine: `make demo` and `make test`.
+# Two commands do it all on a fresh Debian machine: `make demo` and `make test`. `make help` lists the `##` lines.
 
 # Outside the clone, so that another clone does not compile everything again.
 export CARGO_TARGET_DIR ?= $(HOME)/.cache/janus/target
@@ -11,8 +11,8 @@ LINTERS_HOME ?= $(HOME)/.cache/janus/linters
 SUITES_HOME ?= $(HOME)/.cache/janus/client-suites
 FLINK_BUILD ?= $(HOME)/.cache/janus/flink
 STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
-# The release that the upgrade tests start from.
-RELEASED = a5ebc50
+# The commit of the release that the upgrade tests start from: 0.2.0.
+RELEASED = 777b8f5
 export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
 PREFIX ?= /usr/local
 MODE ?= raft
@@ -24,10 +24,14 @@ TOOLS_HOME ?= $(HOME)/.cache/janus/tools
 # The commit that the programs report as their build.
 export JANUS_BUILD ?= $(shell git rev-parse --short HEAD 2>/dev/null)
 
+# The demo and `make test` share this build; see docs/internals/decisions/046-build-profiles.md.
+QUICK = $(CARGO_TARGET_DIR)/quick
+BUILD_QUICK = CFLAGS='-g0 -Og' cargo build --locked --profile quick --features mutants/possible
+
 # Always the whole workspace: a selection of packages changes features, and compiles dependencies again.
-NEXTEST = JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release JANUS_PYTHON=$(PYTHON_HOME)/bin/python \
-    $(TOOLS_HOME)/bin/cargo-nextest nextest run --locked --workspace
-NEXTEST_SOAK = JANUS_SOAK=1 $(NEXTEST) --profile soak
+NEXTEST_RUN = JANUS_PYTHON=$(PYTHON_HOME)/bin/python $(TOOLS_HOME)/bin/cargo-nextest nextest run --locked --workspace
+NEXTEST = JANUS_BIN_DIR=$(QUICK) $(NEXTEST_RUN)
+NEXTEST_SOAK = JANUS_SOAK=1 JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release $(NEXTEST_RUN) --profile soak
 # A nextest filter expression, for example: make e2e FILTER='test(kills::)'
 FILTER ?= all()
 # Without root, tests that mount file systems or create networks are reported as skipped.
@@ -43,19 +47,23 @@ SEEDS ?= 10000
 # The metadata stores of simulated clusters.
 SIMULATED = memory raft zookeeper
 
-BUILD_PACKAGES = gcc g++ make cmake pkg-config libclang-dev librocksdb-dev libssl-dev zlib1g-dev
+BUILD_PACKAGES = gcc g++ make pkg-config libclang-dev librocksdb-dev libssl-dev zlib1g-dev
 CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-containernetworking-plugin-dnsname \
     kcat podman podman-compose runc
-TEST_PACKAGES = chromium chromium-driver kcat openjdk-17-jre-headless maven openssl python3-venv zookeeper iproute2 procps systemd
+TEST_PACKAGES = chromium chromium-driver kcat default-jre-headless maven openssl python3-venv zookeeper iproute2 procps systemd
 
-.PHONY: adoption all-tests audit bench build build-test-programs campaigns check check-histories check-tests compatibility \
-    containers demo differential doc-tests e2e fix flink flink-job fuzz gaps install kubernetes lint lint-clients lint-javascript lint-quick \
-    mistakes mutants package package-test scale simulation soak soak-model soak-seeds soak-tests stream-processors switch-kills \
-    switch-model switches test tools tools-check tools-compatibility tools-java tools-test
+# No target is a file.
+.PHONY: $(shell sed -n 's/^\([a-z][a-z0-9-]*\):.*/\1/p' $(lastword $(MAKEFILE_LIST)))
 
 # The three programs, the helpers of the container image, and the library with which the lab injects disk faults.
-build: tools
+build: tools ## Build the fully optimized programs
 	cargo build --locked --release
+
+build-quick: tools ## Build the programs for the demo and the tests, in half the time
+	$(BUILD_QUICK)
+
+help: ## List these targets
+	@sed -n 's/^\([a-z0-9-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 20
 
 # The CLI is named so that dependencies get the features of `make build`, and are not compiled again.
 build-test-programs: tools
@@ -63,12 +71,12 @@ build-test-programs: tools
 
 # Runs the online shop on a cluster through two faults and two mode switches, and reports lost and duplicated records.
 # Without ZooKeeper it skips the switches. On a terminal, the shop and its console keep running until Ctrl-C.
-demo: build
-	@tests/setup/packages openjdk-17-jre-headless zookeeper || [ $(MODE) = raft ]
-	$(CARGO_TARGET_DIR)/release/janus demo --page --mode $(MODE)
+demo: build-quick ## Run an online shop through two faults and two mode switches
+	@tests/setup/packages default-jre-headless zookeeper || [ $(MODE) = raft ]
+	$(QUICK)/janus demo --page --mode $(MODE)
 
 # The quick loop, from one debug build: no JVM, cluster or root.
-check:
+check: ## Lint, and run the tests that need no JVM, cluster or root
 	@$(STAGES) lint-quick check-tests check-histories
 
 check-tests: tools-check
@@ -81,31 +89,31 @@ check-histories: tools
 	done
 
 # What CI runs.
-test:
+test: ## Run everything that CI runs
 	@$(STAGES) lint switch-model simulation all-tests
 
 # Crate tests and end-to-end tests in one run, so that their waits overlap.
-all-tests: build tools-test
+all-tests: build-quick tools-test
 	cargo build --locked --workspace --bins --tests
 	$(NEXTEST) -E '$(SELECTED)'
 
 # Real binaries and real Kafka clients.
-e2e:
+e2e: ## Run the end-to-end tests; FILTER='test(kills::)' selects some
 	@$(STAGES) all-tests FILTER='binary(end_to_end) & ($(FILTER))'
 
 # Every history that ever failed, and a fixed range of seeds.
-simulation: build-test-programs
+simulation: build-test-programs ## Replay the simulation's histories and a fixed range of seeds
 	for mode in $(SIMULATED); do \
 	    $(SIMULATION) --mode $$mode play tests/simulation/histories/*.txt && \
 	    $(SIMULATION) --mode $$mode seeds --count 100 --twice || exit 1; \
 	done
 
 # Explores every interleaving of a mode switch in small clusters, and checks that the model's mutants are found.
-switch-model: build-test-programs
+switch-model: build-test-programs ## Run the model checker of the mode switch
 	$(CARGO_TARGET_DIR)/release/switch-model
 
 # New seeds, full sizes and repetition: hours.
-soak:
+soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
 	@$(STAGES) soak-seeds soak-model switch-kills soak-tests doc-tests differential stream-processors adoption kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
@@ -137,7 +145,7 @@ switches: build tools-test
 	JANUS_SWITCHES=20 $(NEXTEST_SOAK) -E 'test(switches::a_loaded)'
 
 # Enables each mutant and reports how many seeds it takes to find; then the lab must find some in real clusters.
-mutants: build build-test-programs tools-test
+mutants: build build-test-programs tools-test ## Check that the tests find each deliberate bug
 	$(SIMULATION) mutants
 	cargo build --locked --release -p janus -p mutant-servers --features mutant-servers/servers --bin 'mutant-*'
 	$(NEXTEST_SOAK) --run-ignored only -E 'test(lab::a_cluster_that_is_wrong) | test(soak_each_mutant)'
@@ -147,19 +155,19 @@ mistakes: mutants
 # Fuzzes each parser for FUZZ_SECONDS. Resumes from FUZZ, which keeps the corpus; FUZZ_TARGETS selects targets.
 FUZZ ?= $(HOME)/.cache/janus/fuzz
 FUZZ_SECONDS ?= 600
-fuzz: tools
+fuzz: tools ## Fuzz each parser for FUZZ_SECONDS
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/fuzz/instrument CARGO_INCREMENTAL=0 \
 	    cargo build --locked --workspace --features fuzz/engine --bin fuzzer
 	tests/fuzz/run $(CARGO_TARGET_DIR)/debug/fuzzer $(FUZZ) $(FUZZ_SECONDS) $(FUZZ_TARGETS)
 
 # What 1,000, 10,000 and 100,000 partitions cost in each mode, and how long they are without leaders: 20 minutes.
-scale: build
-	@tests/setup/packages openjdk-17-jre-headless zookeeper
+scale: build ## Measure up to 100,000 partitions
+	@tests/setup/packages default-jre-headless zookeeper
 	$(CARGO_TARGET_DIR)/release/janus bench scale --out docs/benchmarks/scale.md
 
 # Builds the image of deploy/docker and runs it in real containers, in both modes; as root. The stage that
 # compiles takes the binaries of `make build`; COMPILE=1 has it compile, which takes ten minutes and more.
-containers: build
+containers: build ## Test the container image and Testcontainers on Podman (root)
 	@tests/setup/packages $(CONTAINER_PACKAGES)
 	@tests/setup/images
 	tests/setup/janus-image $(if $(COMPILE),,$(CARGO_TARGET_DIR)/release)
@@ -167,7 +175,7 @@ containers: build
 
 # Operates the Helm chart on a one-node Kubernetes in private namespaces, in both modes; as root, with micromamba.
 KUBERNETES_HOME ?= $(HOME)/.cache/janus/kubernetes
-kubernetes: build
+kubernetes: build ## Test the Helm chart (root, micromamba)
 	@tests/setup/packages debootstrap iproute2 nftables openssl procps python3-venv
 	@tests/setup/python $(PYTHON_HOME)
 	tests/setup/kubernetes $(KUBERNETES_HOME)
@@ -180,12 +188,12 @@ gaps: build tools-test
 
 # Hundreds of faults of every kind in both modes, each checked: hours. Resumes from the results in CAMPAIGNS.
 CAMPAIGNS ?= $(HOME)/.cache/janus/campaigns
-campaigns: build tools-test
+campaigns: build tools-test ## Run hundreds of faults of every kind, for hours
 	$(CARGO_TARGET_DIR)/release/janus lab run campaigns --resume --out $(CAMPAIGNS) --table docs/benchmarks/campaigns.md
 
 # Compares Janus with Apache Kafka: about an hour on an otherwise idle machine. MODE=zookeeper compares with
 # Kafka 3.9. MODE=modes compares the two modes, which differ by a few per cent and need many rounds.
-bench: build tools-test
+bench: build tools-test ## Compare Janus with Apache Kafka, for about an hour
 	$(CARGO_TARGET_DIR)/release/janus bench run --out docs/benchmarks/$(MODE).md $(BENCH_FLAGS) \
 	    --mode $(if $(filter modes,$(MODE)),zookeeper --peer raft,$(MODE))
 
@@ -197,19 +205,19 @@ STREAMS = tests/compatibility/processors.py streams '$(STREAMS_LIBS)/*' $(RESULT
 
 # The own test suites of librdkafka, franz-go, Sarama and kafka-go; as root. Resumes on the same commit.
 # MODE=kafka runs them against Apache Kafka.
-compatibility: build tools-compatibility
+compatibility: build tools-compatibility ## Run the test suites of four Kafka clients (root)
 	@tests/setup/packages libzstd-dev openssl rapidjson-dev
 	tests/setup/client-suites $(SUITES_HOME)
 	$(ISOLATED_PYTHON) tests/compatibility/clients.py $(SUITES_HOME) $(RESULTS)/clients-$(JANUS_BUILD) --system $(MODE) $(FLAGS)
 
 # Sends 20,000 requests to Apache Kafka and to Janus in both modes, and compares the responses; then the ACL matrix. As root.
-differential: build tools-compatibility
+differential: build tools-compatibility ## Compare responses with Apache Kafka (root)
 	cargo build --locked --release -p janus -p differential --bin differential
 	$(ISOLATED_PYTHON) tests/compatibility/differential.py $(CARGO_TARGET_DIR)/release/differential $(RESULTS)/differential $(FLAGS)
 	$(ISOLATED_PYTHON) tests/compatibility/authorization.py $(CARGO_TARGET_DIR)/release/differential $(RESULTS)/authorization
 
 # Takes over a secured Apache Kafka 3.9 under load, switches it to raft and back, and returns it to Kafka; as root.
-adoption: build tools-test
+adoption: build tools-test ## Adopt a Kafka 3.9 cluster, and return it (root)
 	JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release tests/setup/isolate $(PYTHON_HOME)/bin/python -u \
 	    tests/compatibility/adoption.py $(RESULTS)/adoption
 
@@ -221,14 +229,17 @@ flink-job: tools-compatibility
 	mvn -q -B -f deploy/flink package -Doutput.directory=$(FLINK_BUILD)/build
 
 # Flink and Kafka Streams, through kills and a switch from each mode.
-stream-processors: build flink-job
+stream-processors: build flink-job ## Run Flink and Kafka Streams through faults
 	status=0; for mode in raft zookeeper; do \
 	    $(ISOLATED_PYTHON) $(FLINK) --mode $$mode --faults || status=1; \
 	    $(ISOLATED_PYTHON) $(STREAMS) --mode $$mode --faults || status=1; \
 	done; exit $$status
 
 # Read-only checks; `make fix` is the twin that changes files.
-lint: lint-quick lint-clients lint-javascript
+lint: lint-quick lint-clients lint-javascript lint-workflows ## Run all linters
+
+lint-workflows:
+	tests/setup/lint-workflows $(LINTERS_HOME)
 
 # Other builds of Node.js include npm, and conflict with Debian's package of it.
 lint-javascript:
@@ -247,24 +258,61 @@ lint-quick: tools-check
 	tests/setup/lint-scripts
 	tests/setup/lint-sources python $(LINTERS_HOME)
 
-audit: tools-check
+audit: tools-check ## Check the dependencies for security advisories (network)
 	$(TOOLS_HOME)/bin/cargo-deny --locked --workspace check advisories
 
-fix:
+fix: ## Format the code
 	cargo fmt --all
 
-# A Debian package and a tarball; see docs/operations/installation.md.
+# See docs/internals/releasing.md.
 PACKAGES ?= target/packages
-package: build
-	@tests/setup/packages dpkg-dev
-	deploy/packages/build $(CARGO_TARGET_DIR)/release $(PACKAGES)
+HOST_ARCHITECTURE = $(shell dpkg --print-architecture)
+ARCHITECTURES ?= $(sort $(HOST_ARCHITECTURE) arm64)
+PROGRAMS = $(CARGO_TARGET_DIR)/programs
+package: tools ## Build tarballs and Debian packages for ARCHITECTURES in PACKAGES
+	@tests/setup/packages binutils dpkg
+	for architecture in $(sort $(HOST_ARCHITECTURE) $(ARCHITECTURES)); do \
+	    deploy/packages/compile $$architecture $(PROGRAMS)/$$architecture && \
+	    deploy/packages/build $$architecture $(PROGRAMS)/$$architecture $(PROGRAMS)/$(HOST_ARCHITECTURE)/janus \
+	        $(PACKAGES) || exit 1; \
+	done
 
-# Installs both in a clean Debian root, and runs the demo and an experiment there; as root.
-package-test: package
+# The Debian releases that the packages are tried on: 12 and 13.
+SUITES ?= bookworm trixie
+VERSION = $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
+package-test: package ## Try them on Debian 12 and 13, and arm64 under QEMU (root)
 	@tests/setup/packages debootstrap iproute2
-	tests/setup/try-packages $(PACKAGES)
+	for suite in $(SUITES); do \
+	    tests/setup/try-packages $$suite $(PACKAGES)/janus-$(VERSION)-linux-$(shell uname -m).tar.gz \
+	        $(PACKAGES)/janus-streaming_$(VERSION)_$(HOST_ARCHITECTURE).deb || exit 1; \
+	done
+	$(if $(filter-out $(HOST_ARCHITECTURE),$(ARCHITECTURES)),tests/setup/try-arm64 $(PACKAGES)/janus-$(VERSION)-linux-aarch64.tar.gz)
 
-install: build
+# `bundled` compiles RocksDB, which takes longer than the other two together.
+WAYS ?= demo install bundled
+source-test: ## Build from source in a clean Debian 13 root (root)
+	@tests/setup/packages debootstrap git iproute2
+	tests/setup/try-source $(lastword $(SUITES)) $(WAYS)
+
+# With TAG, also checks that the files name the same version.
+release: ## Audit, build and test the files of a release (root, network)
+	mkdir -p $(PACKAGES)
+	deploy/packages/release-notes $(VERSION) "$$TAG" >$(PACKAGES)/NOTES.md
+	$(MAKE) audit package-test
+	cd $(PACKAGES) && sha256sum janus-$(VERSION)-linux-* janus-streaming_$(VERSION)_* >SHA256SUMS
+
+# Uploads the files of `make release` to a draft on GitHub, which a maintainer then publishes.
+release-draft:
+	gh release create v$(VERSION) --draft --verify-tag --title 'Janus $(VERSION)' --notes-file $(PACKAGES)/NOTES.md \
+	    $(PACKAGES)/SHA256SUMS $(PACKAGES)/janus-$(VERSION)-linux-* $(PACKAGES)/janus-streaming_$(VERSION)_*
+
+ENGINE ?= docker
+image: ## Build the container image with ENGINE, and save it in PACKAGES
+	$(ENGINE) build --file deploy/docker/Dockerfile --build-arg JANUS_BUILD=$(JANUS_BUILD) --tag janus:$(VERSION) .
+	mkdir -p $(PACKAGES)
+	$(ENGINE) save --output $(PACKAGES)/janus-$(VERSION)-image.tar janus:$(VERSION)
+
+install: build ## Install the fully optimized programs in PREFIX
 	install -d $(PREFIX)/bin
 	install -m 755 $(addprefix $(CARGO_TARGET_DIR)/release/,janus janus-broker janus-controller) $(PREFIX)/bin
 	install -d $(PREFIX)/lib
@@ -279,7 +327,7 @@ tools-check: tools
 	@tests/setup/cargo-tools $(TOOLS_HOME)
 
 tools-java:
-	@tests/setup/packages maven openjdk-17-jdk-headless
+	@tests/setup/packages maven default-jdk-headless
 	@tests/setup/kafka 4.3.0 $(KAFKA_HOME)
 	@tests/setup/jars deploy/flink/pom.xml $(FLINK_BUILD)/libs
 	@tests/setup/jars tests/compatibility/streams/pom.xml $(STREAMS_LIBS)

@@ -341,6 +341,34 @@ fn only_test_programs_enable_mutants() {
     nothing("a shipped program must not be able to enable a mutant", calls);
 }
 
+/// `test = false` and `autotests = false` save linking, and would silently skip a new test.
+#[test]
+fn every_test_is_in_a_test_program() {
+    let metadata = cargo("metadata --format-version=1 --no-deps");
+    let metadata: serde_json::Value = serde_json::from_str(&metadata).unwrap();
+    let clone = root().canonicalize().unwrap();
+    let packages = metadata["packages"].as_array().unwrap();
+    let mut skipped = Vec::new();
+    for target in packages.iter().flat_map(|it| it["targets"].as_array().unwrap()) {
+        let path = Path::new(target["src_path"].as_str().unwrap()).strip_prefix(&clone).unwrap();
+        let path = path.to_str().unwrap();
+        if target["test"] == false {
+            let files = path.strip_suffix("lib.rs").unwrap_or(path);
+            let is_test = |line: &str| line.contains("#[test]") || line.contains("#[tokio::test");
+            skipped.extend(lines(files).filter(|(_, line)| is_test(line)));
+        }
+        if let Some(directory) = path.strip_suffix("main.rs").filter(|it| it.ends_with("/tests/")) {
+            let program = std::fs::read_to_string(root().join(path)).unwrap();
+            skipped.extend(sources(directory).filter_map(|(file, _)| {
+                let module = file[directory.len()..].split(['/', '.']).next()?;
+                let is_declared = module == "main" || program.contains(&format!("mod {module};"));
+                (!is_declared).then(|| (file.clone(), format!("not a module of {path}")))
+            }));
+        }
+    }
+    nothing("these tests never run", skipped.into_iter());
+}
+
 /// The patched crates implement only what the ZooKeeper client needs.
 #[test]
 fn patched_crates_have_no_other_dependents() {

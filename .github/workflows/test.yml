@@ -1,0 +1,36 @@
+name: Test
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: test-${{ github.ref }}
+  cancel-in-progress: true
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    # Some tests mount file systems and create network namespaces.
+    container:
+      image: rust:1.95-bookworm
+      options: --privileged --init
+    env:
+      CARGO_INCREMENTAL: 0
+    steps:
+      - uses: actions/checkout@v4
+      - uses: actions/setup-go@v5
+        with:
+          go-version: stable
+          cache: false
+      - uses: actions/cache@v4
+        with:
+          path: ~/.cache/janus
+          key: test-${{ hashFiles('Cargo.lock', 'rust-toolchain.toml', 'tests/setup/*') }}
+          restore-keys: test-
+      - run: make test
