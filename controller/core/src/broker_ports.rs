@@ -77,7 +77,8 @@ impl BrokerPorts {
             include_fenced = loop {
                 tokio::select! {
                     biased;
-                    Some(Ok((accepted, port))) = attempts.join_next() => {
+                    Some(ended) = attempts.join_next() => {
+                        let Ok((accepted, port)) = ended else { continue };
                         pending.remove(&port);
                         self.reached().extend(accepted.then_some(port));
                     }

@@ -225,7 +225,12 @@ impl<'a> Term<'a> {
                     Err(_) => Event::Shutdown,
                 },
                 Ok(()) = connections.changed() => Event::ConnectionsChanged,
-                Some(Ok(probe)) = self.probes.join_next() => Event::Probed(probe),
+                // A pattern that rejects cancelled probes would disable this branch until the next
+                // event, and so hide the results of the others.
+                Some(ended) = self.probes.join_next() => match ended {
+                    Ok(probe) => Event::Probed(probe),
+                    Err(_) => continue,
+                },
                 Ok(()) = switch.changed() => Event::SwitchChanged,
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => Event::Timer,
                 Some(request) = self.driver.urgent.recv(), if idle => Event::Urgent(request),

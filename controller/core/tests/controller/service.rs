@@ -370,6 +370,27 @@ async fn a_broker_that_only_lost_its_connection_is_not_fenced() {
 }
 
 #[tokio::test]
+async fn a_probe_that_is_cancelled_does_not_hide_the_result_of_another() {
+    let ensemble = Ensemble::new();
+    let controller = ensemble.start(101).await;
+    ensemble.elect(&controller);
+    let (mut dying, mut returning) = (controller.broker(1).await, controller.broker(2).await);
+    for broker in [&mut dying, &mut returning] {
+        broker.serve().await;
+        broker.reached_by(1).await;
+    }
+    for broker in [&mut dying, &mut returning] {
+        broker.disconnect();
+        // Its probe is running.
+        broker.reached_by(1).await;
+    }
+    // This cancels one probe. The end of the other is the only event that follows.
+    returning.watch().await;
+    drop(dying);
+    returning.until(|image| image.brokers[&1].fenced).await;
+}
+
+#[tokio::test]
 async fn a_new_controller_probes_brokers_that_do_not_come() {
     let ensemble = Ensemble::new();
     let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
