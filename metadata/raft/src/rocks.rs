@@ -2,6 +2,8 @@
 //!
 //! A write goes to the memtable and to the buffer of the write-ahead log and returns. A sync writes
 //! that buffer out, on a thread for such work.
+//!
+//! The linked library can be as old as 7.8, so only functions of that version's C API may be called.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -12,8 +14,8 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use async_trait::async_trait;
 use crc_fast::{CrcAlgorithm, Digest};
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, DB, DBCompressionType, IteratorMode, LogLevel, Options,
-    ReadOptions, WriteBatch,
+    BlockBasedOptions, Cache, ChecksumType, ColumnFamily, DB, DBCompressionType, IteratorMode,
+    LogLevel, Options, ReadOptions, WriteBatch,
 };
 use uuid::Uuid;
 
@@ -237,10 +239,9 @@ fn family<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {
 /// Some thousand entries live here, and they are read once.
 fn options() -> Options {
     let mut table = BlockBasedOptions::default();
-    if let Ok(cache) = Cache::new_lru_cache(1 << 20) {
-        table.set_block_cache(&cache);
-    }
+    table.set_block_cache(&Cache::new_lru_cache(1 << 20));
     let mut options = Options::default();
+    pin_file_formats(&mut options, &mut table);
     options.set_block_based_table_factory(&table);
     options.create_if_missing(true);
     options.create_missing_column_families(true);
@@ -251,7 +252,6 @@ fn options() -> Options {
     options.set_max_total_wal_size(16 << 20);
     options.set_max_background_jobs(2);
     options.set_max_open_files(64);
-    options.set_compression_type(DBCompressionType::None);
     options.set_max_manifest_file_size(1 << 20);
     options.set_keep_log_file_num(2);
     options.set_max_log_file_size(1 << 20);
@@ -259,6 +259,19 @@ fn options() -> Options {
     options.set_stats_dump_period_sec(0);
     options.set_stats_persist_period_sec(0);
     options
+}
+
+/// Makes every RocksDB version write files that 7.8 opens, which release 0.2.0 links.
+fn pin_file_formats(options: &mut Options, table: &mut BlockBasedOptions) {
+    table.set_format_version(5);
+    table.set_checksum_type(ChecksumType::XXH3);
+    options.set_compression_type(DBCompressionType::None);
+    options.set_level_compaction_dynamic_level_bytes(false);
+    // A compaction writes one file. If it splits a range deletion between files, RocksDB before 10.9
+    // can record a key type in the manifest that older versions reject.
+    options.set_target_file_size_base(1 << 40);
+    // `wal` does not parse the record types of recycled logs.
+    options.set_recycle_log_file_num(0);
 }
 
 fn open_error(path: &Path, error: rocksdb::Error) -> OpenError {
@@ -277,5 +290,37 @@ fn open_error(path: &Path, error: rocksdb::Error) -> OpenError {
             corrupt(path.display(), message)
         }
         _ => OpenError::Io(io::Error::other(message)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A table file ends with: checksum type (1 byte), two block handles (40), format version (4)
+    /// and magic number (8).
+    const FOOTER_BYTES: usize = 53;
+
+    #[test]
+    fn table_files_have_the_format_of_rocksdb_7_8() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("metadata");
+        let storage = Rocks::open(&path, Uuid::nil()).unwrap();
+        storage.append(vec![(1, vec![1])]).unwrap();
+        storage.put("vote", vec![2]).unwrap();
+        storage.sync_blocking().unwrap();
+        storage.close_blocking();
+        // Recovery writes a table file for each column family.
+        Rocks::open(&path, Uuid::nil()).unwrap().close_blocking();
+
+        let files = fs::read_dir(path.join("log")).unwrap().map(|entry| entry.unwrap().path());
+        let formats: Vec<(u32, u8)> = files
+            .filter(|file| file.extension().is_some_and(|extension| extension == "sst"))
+            .map(|file| {
+                let footer = *fs::read(file).unwrap().last_chunk::<FOOTER_BYTES>().unwrap();
+                (u32::from_le_bytes(footer[41..45].try_into().unwrap()), footer[0])
+            })
+            .collect();
+        assert_eq!(formats, [(5, ChecksumType::XXH3 as u8); 2]);
     }
 }

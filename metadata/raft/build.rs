@@ -1,0 +1,10 @@
+//! Compiles `src/rocksdb_compat.c`, which lets the rocksdb crate link with RocksDB 7.8.
+
+fn main() {
+    println!("cargo::rerun-if-changed=src/rocksdb_compat.c");
+    // Its only caller comes later on the linker's command line, so GNU ld would skip the archive.
+    cc::Build::new()
+        .file("src/rocksdb_compat.c")
+        .link_lib_modifier("+whole-archive")
+        .compile("rocksdb_compat");
+}
