@@ -9,10 +9,11 @@
 //!   leadership <- leadership <- openraft's metrics
 //! ```
 //!
-//! Begin with `store`. How the log and its snapshots are stored: `types`, `machine`, `log`, `database`, `storage`,
-//! `snapshot`. How controllers talk to each other: `wire`, `peer`, `sender`, `service`, `groups`. How a quorum begins,
-//! elects leaders and changes its members: `founding`, `leadership`, `ticking`, `failover`, `quorum`, `half_done`. All
-//! of it runs on the thread of `thread`. `checkpoint` and `wal` detect a log that has lost synced writes.
+//! Begin with `store`. How the log and its snapshots are stored: `types`, `format`, `machine`,
+//! `log`, `database`, `storage`, `snapshot`. How controllers talk to each other: `messages`, `wire`,
+//! `peer`, `sender`, `service`, `groups`. How a quorum begins, elects leaders and changes its
+//! members: `founding`, `leadership`, `ticking`, `failover`, `quorum`, `half_done`. All of it runs
+//! on the thread of `thread`. `checkpoint` and `wal` detect a log that has lost synced writes.
 //!
 //! What this does not do: decide anything. Records come decided and are applied as they are.
 
@@ -20,6 +21,7 @@ mod checkpoint;
 mod config;
 mod database;
 mod failover;
+mod format;
 mod founding;
 mod groups;
 mod half_done;
@@ -27,6 +29,7 @@ mod leadership;
 mod log;
 mod machine;
 pub mod memory;
+mod messages;
 mod peer;
 mod quorum;
 mod refusals;

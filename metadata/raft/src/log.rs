@@ -13,6 +13,7 @@ use openraft::type_config::alias::VoteOf;
 use openraft::{OptionalSend, RaftLogReader};
 
 use crate::database::Database;
+use crate::format;
 use crate::types::{Entry, LogId, TypeConfig, Vote, decode, encode};
 
 const VOTE: &str = "vote";
@@ -42,9 +43,9 @@ impl LogStore {
             if bytes > bytes_max && !entries.is_empty() {
                 return false;
             }
-            let entry = decode::<Entry>(|| format!("raft entry {index}"), value);
+            let entry = decode::<format::Entry>(|| format!("raft entry {index}"), value);
             let good = entry.is_ok();
-            entries.push(entry);
+            entries.push(entry.map(Entry::from));
             good
         })?;
         Ok(entries.into_iter().collect::<Result<_, _>>()?)
@@ -82,7 +83,7 @@ impl LogStore {
 
     /// Index up to which entries were removed.
     pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
-        self.database.get(PURGED)
+        Ok(self.database.get::<format::LogId>(PURGED)?.map(Into::into))
     }
 }
 
@@ -119,7 +120,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<VoteOf<TypeConfig>>> {
-        self.database.get(VOTE)
+        Ok(self.database.get::<format::Vote>(VOTE)?.map(Into::into))
     }
 }
 
@@ -129,7 +130,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let last_purged_log_id = self.purged()?;
         let last_log_id = match self.database.storage.last()? {
-            Some(value) => Some(decode::<Entry>(|| "the last raft entry".into(), &value)?.log_id),
+            Some(value) => {
+                let last = decode::<format::Entry>(|| "the last raft entry".into(), &value)?;
+                Some(Entry::from(last).log_id)
+            }
             None => last_purged_log_id,
         };
         Ok(LogState { last_purged_log_id, last_log_id })
@@ -140,18 +144,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.database.put(VOTE, vote)?;
+        self.database.put(VOTE, &format::Vote::from(*vote))?;
         self.database.flushed().await
     }
 
     /// Becomes durable with the next sync. A controller that restarts with an older value replays less of the log
     /// before it hears from the leader, which does no harm.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.database.put(COMMITTED, &committed)
+        self.database.put(COMMITTED, &committed.map(format::LogId::from))
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
-        Ok(self.database.get::<Option<LogId>>(COMMITTED)?.flatten())
+        Ok(self.database.get::<Option<format::LogId>>(COMMITTED)?.flatten().map(Into::into))
     }
 
     async fn append<I>(&mut self, entries: I, flushed: IOFlushed<TypeConfig>) -> io::Result<()>
@@ -159,7 +163,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries = entries.into_iter().map(|entry| (entry.log_id.index, encode(&entry)));
+        let entries = entries
+            .into_iter()
+            .map(|entry| (entry.log_id.index, encode(&format::Entry::from(entry))));
         self.database.storage.append(entries.collect())?;
         self.database.on_flushed(Box::new(move |result| flushed.io_completed(result))).await
     }
@@ -170,7 +176,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn purge(&mut self, upto: LogId) -> io::Result<()> {
-        self.database.storage.remove(0..upto.index + 1, Some((PURGED, encode(&upto))))
+        let purged = encode(&format::LogId::from(upto));
+        self.database.storage.remove(0..upto.index + 1, Some((PURGED, purged)))
     }
 }
 

@@ -19,8 +19,8 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, Snapshot};
 use serde::Serialize;
@@ -31,14 +31,16 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Response, Status};
 
 use crate::config::Timing;
+use crate::messages::{
+    self, AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
+    TransferRequest, VoteReply,
+};
 use crate::refusals::Refusals;
 use crate::sender::Sender;
 use crate::snapshot::SnapshotFile;
 use crate::storage::BlockingWork;
 use crate::types::{Member, NodeKey, TypeConfig, Vote};
-use crate::wire::{
-    AppendReply, CHUNK_BYTES_MAX, HelloReply, Identity, Receiver, SnapshotStart, message,
-};
+use crate::wire::{CHUNK_BYTES_MAX, Identity, Receiver, message};
 
 type Client = RaftClient<InterceptedService<Channel, Sender>>;
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
@@ -221,7 +223,7 @@ impl Peer {
         start: SnapshotStart,
         file: SnapshotFile,
         timeout: Duration,
-    ) -> Rpc<SnapshotResponse<TypeConfig>> {
+    ) -> Rpc<SnapshotReply> {
         let first = self.frame(&start);
         let (identity, to) = (self.links.identity.clone(), Receiver::Exactly(self.target));
         let blocking_work = self.links.blocking_work;
@@ -257,8 +259,9 @@ impl NetVote<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        let (mut client, frame) = (self.client()?, self.frame(&request));
-        self.call(option, client.vote(frame)).await
+        let (mut client, frame) =
+            (self.client()?, self.frame(&messages::VoteRequest::from(request)));
+        self.call(option, client.vote(frame)).await.map(VoteReply::into)
     }
 
     async fn pre_vote(
@@ -266,8 +269,9 @@ impl NetVote<TypeConfig> for Peer {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        let (mut client, frame) = (self.client()?, self.frame(&request));
-        self.call(option, client.pre_vote(frame)).await
+        let (mut client, frame) =
+            (self.client()?, self.frame(&messages::VoteRequest::from(request)));
+        self.call(option, client.pre_vote(frame)).await.map(VoteReply::into)
     }
 }
 
@@ -277,8 +281,8 @@ impl NetTransferLeader<TypeConfig> for Peer {
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
-        let (mut client, frame) = (self.client()?, self.frame(&request));
-        self.call(option, client.transfer_leader(frame)).await
+        let (mut client, frame) = (self.client()?, self.frame(&TransferRequest::from(request)));
+        self.call(option, client.transfer_leader(frame)).await.map(TransferReply::into)
     }
 }
 
@@ -304,7 +308,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
         let counter = sent.clone();
         let frames = input.map(move |request| {
             counter.fetch_add(1, Relaxed);
-            identity.frame(to, &request)
+            identity.frame(to, &AppendRequest::from(request))
         });
         // openraft's stream must not be asked again after its end, which may come at once.
         let mut frames = frames.fuse();
@@ -336,16 +340,9 @@ impl NetStreamAppend<TypeConfig> for Peer {
                         }
                     };
                     let result = reply.and_then(|reply| peer.answer(&reply));
-                    Some(match result {
-                        Ok(AppendReply::Accepted(last)) => {
-                            (Ok(Ok(last)), Some((replies, received + 1)))
-                        }
-                        Ok(AppendReply::Conflict(at)) => {
-                            (Ok(Err(StreamAppendError::Conflict(at))), None)
-                        }
-                        Ok(AppendReply::HigherVote(vote)) => {
-                            (Ok(Err(StreamAppendError::HigherVote(vote))), None)
-                        }
+                    Some(match result.map(AppendReply::into) {
+                        Ok(Ok(last)) => (Ok(Ok(last)), Some((replies, received + 1))),
+                        Ok(Err(rejected)) => (Ok(Err(rejected)), None),
                         Err(status) => (Err(peer.error(status)), None),
                     })
                 }
@@ -367,11 +364,11 @@ impl NetSnapshot<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let Snapshot { meta, snapshot: file } = snapshot;
-        let start = SnapshotStart { vote, meta, length: file.length };
+        let start = SnapshotStart { vote: vote.into(), meta: meta.into(), length: file.length };
         let sending = self.send_snapshot(start, file, option.hard_ttl());
         tokio::select! {
             closed = cancel => Err(closed.into()),
-            sent = sending => sent.map_err(|error| match error {
+            sent = sending => sent.map(Into::into).map_err(|error| match error {
                 RPCError::Timeout(error) => error.into(),
                 RPCError::Unreachable(error) => error.into(),
                 RPCError::Network(error) => error.into(),

@@ -10,21 +10,22 @@ use grpc::auth::Peer as Proven;
 use grpc::raft_server::Raft as Service;
 use openraft::Snapshot;
 use openraft::async_runtime::WatchReceiver;
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderRequest,
-    VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse};
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::failover::Failover;
+use crate::messages::{
+    AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
+    TransferRequest, VoteReply, VoteRequest,
+};
 use crate::peer::Links;
 use crate::refusals::Refusals;
 use crate::snapshot::{Incoming, SnapshotFile};
 use crate::ticking::Heard;
-use crate::types::{NodeKey, Raft, TypeConfig, Vote};
-use crate::wire::{AppendReply, HelloReply, Receiver, SnapshotStart, message};
+use crate::types::{NodeKey, Raft, SnapshotMeta, TypeConfig};
+use crate::wire::{Receiver, message};
 
 type Reply = Result<Response<RaftFrame>, Status>;
 
@@ -107,7 +108,7 @@ impl RaftService {
                 })?;
             file = blocking_work.run(move || file.write(&frame.payload)).await.map_err(io)?;
         }
-        let meta = start.meta.clone();
+        let meta = SnapshotMeta::from(start.meta.clone());
         let check = move || {
             let file = file.finish()?;
             if file.load()?.meta() != meta {
@@ -168,7 +169,8 @@ impl Service for RaftService {
                 let request = identity.check(&frame).and_then(|sender| match sender == from {
                     true => {
                         heard.note(from);
-                        message::<AppendEntriesRequest<TypeConfig>>(&frame)
+                        message::<AppendRequest>(&frame)
+                            .map(AppendEntriesRequest::<TypeConfig>::from)
                     }
                     false => Err(Status::invalid_argument("the sender changed within the stream")),
                 });
@@ -189,13 +191,10 @@ impl Service for RaftService {
         let raft = self.raft.clone();
         let heartbeat = stream::iter(heartbeat).then(move |it| follow(raft.clone(), it));
         let requests = stream::iter(first).chain(requests);
-        let appended = self.raft.stream_append(requests).map(|answer| {
-            Ok(match answer.map_err(stopped)? {
-                Ok(last) => AppendReply::Accepted(last),
-                Err(StreamAppendError::Conflict(at)) => AppendReply::Conflict(at),
-                Err(StreamAppendError::HigherVote(vote)) => AppendReply::HigherVote(vote),
-            })
-        });
+        let appended = self
+            .raft
+            .stream_append(requests)
+            .map(|answer| answer.map(AppendReply::from).map_err(stopped));
         let identity = self.links.identity.clone();
         let answers = heartbeat
             .chain(appended)
@@ -213,8 +212,9 @@ impl Service for RaftService {
         let frame = request.into_inner();
         let from = self.check(&frame, proven.as_ref())?;
         self.check_candidate(from)?;
-        let request: VoteRequest<TypeConfig> = message(&frame)?;
-        self.reply(from, &self.raft.vote(request).await.map_err(stopped)?)
+        let request: VoteRequest = message(&frame)?;
+        let response = self.raft.vote(request.into()).await.map_err(stopped)?;
+        self.reply(from, &VoteReply::from(response))
     }
 
     async fn pre_vote(&self, request: Request<RaftFrame>) -> Reply {
@@ -222,18 +222,20 @@ impl Service for RaftService {
         let frame = request.into_inner();
         let from = self.check(&frame, proven.as_ref())?;
         self.check_candidate(from)?;
-        let request: VoteRequest<TypeConfig> = message(&frame)?;
+        let request: VoteRequest = message(&frame)?;
         // The candidate may know of the leader's death before this controller does.
         self.failover.release_dead_leader(Some(from)).await;
-        self.reply(from, &self.raft.pre_vote(request).await.map_err(stopped)?)
+        let response = self.raft.pre_vote(request.into()).await.map_err(stopped)?;
+        self.reply(from, &VoteReply::from(response))
     }
 
     async fn transfer_leader(&self, request: Request<RaftFrame>) -> Reply {
         let proven = request.extensions().get::<Proven>().copied();
         let frame = request.into_inner();
         let from = self.check(&frame, proven.as_ref())?;
-        let request: TransferLeaderRequest<TypeConfig> = message(&frame)?;
-        self.reply(from, &self.raft.handle_transfer_leader(request).await.map_err(stopped)?)
+        let request: TransferRequest = message(&frame)?;
+        let response = self.raft.handle_transfer_leader(request.into()).await.map_err(stopped)?;
+        self.reply(from, &TransferReply::from(response))
     }
 
     async fn snapshot(&self, request: Request<Streaming<RaftFrame>>) -> Reply {
@@ -247,11 +249,10 @@ impl Service for RaftService {
             .incoming
             .try_acquire()
             .map_err(|_| Status::resource_exhausted("another snapshot is being received"))?;
-        let vote: Vote = start.vote;
         let file = self.receive_file(&mut frames, from, &start).await?;
-        let snapshot = Snapshot { meta: start.meta, snapshot: file };
-        let answer = self.raft.install_full_snapshot(vote, snapshot).await;
-        self.reply(from, &answer.map_err(stopped)?)
+        let snapshot = Snapshot { meta: start.meta.into(), snapshot: file };
+        let answer = self.raft.install_full_snapshot(start.vote.into(), snapshot).await;
+        self.reply(from, &SnapshotReply::from(answer.map_err(stopped)?))
     }
 }
 
@@ -280,9 +281,9 @@ async fn follow(
         () = follows => AppendEntriesResponse::Success,
     };
     match (answer, place) {
-        (AppendEntriesResponse::HigherVote(vote), _) => Ok(AppendReply::HigherVote(vote)),
-        (AppendEntriesResponse::Conflict, Some(place)) => Ok(AppendReply::Conflict(place)),
-        _ => Ok(AppendReply::Accepted(place)),
+        (AppendEntriesResponse::HigherVote(vote), _) => Ok(AppendReply::HigherVote(vote.into())),
+        (AppendEntriesResponse::Conflict, Some(place)) => Ok(AppendReply::Conflict(place.into())),
+        _ => Ok(AppendReply::Accepted(place.map(Into::into))),
     }
 }
 

@@ -23,6 +23,7 @@ use uuid::Uuid;
 
 use crate::config::OpenError;
 use crate::database::unreadable;
+use crate::format;
 use crate::machine::State;
 use crate::types::{FORMAT, FormatError, SnapshotMeta, decode, encode};
 
@@ -39,7 +40,7 @@ const BLOCK_BYTES_LIMIT: usize = 16 << 20;
 /// What stands before the records.
 #[derive(Serialize, Deserialize)]
 struct Header {
-    meta: SnapshotMeta,
+    meta: format::SnapshotMeta,
     epoch: ControllerEpoch,
     offset: Offset,
 }
@@ -154,7 +155,7 @@ pub(crate) fn write(directory: &Path, state: &State) -> io::Result<SnapshotFile>
 }
 
 fn write_to(path: &Path, state: &State) -> io::Result<()> {
-    let meta = state.meta();
+    let meta = state.meta().into();
     let mut blocks = Blocks { out: BufWriter::new(File::create(path)?), checksums: Vec::new() };
     blocks.out.write_all(MAGIC)?;
     blocks.out.write_all(&FORMAT.to_be_bytes())?;
@@ -255,10 +256,11 @@ fn load(path: &Path) -> io::Result<State> {
         }
     }
     let header = header.ok_or_else(|| damaged("it has no header".into()))?;
+    let meta = SnapshotMeta::from(header.meta);
     Ok(State {
         offset: header.offset,
-        applied: header.meta.last_log_id,
-        membership: header.meta.last_membership,
+        applied: meta.last_log_id,
+        membership: meta.last_membership,
         epoch: header.epoch,
         image,
     })

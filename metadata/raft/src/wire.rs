@@ -1,4 +1,4 @@
-//! What every raft message says about its sender and its receiver, and the messages of our own.
+//! What every raft message says about its sender and its receiver.
 //!
 //! A frame names cluster, controller and disk on both sides. A controller answers only to the name it
 //! bears now: what is meant for the disk it had before it was wiped never reaches raft.
@@ -7,40 +7,15 @@ use std::sync::Arc;
 
 use grpc::RaftFrame;
 use metadata::ControllerId;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use tonic::Status;
 use uuid::Uuid;
 
-use crate::types::{FORMAT, LogId, NodeKey, SnapshotMeta, Vote};
+use crate::types::{FORMAT, NodeKey};
 
 /// Bytes of one frame of a snapshot.
 pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 20;
-
-/// The answer to one AppendEntries request.
-#[derive(Serialize, Deserialize)]
-pub(crate) enum AppendReply {
-    Accepted(Option<LogId>),
-    Conflict(LogId),
-    HigherVote(Vote),
-}
-
-/// First frame of a snapshot. The file follows in chunks.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct SnapshotStart {
-    pub vote: Vote,
-    pub meta: SnapshotMeta,
-    pub length: u64,
-}
-
-/// Who a controller is, and whether it belongs to a quorum already.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct HelloReply {
-    /// Neither log nor vote: it may take part in the founding of a cluster.
-    pub pristine: bool,
-    /// The members it knows, if it knows any.
-    pub members: Vec<NodeKey>,
-}
 
 /// This controller's name, on every frame it sends.
 #[derive(Clone, Debug)]
