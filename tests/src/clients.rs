@@ -29,6 +29,11 @@ const TOOLS: [(&str, &str); 19] = [
     ("kafka-verifiable-producer", "org.apache.kafka.tools.VerifiableProducer"),
 ];
 
+/// Options for every JVM of a test. Verifying the bytecode of released jars takes up to a third of
+/// the CPU time of a short run.
+pub const QUICK_JVM: &str = "-XX:+IgnoreUnrecognizedVMOptions -XX:+UnlockDiagnosticVMOptions \
+                             -XX:-BytecodeVerificationRemote -XX:-UsePerfData";
+
 /// `kcat WORDS` (librdkafka).
 pub fn kcat(words: &str) -> Program {
     Program::new("kcat").words(words)
@@ -75,6 +80,7 @@ fn java(directory: Option<&Path>) -> Program {
     Program::new("java")
         // A tool runs for a second: compiling it well would take longer than it runs.
         .words("-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable -Xshare:auto")
+        .words(QUICK_JVM)
         .argument(format!("-XX:SharedArchiveFile={}", classes.display()))
         .words("-cp")
         .argument(std::env::join_paths([&*libs.join("*")].into_iter().chain(directory)).unwrap())

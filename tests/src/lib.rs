@@ -21,14 +21,16 @@ mod logs;
 mod machines;
 pub mod manual;
 mod program;
+mod shared;
 mod znodes;
 
 pub use browser::{Browser, http};
-pub use clients::{JavaClient, kafka_tool, kcat, python};
+pub use clients::{JavaClient, QUICK_JVM, kafka_tool, kcat, python};
 pub use cluster::{
     Cluster, FULL_ENSEMBLE, Mode, binaries, janus, with_any_cluster, with_cluster, with_cluster_in,
     with_cluster_of, with_old_cluster,
 };
 pub use machines::{FOURTH_MACHINE, Machines, host, with_machines, with_secured_machines};
 pub use program::{Background, Finished, Program, eventually, report, sized};
+pub use shared::Case;
 pub use znodes::{Difference, Ensemble, Known, Tree, Znode, differences};

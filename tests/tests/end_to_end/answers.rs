@@ -12,28 +12,25 @@ use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
 use kafka::messages::*;
 use kafka::{Chunks, ErrorCode, Str};
 use records::BatchBuilder;
-use tests::{Cluster, eventually, with_cluster};
+use tests::{Cluster, eventually};
 
 use super::wire::ask;
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-#[test]
-fn answers_are_those_of_kafka() {
-    with_cluster(&[], |cluster| {
-        cluster.create_topic("latest", 1, &["cleanup.policy=compact"]);
-        let leader = cluster.leader("latest", 0);
-        let address = cluster.bootstrap.split(',').nth(leader as usize - 1).unwrap();
-        let broker = &mut TcpStream::connect(address).unwrap();
-        a_batch_names_the_records_that_lack_a_key(broker);
-        configurations_are_described_as_kafka_does(broker);
-        brokers_take_keys_that_they_do_not_know(broker, leader);
-        acls_need_an_authorizer(broker);
-        the_log_says_who_changed_what(cluster);
-        nobody_waits_for_more_than_an_answer_takes(broker);
-        only_coordinators_write_to_internal_topics(cluster, broker);
-    });
+pub(crate) fn answers_are_those_of_kafka(cluster: &Cluster) {
+    cluster.create_topic("latest", 1, &["cleanup.policy=compact"]);
+    let leader = cluster.leader("latest", 0);
+    let address = cluster.bootstrap.split(',').nth(leader as usize - 1).unwrap();
+    let broker = &mut TcpStream::connect(address).unwrap();
+    a_batch_names_the_records_that_lack_a_key(broker);
+    configurations_are_described_as_kafka_does(broker);
+    brokers_take_keys_that_they_do_not_know(broker, leader);
+    acls_need_an_authorizer(broker);
+    the_log_says_who_changed_what(cluster);
+    nobody_waits_for_more_than_an_answer_takes(broker);
+    only_coordinators_write_to_internal_topics(cluster, broker);
 }
 
 /// A reader that is behind, and asks for more bytes at least than it lets a partition bring.

@@ -10,7 +10,7 @@ use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
 use kafka::messages::{DeleteRecordsRequest, ListOffsetsRequest, ProduceRequest};
 use kafka::{Chunks, ErrorCode};
 use records::{BatchBuilder, Codec, HEADER_BYTES, compress, crc32c};
-use tests::{Cluster, Mode, eventually, janus, with_cluster, with_cluster_in};
+use tests::{Cluster, Mode, eventually, janus, with_cluster_in};
 
 use crate::wire::ask;
 
@@ -183,12 +183,9 @@ fn check_offsets_by_timestamp(cluster: &Cluster) {
     assert_eq!((by_timestamp, topic.list_offset(-3)), (1, 2));
 }
 
-#[test]
-fn invalid_batches_are_rejected() {
-    with_cluster(&[], |cluster| {
-        check_responses(&cluster.bootstrap);
-        check_offsets_by_timestamp(cluster);
-    });
+pub(crate) fn invalid_batches_are_rejected(cluster: &Cluster) {
+    check_responses(&cluster.bootstrap);
+    check_offsets_by_timestamp(cluster);
 }
 
 #[test]

@@ -129,19 +129,16 @@ fn describing_a_topic_does_not_wait_for_a_broker_that_hangs() {
     });
 }
 
-#[test]
-fn topics_records_groups_and_configuration_go_the_whole_way() {
-    with_cluster(&[], |cluster| {
-        topics(cluster);
-        records(cluster);
-        groups(cluster);
-        user_text(cluster);
-        configuration(cluster);
-        let deleted = cluster.json("topics delete orders");
-        assert_eq!(deleted, json!({"deleted": ["orders"]}));
-        cluster.wait_for_metadata();
-        assert_eq!(cluster.json("topics list"), json!([]));
-    });
+pub(crate) fn topics_records_groups_and_configuration_go_the_whole_way(cluster: &Cluster) {
+    topics(cluster);
+    records(cluster);
+    groups(cluster);
+    user_text(cluster);
+    configuration(cluster);
+    let deleted = cluster.json("topics delete orders");
+    assert_eq!(deleted, json!({"deleted": ["orders"]}));
+    cluster.wait_for_metadata();
+    assert_eq!(cluster.json("topics list"), json!([]));
 }
 
 fn topics(cluster: &Cluster) {
@@ -261,32 +258,29 @@ fn configuration(cluster: &Cluster) {
     assert!(explained.to_string().contains("min.insync.replicas"), "{explained}");
 }
 
-#[test]
-fn what_cannot_be_done_says_what_where_and_what_to_do() {
-    with_cluster(&[], |cluster| {
-        cluster.json("topics create orders --partitions 1");
-        for (words, status, reasons) in [
-            ("topics create orders", 1, ["orders", "exist"]),
-            ("topics create wide --replication-factor 9", 1, ["wide", "eplication"]),
-            ("topics create strange --config no.such.key=1", 1, ["strange", "no.such.key"]),
-            ("topics describe missing", 1, ["missing", "UNKNOWN_TOPIC_OR_PARTITION"]),
-            ("topics alter orders --partitions 1", 1, ["orders", "partition"]),
-            ("topics alter orders", 2, ["--partitions", "--config"]),
-            ("consume missing --until-end", 1, ["missing", "UNKNOWN_TOPIC_OR_PARTITION"]),
-            ("consume orders --partition 7 --until-end", 1, ["orders", "7"]),
-            ("groups describe missing", 1, ["missing", "group"]),
-            ("config set topic orders retention.ms=soon", 1, ["retention.ms", "soon"]),
-            ("config set broker one a=b", 2, ["one", "default"]),
-            ("kill broker 7", 1, ["broker 7", "broker 1"]),
-            ("start broker 1 --nowait", 2, ["--nowait", "--no-wait"]),
-        ] {
-            let error = cluster.janus(words).run().failure(status);
-            for reason in reasons {
-                assert!(error.contains(reason), "janus {words}: no {reason:?} in: {error}");
-            }
-            assert!(!error.contains("panicked"), "{error}");
+pub(crate) fn what_cannot_be_done_says_what_where_and_what_to_do(cluster: &Cluster) {
+    cluster.json("topics create orders --partitions 1");
+    for (words, status, reasons) in [
+        ("topics create orders", 1, ["orders", "exist"]),
+        ("topics create wide --replication-factor 9", 1, ["wide", "eplication"]),
+        ("topics create strange --config no.such.key=1", 1, ["strange", "no.such.key"]),
+        ("topics describe missing", 1, ["missing", "UNKNOWN_TOPIC_OR_PARTITION"]),
+        ("topics alter orders --partitions 1", 1, ["orders", "partition"]),
+        ("topics alter orders", 2, ["--partitions", "--config"]),
+        ("consume missing --until-end", 1, ["missing", "UNKNOWN_TOPIC_OR_PARTITION"]),
+        ("consume orders --partition 7 --until-end", 1, ["orders", "7"]),
+        ("groups describe missing", 1, ["missing", "group"]),
+        ("config set topic orders retention.ms=soon", 1, ["retention.ms", "soon"]),
+        ("config set broker one a=b", 2, ["one", "default"]),
+        ("kill broker 7", 1, ["broker 7", "broker 1"]),
+        ("start broker 1 --nowait", 2, ["--nowait", "--no-wait"]),
+    ] {
+        let error = cluster.janus(words).run().failure(status);
+        for reason in reasons {
+            assert!(error.contains(reason), "janus {words}: no {reason:?} in: {error}");
         }
-        let nobody = tests::janus("topics list --bootstrap 127.0.0.1:1").run().failure(1);
-        assert!(nobody.contains("127.0.0.1:1"), "{nobody}");
-    });
+        assert!(!error.contains("panicked"), "{error}");
+    }
+    let nobody = tests::janus("topics list --bootstrap 127.0.0.1:1").run().failure(1);
+    assert!(nobody.contains("127.0.0.1:1"), "{nobody}");
 }

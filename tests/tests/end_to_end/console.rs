@@ -120,44 +120,37 @@ fn a_leader_is_killed_by_a_click_and_the_next_one_appears() {
     });
 }
 
-#[test]
-fn a_record_is_found_and_what_it_holds_is_text() {
-    with_cluster(&[], |cluster| {
-        cluster.create_topic("orders", 3, &[]);
-        let records: String =
-            (0..20_000).map(|it| format!("k-{it}:{{\"order\":{it}}}\n")).collect();
-        let hostile = "<script>window.isHacked=1</script><img src=x onerror='window.isHacked=2'>";
-        let input = format!("{records}k-hostile:{hostile}\n");
-        cluster.janus("produce orders --key-separator :").input(input).success();
-        let (_console, url) = console(cluster, "--port 0");
-        let browser = Browser::open(&format!("{url}#topic/orders"));
-        browser.wait_for("records", "document.querySelectorAll('.found tbody tr').length >= 30");
-        search(&browser, "k-12345");
-        assert!(browser.evaluate(TEXT).as_str().unwrap().contains("{\"order\":12345}"));
-        search(&browser, "k-hostile");
-        browser.click(".found tbody a");
-        browser.wait_for("the whole record", "!!document.querySelector('.record pre')");
-        let shown = browser.evaluate("document.querySelector('.record pre').textContent");
-        assert_eq!(shown, hostile);
-        assert_eq!(
-            browser.evaluate("document.querySelectorAll('main script, main img').length"),
-            0
-        );
-        assert_eq!(browser.evaluate("window.isHacked ?? null"), Value::Null);
-        // It has an address.
-        let address = browser.evaluate("location.href");
-        browser.go("about:blank");
-        browser.go(address.as_str().unwrap());
-        browser.wait_for(
-            "the same record",
-            "document.querySelector('.record pre')?.textContent.startsWith('<script>')",
-        );
+pub(crate) fn a_record_is_found_and_what_it_holds_is_text(cluster: &Cluster) {
+    cluster.create_topic("orders", 3, &[]);
+    let records: String = (0..20_000).map(|it| format!("k-{it}:{{\"order\":{it}}}\n")).collect();
+    let hostile = "<script>window.isHacked=1</script><img src=x onerror='window.isHacked=2'>";
+    let input = format!("{records}k-hostile:{hostile}\n");
+    cluster.janus("produce orders --key-separator :").input(input).success();
+    let (_console, url) = console(cluster, "--port 0");
+    let browser = Browser::open(&format!("{url}#topic/orders"));
+    browser.wait_for("records", "document.querySelectorAll('.found tbody tr').length >= 30");
+    search(&browser, "k-12345");
+    assert!(browser.evaluate(TEXT).as_str().unwrap().contains("{\"order\":12345}"));
+    search(&browser, "k-hostile");
+    browser.click(".found tbody a");
+    browser.wait_for("the whole record", "!!document.querySelector('.record pre')");
+    let shown = browser.evaluate("document.querySelector('.record pre').textContent");
+    assert_eq!(shown, hostile);
+    assert_eq!(browser.evaluate("document.querySelectorAll('main script, main img').length"), 0);
+    assert_eq!(browser.evaluate("window.isHacked ?? null"), Value::Null);
+    // It has an address.
+    let address = browser.evaluate("location.href");
+    browser.go("about:blank");
+    browser.go(address.as_str().unwrap());
+    browser.wait_for(
+        "the same record",
+        "document.querySelector('.record pre')?.textContent.startsWith('<script>')",
+    );
 
-        check_start_fields(&browser);
-        check_download(&browser, cluster, &url);
-        check_parsers(&browser);
-        check_chart_labels(&browser);
-    });
+    check_start_fields(&browser);
+    check_download(&browser, cluster, &url);
+    check_parsers(&browser);
+    check_chart_labels(&browser);
 }
 
 #[test]
@@ -199,40 +192,34 @@ fn a_page_goes_on_when_its_command_or_its_cluster_was_restarted() {
     });
 }
 
-#[test]
-fn foreign_pages_and_uninvited_changes_are_refused() {
-    with_cluster_in(Mode::Raft, &[], |cluster| {
-        let (_console, url) = console(cluster, "--port 0");
-        let host = host(&url).replace("localhost", "127.0.0.1");
-        let get = |headers: &[(&str, &str)]| http(&host, "GET", "/", headers, "").0;
-        assert_eq!(get(&[]), 200);
-        assert_eq!(get(&[("Host", "evil.example")]), 421);
-        assert_eq!(get(&[("Origin", "http://evil.example")]), 403);
-        let change = r#"{"change": "delete_topic", "name": "orders"}"#;
-        let (status, answer) = http(&host, "POST", "/change", &[], change);
-        assert!(status == 422 && answer.contains("--allow-changes"), "{answer}");
-        // Whoever comes from another machine needs the token.
-        let (_open, url) = console(cluster, "--port 0 --listen 0.0.0.0");
-        let (place, token) = url.trim_start_matches("http://").split_once("/?token=").unwrap();
-        let place = format!("127.0.0.1:{}", place.rsplit(':').next().unwrap());
-        assert_eq!(http(&place, "GET", "/", &[], "").0, 401);
-        assert_eq!(http(&place, "GET", &format!("/?token={token}"), &[], "").0, 303);
-        let cookie = format!("janus-console={token}");
-        assert_eq!(http(&place, "GET", "/", &[("Cookie", &cookie)], "").0, 200);
-    });
+pub(crate) fn foreign_pages_and_uninvited_changes_are_refused(cluster: &Cluster) {
+    let (_console, url) = console(cluster, "--port 0");
+    let host = host(&url).replace("localhost", "127.0.0.1");
+    let get = |headers: &[(&str, &str)]| http(&host, "GET", "/", headers, "").0;
+    assert_eq!(get(&[]), 200);
+    assert_eq!(get(&[("Host", "evil.example")]), 421);
+    assert_eq!(get(&[("Origin", "http://evil.example")]), 403);
+    let change = r#"{"change": "delete_topic", "name": "orders"}"#;
+    let (status, answer) = http(&host, "POST", "/change", &[], change);
+    assert!(status == 422 && answer.contains("--allow-changes"), "{answer}");
+    // Whoever comes from another machine needs the token.
+    let (_open, url) = console(cluster, "--port 0 --listen 0.0.0.0");
+    let (place, token) = url.trim_start_matches("http://").split_once("/?token=").unwrap();
+    let place = format!("127.0.0.1:{}", place.rsplit(':').next().unwrap());
+    assert_eq!(http(&place, "GET", "/", &[], "").0, 401);
+    assert_eq!(http(&place, "GET", &format!("/?token={token}"), &[], "").0, 303);
+    let cookie = format!("janus-console={token}");
+    assert_eq!(http(&place, "GET", "/", &[("Cookie", &cookie)], "").0, 200);
 }
 
-#[test]
-fn top_says_the_same_in_a_terminal() {
-    with_cluster_in(Mode::Raft, &[], |cluster| {
-        cluster.create_topic("orders", 3, &[]);
-        eventually("all is well", || {
-            let text = cluster.janus("top").success();
-            (text.contains("Healthy") && text.contains("orders")).then_some(())
-        });
-        let view = cluster.json("top");
-        assert_eq!((&view["coordination"]["mode"], &view["offline"]), (&"raft".into(), &0.into()));
-        let nobody = janus("top --bootstrap 127.0.0.1:1").run().failure(1);
-        assert!(nobody.contains("no broker is reachable"), "{nobody}");
+pub(crate) fn top_says_the_same_in_a_terminal(cluster: &Cluster) {
+    cluster.create_topic("orders", 3, &[]);
+    eventually("all is well", || {
+        let text = cluster.janus("top").success();
+        (text.contains("Healthy") && text.contains("orders")).then_some(())
     });
+    let view = cluster.json("top");
+    assert_eq!((&view["coordination"]["mode"], &view["offline"]), (&"raft".into(), &0.into()));
+    let nobody = janus("top --bootstrap 127.0.0.1:1").run().failure(1);
+    assert!(nobody.contains("no broker is reachable"), "{nobody}");
 }

@@ -64,41 +64,37 @@ fn a_group_goes_on_when_its_coordinator_is_killed() {
     });
 }
 
-#[test]
-fn a_static_member_comes_back_without_a_rebalance() {
-    with_cluster(&[], |cluster| {
-        cluster.create_topic("orders", 2, &[]);
-        let start = |instance: &str| {
-            cluster.python("reader.py", &format!("orders fixed {instance}")).start()
-        };
-        let mut one = start("one");
-        one.wait_for("an assignment", |line| line == "assigned 0,1");
-        let mut two = start("two");
-        let of_two = two.wait_for("an assignment", |line| line.starts_with("assigned "));
-        one.wait_for("a smaller assignment", |line| line == "assigned 0" || line == "assigned 1");
+pub(crate) fn a_static_member_comes_back_without_a_rebalance(cluster: &Cluster) {
+    cluster.create_topic("orders", 2, &[]);
+    let start =
+        |instance: &str| cluster.python("reader.py", &format!("orders fixed {instance}")).start();
+    let mut one = start("one");
+    one.wait_for("an assignment", |line| line == "assigned 0,1");
+    let mut two = start("two");
+    let of_two = two.wait_for("an assignment", |line| line.starts_with("assigned "));
+    one.wait_for("a smaller assignment", |line| line == "assigned 0" || line == "assigned 1");
 
-        // It goes without leaving the group, as static members do, and comes back in time.
-        two.terminate();
-        assert!(two.finish().0.success());
-        let mut two = start("two");
-        assert_eq!(two.wait_for("an assignment", |line| line.starts_with("assigned ")), of_two);
-        let partition = of_two.trim_start_matches("assigned ").parse().unwrap();
-        produce(cluster, partition, 0, 10);
-        produce(cluster, 1 - partition, 10, 20);
-        wait_for_commit(&mut two, partition, 10);
-        wait_for_commit(&mut one, 1 - partition, 10);
-        let assignments = one.said().matches("assigned").count();
-        assert_eq!(assignments, 2, "the other member saw a rebalance:\n{}", one.said());
+    // It goes without leaving the group, as static members do, and comes back in time.
+    two.terminate();
+    assert!(two.finish().0.success());
+    let mut two = start("two");
+    assert_eq!(two.wait_for("an assignment", |line| line.starts_with("assigned ")), of_two);
+    let partition = of_two.trim_start_matches("assigned ").parse().unwrap();
+    produce(cluster, partition, 0, 10);
+    produce(cluster, 1 - partition, 10, 20);
+    wait_for_commit(&mut two, partition, 10);
+    wait_for_commit(&mut one, 1 - partition, 10);
+    let assignments = one.said().matches("assigned").count();
+    assert_eq!(assignments, 2, "the other member saw a rebalance:\n{}", one.said());
 
-        let members = cluster
-            .kafka_tool("kafka-consumer-groups", "--describe --group fixed --members --verbose")
-            .success();
-        for instance in ["one", "two"] {
-            assert!(members.split_whitespace().any(|word| word == instance), "{members}");
-        }
-        let refused = cluster.janus("groups delete fixed").run().failure(1);
-        assert!(refused.contains("NON_EMPTY_GROUP") || refused.contains("members"), "{refused}");
-    });
+    let members = cluster
+        .kafka_tool("kafka-consumer-groups", "--describe --group fixed --members --verbose")
+        .success();
+    for instance in ["one", "two"] {
+        assert!(members.split_whitespace().any(|word| word == instance), "{members}");
+    }
+    let refused = cluster.janus("groups delete fixed").run().failure(1);
+    assert!(refused.contains("NON_EMPTY_GROUP") || refused.contains("members"), "{refused}");
 }
 
 #[test]

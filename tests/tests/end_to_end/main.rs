@@ -46,6 +46,7 @@ mod rolling_upgrade;
 mod runbooks;
 mod safe_restarts;
 mod secured_tools;
+mod shared;
 mod shipped;
 mod shop;
 mod storage;

@@ -1,0 +1,69 @@
+//! Tests that need no special settings and inject no fault share a cluster.
+
+use tests::{Mode, cases, with_any_cluster, with_cluster, with_cluster_in};
+
+use crate::{answers, batches, clients, command_line, console, groups, kafka_tools};
+
+/// No case is about failure detection, so a stalled machine should not fence a broker.
+const PATIENT: [&str; 2] =
+    ["broker.session.timeout.ms=18000", "zookeeper.session.timeout.ms=18000"];
+
+#[test]
+fn client_libraries() {
+    with_cluster(&PATIENT, |cluster| {
+        cluster.run_cases(cases![
+            clients::kcat_produces_consumes_lists_queries_and_joins_a_group,
+            clients::a_topic_is_made_by_its_first_record,
+            clients::confluent_kafka_administers,
+            clients::partitions_move_between_cooperative_members_one_by_one,
+            clients::kafka_python_administers_produces_and_consumes,
+            groups::a_static_member_comes_back_without_a_rebalance,
+        ]);
+    });
+}
+
+#[test]
+fn commands_and_responses() {
+    with_cluster(&PATIENT, |cluster| {
+        cluster.run_cases(cases![
+            command_line::topics_records_groups_and_configuration_go_the_whole_way,
+            command_line::what_cannot_be_done_says_what_where_and_what_to_do,
+            console::a_record_is_found_and_what_it_holds_is_text,
+            kafka_tools::the_cluster_the_quorum_and_the_versions_are_described,
+            batches::invalid_batches_are_rejected,
+            answers::answers_are_those_of_kafka,
+        ]);
+    });
+}
+
+#[test]
+fn java_admin_tools() {
+    with_any_cluster(&PATIENT, |cluster| {
+        cluster.run_cases(cases![
+            kafka_tools::kafka_topics_creates_describes_alters_and_deletes,
+            kafka_tools::offsets_are_found_and_records_deleted,
+            kafka_tools::kafka_configs_changes_topics_and_brokers_while_they_run,
+        ]);
+    });
+}
+
+#[test]
+fn java_clients() {
+    with_any_cluster(&PATIENT, |cluster| {
+        cluster.run_cases(cases![
+            kafka_tools::console_clients_and_kafka_consumer_groups_share_a_group,
+            kafka_tools::load_generators_run_and_log_directories_are_described,
+            clients::every_client_reads_what_every_client_compressed,
+        ]);
+    });
+}
+
+#[test]
+fn views_in_raft_mode() {
+    with_cluster_in(Mode::Raft, &PATIENT, |cluster| {
+        cluster.run_cases(cases![
+            console::foreign_pages_and_uninvited_changes_are_refused,
+            console::top_says_the_same_in_a_terminal,
+        ]);
+    });
+}
