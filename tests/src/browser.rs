@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::time::Duration;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -12,6 +13,8 @@ use crate::{Background, Program, eventually};
 
 /// For one command. A page that hangs fails its test.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+/// Chromium's engine without its user interface, which takes a sixth of the CPU time to start.
+const BROWSER: &str = "/usr/bin/chromium-headless-shell";
 /// It is left alone with the page: nothing is fetched, synchronised or asked elsewhere.
 const FLAGS: [&str; 7] = [
     "--headless",
@@ -36,18 +39,19 @@ pub struct Browser {
 impl Browser {
     /// Starts a browser of its own and goes to an address.
     pub fn open(url: &str) -> Self {
+        assert!(Path::new(BROWSER).exists(), "{BROWSER} is missing; run `make tools-test`");
         let profile = tempfile::tempdir().unwrap();
-        let mut driver = Program::new("chromedriver").words("--port=0").start();
+        let driver = Program::new("chromedriver").words("--port=0");
+        let mut driver = driver.variable("TMPDIR", profile.path().to_str().unwrap()).start();
         let started = driver.wait_for("port", |line| line.contains("successfully on port"));
         let port = started.trim_end_matches('.').rsplit(' ').next().unwrap().to_owned();
         let address = format!("127.0.0.1:{port}");
         let mut flags = FLAGS.map(str::to_owned).to_vec();
-        flags.push(format!("--user-data-dir={}", profile.path().display()));
         if rustix::process::geteuid().is_root() {
             // Chromium has no sandbox for root.
             flags.push("--no-sandbox".into());
         }
-        let options = json!({ "goog:chromeOptions": { "args": flags } });
+        let options = json!({ "goog:chromeOptions": { "binary": BROWSER, "args": flags } });
         let wanted = json!({ "capabilities": { "alwaysMatch": options } });
         let answer = webdriver(&address, "POST", "/session", &wanted);
         let session = answer["sessionId"].as_str().expect("a session").to_owned();

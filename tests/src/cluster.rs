@@ -11,7 +11,7 @@ use std::time::Instant;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{Program, eventually, http, kafka_tool, kcat, logs, python, report};
+use crate::{Program, QUICK_JVM, eventually, http, kafka_tool, kcat, logs, python, report};
 
 /// Tests have all members of a group at once: nobody waits for more.
 const QUICK: [&str; 1] = ["group.initial.rebalance.delay.ms=0"];
@@ -118,7 +118,8 @@ pub(crate) fn is_wanted(mode: &Mode) -> bool {
 fn next_port() -> u16 {
     static CLUSTERS: AtomicU16 = AtomicU16::new(0);
     let slot = std::env::var("NEXTEST_TEST_GLOBAL_SLOT").map_or(0, |it| it.parse().unwrap());
-    10_050 + (slot * 4 + CLUSTERS.fetch_add(1, Ordering::Relaxed)) % 20 * 1000
+    // No test runs more than two clusters at once.
+    10_050 + (slot * 2 + CLUSTERS.fetch_add(1, Ordering::Relaxed) % 2) % 20 * 1000
 }
 
 impl Cluster {
@@ -338,6 +339,11 @@ impl Drop for Cluster {
             self.folder.disable_cleanup(true);
             eprintln!("what is left of it: {}", self.folder().display());
         }
+        if !keep {
+            // The logs have been checked, and a graceful shutdown takes seconds. This fails if no
+            // server runs.
+            self.janus("kill all").run();
+        }
         let down = self.janus(if keep { "down" } else { "down --wipe --yes" }).run();
         if !down.status.success() {
             eprintln!("{down}");
@@ -364,5 +370,6 @@ fn janus_of(release: &Path, words: &str) -> Program {
     for variable in ["JANUS_DATA", "JANUS_BOOTSTRAP", "RUST_LOG"] {
         program = program.variable(variable, "");
     }
-    program.words(words)
+    // For the ZooKeeper servers that it starts.
+    program.variable("JAVA_TOOL_OPTIONS", QUICK_JVM).words(words)
 }

@@ -32,7 +32,8 @@ pub(crate) fn small(release: KafkaRelease) -> KafkaOptions {
     let mut options = KafkaOptions::new(release);
     options.small = true;
     options.settings = SMALL.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
-    options.launcher = ["setpriv", "--pdeathsig", "KILL"].map(str::to_owned).into();
+    let jvm = format!("JAVA_TOOL_OPTIONS={}", tests::QUICK_JVM);
+    options.launcher = ["setpriv", "--pdeathsig", "KILL", "env", &jvm].map(str::to_owned).into();
     options
 }
 
