@@ -2,7 +2,7 @@
 //! after each step.
 
 use serde_json::{Value, json};
-use tests::{Cluster, with_cluster};
+use tests::{Cluster, eventually, with_cluster};
 
 /// Ids of the brokers in the status.
 fn brokers(status: &Value) -> Vec<i64> {
@@ -65,8 +65,11 @@ fn a_day_with_it() {
         assert_eq!(cluster.json("groups describe billing")["lag"], 3);
 
         cluster.kill("broker 2");
-        let status = problem(cluster, "broker 2 is down; `janus start broker 2`");
-        assert_eq!((&status["health"], &status["offline"]), (&json!("degraded"), &json!(0)));
+        // The broker is reported as down before its partitions have new leaders.
+        eventually("the cluster is only degraded", || {
+            let status = problem(cluster, "broker 2 is down; `janus start broker 2`");
+            (status["health"] == "degraded" && status["offline"] == 0).then_some(())
+        });
         cluster.kill("broker 3");
         let status = problem(cluster, "54 partitions have fewer in-sync replicas");
         assert_eq!(status["health"], "failing");

@@ -63,7 +63,7 @@ fn a_throttled_move_can_be_cancelled_or_resumed_and_leaves_no_throttle() {
         assert!(!has_throttles(cluster));
         assert_eq!(replicas(cluster, "orders"), [[1]; 2]);
 
-        cluster.json("topics move orders --to 2 --throttle 1kB --timeout 1 --dry-run");
+        cluster.json("topics move orders --to 2 --throttle 1kB --dry-run");
         assert!(!has_throttles(cluster), "a dry run changes nothing");
         cluster.janus("topics move orders --to 2 --throttle 1kB --timeout 1").run().failure(1);
         assert_eq!(

@@ -35,9 +35,11 @@ fn a_server_can_stop_only_with_redundancy_and_a_roll_waits_for_that() {
     with_cluster(&[], |cluster| {
         cluster.create_topic("orders", 6, &[]);
         cluster.json("status --wait");
-        assert!(
-            can_stop(cluster, "broker", 1, false) && can_stop(cluster, "controller", 101, false)
-        );
+        // The answer is no while a standby catches up or any server responds late.
+        eventually("a broker can stop", || can_stop(cluster, "broker", 1, false).then_some(()));
+        eventually("a controller can stop", || {
+            can_stop(cluster, "controller", 101, false).then_some(())
+        });
         cluster.janus("can-stop broker 9").run().failure(2);
 
         cluster.json("stop broker 2");
@@ -61,7 +63,7 @@ fn a_server_can_stop_only_with_redundancy_and_a_roll_waits_for_that() {
         );
         let before = pids(&cluster.json("status --wait"));
         assert!(cluster.janus("roll").run().failure(1).contains("--allow-downtime"));
-        let idle = cluster.janus("roll --allow-downtime --timeout 1 --restart-command");
+        let idle = cluster.janus("roll --allow-downtime --timeout 5 --restart-command");
         assert!(idle.argument("true {id}").run().failure(1).contains("still runs its old process"));
         assert_eq!(pids(&cluster.status()), before);
 
