@@ -167,7 +167,7 @@ mod tests {
         ] {
             assert_eq!(cluster_id(given).to_string(), id);
         }
-        assert_eq!(cluster_id("my-cluster"), cluster_id("my-cluster"));
+        assert_eq!(cluster_id("my-cluster").to_string(), "iU_4BLw3QSas_fVRnE_hJw");
         assert_ne!(cluster_id("my-cluster"), cluster_id("another"));
     }
 }

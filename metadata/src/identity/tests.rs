@@ -191,3 +191,18 @@ fn a_frame_detects_truncation_and_corruption_of_any_byte() {
         assert!(frame::decode::<Mark>(&bytes[..at]).is_err());
     }
 }
+
+/// Controllers store marks and conflicts, and servers of different releases exchange them.
+#[test]
+fn marks_and_conflicts_have_the_bytes_of_the_golden_file() {
+    let line = |name: &str, bytes: Vec<u8>| {
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        format!("{name} {hex}\n")
+    };
+    let mut text = line("mark", frame::encode(&History::in_use(true, 1).mark()));
+    text += &line("mark-without-lineage", frame::encode(&History::in_use(false, 1).mark()));
+    for kind in [Empty, Foreign, Older, Forked, Edited] {
+        text += &line(&format!("conflict-{kind:?}"), frame::encode(&kind.because("detail")));
+    }
+    assert_eq!(text, include_str!("../../tests/golden/identity"));
+}

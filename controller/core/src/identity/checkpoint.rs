@@ -101,3 +101,19 @@ impl CheckpointFile {
         File::open(&self.directory)?.sync_all()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use metadata::identity::ConflictKind;
+
+    use super::*;
+
+    #[test]
+    fn a_checkpoint_has_the_same_bytes_in_every_release() {
+        let conflict = ConflictKind::Older.because("detail");
+        let rejected = RejectedState { generation: 2, offset: 300, digest: 7, conflict };
+        let bytes = frame::encode(&Checkpoint { mark: None, rejected: Some(rejected) });
+        let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+        assert_eq!(hex, "01000000000000000ebb75010bcfc2ddf8000102ac0207020664657461696c");
+    }
+}
