@@ -1,4 +1,4 @@
-//! The types that openraft is instantiated with, and how they become bytes.
+//! The types that openraft is instantiated with, and the version prefix of stored values.
 //!
 //! Whatever is kept or sent starts with a format version, so that a newer one is refused with a
 //! clear word instead of being misread.
@@ -83,7 +83,7 @@ impl fmt::Display for Batch {
 }
 
 /// What became of an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Applied {
     Done,
     /// Decided under an epoch that had ended: nothing was changed. Carries the newest epoch.

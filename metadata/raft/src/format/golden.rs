@@ -42,21 +42,14 @@ impl Samples {
     fn add<L, T>(&mut self, name: &str, value: T)
     where
         L: From<T> + Into<T> + Serialize + DeserializeOwned,
-        T: Clone + Debug + Serialize,
+        T: Clone + Debug,
     {
         let bytes = postcard::to_allocvec(&L::from(value.clone())).unwrap();
         let decoded: T = postcard::from_bytes::<L>(&bytes).unwrap().into();
         assert_eq!(format!("{decoded:?}"), format!("{value:?}"), "{name}");
         // A batch does not print its records.
         assert_eq!(postcard::to_allocvec(&L::from(decoded)).unwrap(), bytes, "{name}");
-        self.add_openraft(name, &bytes, &value);
-    }
-
-    /// Adds what openraft's own serde implementation writes, which must be `bytes`.
-    fn add_openraft(&mut self, name: &str, bytes: &[u8], value: &impl Serialize) {
-        let original = postcard::to_allocvec(value).unwrap();
-        assert_eq!(bytes, original, "{name}");
-        self.add_bytes(name, &original);
+        self.add_bytes(name, &bytes);
     }
 }
 
@@ -126,41 +119,16 @@ fn add_replication(samples: &mut Samples) {
         let request = AppendEntriesRequest { vote: leader(), prev_log_id, entries, leader_commit };
         samples.add::<messages::AppendRequest, AppendEntriesRequest<TypeConfig>>(name, request);
     }
-    let conflict = log_id(299, 69_999);
-    // The variants of `AppendReply`, with openraft's types inside.
-    #[derive(Serialize)]
-    enum Original {
-        Accepted(Option<LogId>),
-        Conflict(LogId),
-        HigherVote(Vote),
-    }
-    let replies: [(_, StreamAppendResult<TypeConfig>, _); 4] = [
-        ("append-reply-accepted", Ok(previous), Original::Accepted(previous)),
-        ("append-reply-accepted-empty", Ok(None), Original::Accepted(None)),
-        (
-            "append-reply-conflict",
-            Err(StreamAppendError::Conflict(conflict)),
-            Original::Conflict(conflict),
-        ),
-        (
-            "append-reply-higher-vote",
-            Err(StreamAppendError::HigherVote(candidate())),
-            Original::HigherVote(candidate()),
-        ),
-    ];
-    for (name, reply, original) in replies {
-        samples.add_openraft(
-            name,
-            &postcard::to_allocvec(&AppendReply::from(reply)).unwrap(),
-            &original,
-        );
+    for (name, reply) in [
+        ("append-reply-accepted", Ok(previous)),
+        ("append-reply-accepted-empty", Ok(None)),
+        ("append-reply-conflict", Err(StreamAppendError::Conflict(log_id(299, 69_999)))),
+        ("append-reply-higher-vote", Err(StreamAppendError::HigherVote(candidate()))),
+    ] {
+        samples.add::<AppendReply, StreamAppendResult<TypeConfig>>(name, reply);
     }
     let start = SnapshotStart { vote: leader().into(), meta: meta().into(), length: 5_000_000 };
-    samples.add_openraft(
-        "snapshot-start",
-        &postcard::to_allocvec(&start).unwrap(),
-        &(leader(), meta(), 5_000_000u64),
-    );
+    samples.add_bytes("snapshot-start", &postcard::to_allocvec(&start).unwrap());
     let installed = SnapshotResponse::<TypeConfig>::new(leader());
     samples.add::<messages::SnapshotReply, _>("snapshot-reply", installed);
 }
@@ -229,11 +197,7 @@ async fn stored_and_sent_bytes_are_those_of_the_golden_file() {
     add_replication(&mut samples);
     add_elections(&mut samples);
     add_files(&mut samples, tempfile::tempdir().unwrap().path()).await;
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden/format-1");
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(&path, &samples.0).unwrap();
-    }
-    let golden = fs::read_to_string(path).unwrap();
+    let golden = include_str!("../../tests/golden/format-1");
     for (written, pinned) in samples.0.lines().zip(golden.lines()) {
         assert_eq!(written, pinned);
     }

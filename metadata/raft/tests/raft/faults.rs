@@ -272,6 +272,18 @@ async fn leadership_is_handed_over_without_waiting() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_leader_votes_for_its_successor_despite_its_lease() {
+    let cluster = Cluster::started([1, 2], |_| {}).await;
+    let (first, old) = cluster.leader().await;
+    cluster.store(first).commit(old, &[record("orders", 1)]).await.unwrap();
+    let members = || cluster.store(first).describe().members;
+    until(|| members().iter().all(|it| it.last_contact.is_some())).await;
+    cluster.store(first).transfer_leadership(None).await.unwrap();
+    let (second, new) = cluster.leader_after(old).await;
+    assert_eq!((second, new.term), (3 - first, old.term + 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_quorum_grows_and_shrinks() {
     let mut cluster = Cluster::started([1], quick).await;
     let (_, epoch) = cluster.leader().await;
