@@ -237,6 +237,12 @@ async fn a_commit_whose_outcome_is_unknown_is_looked_up() {
 async fn a_full_queue_refuses() {
     let (ensemble, controller, mut broker) = serving().await;
 
+    // On a slow machine, the calls delay HTTP/2 pings past their timeout. So stop the clock: a
+    // paused one does not advance while a blocking task runs.
+    let (_until_the_end, ended) = std::sync::mpsc::channel::<()>();
+    tokio::task::spawn_blocking(move || ended.recv());
+    tokio::time::pause();
+
     let held = ensemble.store.hold().await;
     // One is in flight, 512 wait, and a connection carries 256 at once.
     let mut calls = tokio::task::JoinSet::new();
