@@ -26,11 +26,9 @@ locate_zookeeper() {
     java=$(echo "$found" | head -n 1) class_path=$(echo "$found" | tail -n 1)
     for path in "$java" "$class_path"; do
         # The unit hides home and temporary directories, and systemd interprets other characters.
-        case $path in
-        /home/* | /root/* | /tmp/* | /var/tmp/* | [!/]* | *[!A-Za-z0-9/._+:*-]*)
+        if echo "$path" | grep -qE '^/(home|root|tmp|var/tmp)/|^[^/]|[^A-Za-z0-9/._+:*-]'; then
             fail "the ZooKeeper service cannot use $path; install it in /opt, and set JAVA_HOME or ZOOKEEPER_HOME to that absolute path"
-            ;;
-        esac
+        fi
     done
     case $class_path in *'*') class_path=/etc/zookeeper/logging:$class_path ;; esac
 }
