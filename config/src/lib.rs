@@ -50,7 +50,7 @@ pub use key::{
 pub use keys::SERVER as SERVER_SECTIONS;
 pub use listener_keys::{known_key, listener_key};
 pub use listeners::{Listener, Listeners, METRICS_LISTENER, SecurityProtocol, host_name};
-pub use loader::environment;
+pub use loader::{LITERAL_VARIABLES, environment};
 pub use server::{Role, Server};
 pub use settings::Settings;
 pub use source::Source;

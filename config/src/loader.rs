@@ -9,6 +9,9 @@ use crate::listener_keys::{self, ListenerValue, known_key, listener_key};
 use crate::properties;
 use crate::{Key, Settings, Source, Usage, nearest, server_key, server_keys};
 
+/// Lists the variables, separated by commas, whose backslashes are ordinary characters.
+pub const LITERAL_VARIABLES: &str = "JANUS_LITERAL_VARIABLES";
+
 /// Settings on their way to be complete.
 #[derive(Default)]
 pub(crate) struct Loader {
@@ -107,7 +110,12 @@ impl Loader {
     /// stronger than `KAFKA_CFG_NODE_ID`.
     fn put_environment(&mut self, environment: impl Iterator<Item = (String, String)>) {
         let mut found: Vec<(bool, String, String, String)> = Vec::new();
+        let mut literal = String::new();
         for (variable, value) in environment {
+            if variable == LITERAL_VARIABLES {
+                literal = value;
+                continue;
+            }
             let plain = variable.strip_prefix("KAFKA_").and_then(key_of_variable);
             let prefixed = variable.strip_prefix("KAFKA_CFG_");
             match (plain.clone().or(prefixed.and_then(key_of_variable)), prefixed) {
@@ -119,7 +127,37 @@ impl Loader {
         }
         found.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         for (_, variable, key, value) in found {
-            self.put(&key, &value, Source::Environment, Place::Environment(variable));
+            if literal.split(',').any(|name| name.trim() == variable) {
+                self.put(&key, &value, Source::Environment, Place::Environment(variable));
+            } else {
+                self.put_escaped(&key, &value, Place::Environment(variable));
+            }
+        }
+    }
+
+    /// Kafka's images copy a variable into `server.properties`, so the escapes of that file apply.
+    fn put_escaped(&mut self, key: &str, text: &str, place: Place) {
+        let advice = format!(
+            "write \\\\ for a literal backslash, or list the variable in {LITERAL_VARIABLES}"
+        );
+        let value = match properties::parse_value(text) {
+            Ok(value) => value,
+            Err(reason) => {
+                self.broken.extend(known_key(key).map(|it| it.name));
+                return self.fail(place, reason, advice);
+            }
+        };
+        let errors = self.errors.len();
+        self.put(key, &value, Source::Environment, place.clone());
+        if value.trim() == text.trim() {
+            return;
+        }
+        let change = format!(
+            "a backslash starts an escape, as in server.properties, but Janus 0.2.0 kept it; {advice}"
+        );
+        match self.errors.get_mut(errors) {
+            Some(error) => error.suggestion = format!("{}; {change}", error.suggestion),
+            None => self.warn(&place, change),
         }
     }
 

@@ -70,13 +70,35 @@ pub(crate) fn parse(text: &str) -> (Vec<Property>, Vec<SyntaxError>) {
     (properties, errors)
 }
 
+/// Parses the text after a key's separator. Unlike in a file, a line break that no backslash escapes
+/// is part of the value, so that an environment variable can hold a PEM block.
+pub(crate) fn parse_value(text: &str) -> Result<String, String> {
+    let mut joined = String::new();
+    let mut is_continued = false;
+    for line in text.split_inclusive('\n') {
+        let line = if is_continued { line.trim_start_matches(is_blank) } else { line };
+        let content = line.trim_end_matches(['\r', '\n']);
+        is_continued = ends_with_escape(content);
+        joined.push_str(if is_continued { &content[..content.len() - 1] } else { line });
+    }
+    let (mut characters, mut value) = (joined.chars().peekable(), String::new());
+    while let Some(next) = characters.next() {
+        unescape(next, &mut characters, &mut value)?;
+    }
+    Ok(value)
+}
+
+fn is_blank(character: char) -> bool {
+    matches!(character, ' ' | '\t' | '\u{c}')
+}
+
 /// An odd number of backslashes at the end: the last one escapes the line break.
 fn ends_with_escape(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
 
 fn property(line: usize, text: &str) -> Result<Property, String> {
-    let is_blank = |it: &char| matches!(it, ' ' | '\t' | '\u{c}');
+    let is_blank = |it: &char| is_blank(*it);
     let mut characters = text.chars().peekable();
     let mut key = String::new();
     while let Some(next) = characters.next_if(|it| !is_blank(it) && !matches!(it, '=' | ':')) {

@@ -55,6 +55,58 @@ fn a_variable_that_means_a_key_and_names_none_is_reported() {
 }
 
 #[test]
+fn a_variable_is_parsed_as_the_value_of_a_property() {
+    for (text, value) in [
+        (r"one \ two", "one  two"),
+        ("one \\\n    two\n", "one two"),
+        ("one\\\r\n\ttwo\\\n", "onetwo"),
+        (r"one\\two", r"one\two"),
+        ("one\\\\\n two", "one\\\n two"),
+        (r"one\ntwo\u00e9\:", "one\ntwo\u{e9}:"),
+        (r"one\", "one"),
+    ] {
+        for variable in ["KAFKA_SSL_KEY_PASSWORD", "KAFKA_CFG_SSL_KEY_PASSWORD"] {
+            let settings = load("node.id=1", &[], &[(variable, text)]);
+            assert_eq!(settings.string("ssl.key.password"), Some(value), "{text:?}");
+            let [warning] = settings.warnings() else { panic!("{:?}", settings.warnings()) };
+            assert!(warning.contains(variable) && warning.contains("0.2.0"), "{warning}");
+            assert!(!warning.contains("one"), "the value is not shown: {warning}");
+        }
+    }
+}
+
+#[test]
+fn a_variable_without_escapes_is_unchanged_and_gets_no_warning() {
+    let literal = ("JANUS_LITERAL_VARIABLES", "KAFKA_BROKER_RACK, KAFKA_SSL_KEY_PASSWORD");
+    for (text, more) in [
+        ("=one", None),
+        ("#one # two", None),
+        ("one\r\n  two\n!three", None),
+        (r"one\users\", Some(literal)),
+    ] {
+        let environment: Vec<_> =
+            [("KAFKA_SSL_KEY_PASSWORD", text)].into_iter().chain(more).collect();
+        let settings = load("node.id=1", &[], &environment);
+        assert_eq!(settings.string("ssl.key.password"), Some(text));
+        assert!(settings.warnings().is_empty(), "{:?}", settings.warnings());
+    }
+}
+
+#[test]
+fn an_error_caused_by_an_escape_names_the_variable_and_the_remedy() {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    for (variable, text) in
+        [("KAFKA_SSL_KEY_PASSWORD", r"secret\user"), ("KAFKA_NUM_PARTITIONS", r"1\n2")]
+    {
+        let environment = [(variable.to_owned(), text.to_owned())].into_iter();
+        let errors = Settings::load(file.path(), &["node.id=1".into()], environment);
+        let error = errors.unwrap_err().to_string();
+        assert!(error.contains(variable) && error.contains(r"write \\ for"), "{error}");
+        assert!(!error.contains("secret"), "{error}");
+    }
+}
+
+#[test]
 fn everything_wrong_is_reported_at_once_with_its_place() {
     let text = "node.id=1\nlistner=PLAINTEXT://:1\n\nlog.segment.bytes=1\nnum.partitions=many";
     assert_eq!(

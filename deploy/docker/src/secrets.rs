@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use config::LITERAL_VARIABLES;
 
 /// Where those images expect key stores and password files.
 pub const DIRECTORY: &str = "/etc/kafka/secrets";
@@ -13,6 +14,10 @@ pub fn translate(
     variables: impl Iterator<Item = (String, String)>,
     directory: &Path,
 ) -> Result<Vec<(String, String)>> {
+    // A password file has no escapes.
+    let (literal, variables): (Vec<_>, Vec<_>) =
+        variables.partition(|it| it.0 == LITERAL_VARIABLES);
+    let mut literal: Vec<String> = literal.into_iter().map(|it| it.1).collect();
     let translate = |(name, value): (String, String)| {
         let path = directory.join(&value);
         Ok(match name.rsplit_once('_').filter(|_| name.starts_with("KAFKA_SSL_")) {
@@ -22,12 +27,17 @@ pub fn translate(
                 let password = text::read(&path).map_err(io::Error::from).with_context(|| {
                     format!("{name} must name a password file in {}", directory.display())
                 })?;
+                literal.push(format!("{store}_PASSWORD"));
                 (format!("{store}_PASSWORD"), password.trim().to_owned())
             }
             _ => (name, value),
         })
     };
-    variables.map(translate).collect()
+    let mut variables: Vec<_> = variables.into_iter().map(translate).collect::<Result<_>>()?;
+    if !literal.is_empty() {
+        variables.push((LITERAL_VARIABLES.to_owned(), literal.join(",")));
+    }
+    Ok(variables)
 }
 
 #[cfg(test)]
@@ -35,6 +45,25 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn a_password_file_keeps_its_backslashes() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("server.properties");
+        fs::write(&file, "node.id=1").unwrap();
+        fs::write(directory.path().join("creds"), r"a\user\").unwrap();
+        let variables = [
+            ("KAFKA_SSL_KEY_CREDENTIALS", "creds"),
+            ("KAFKA_BROKER_RACK", r"a\b"),
+            (LITERAL_VARIABLES, "KAFKA_BROKER_RACK"),
+        ];
+        let variables = variables.into_iter().map(|(name, value)| (name.into(), value.into()));
+        let variables = translate(variables, directory.path()).unwrap();
+        let settings = config::Settings::load(&file, &[], variables.into_iter()).unwrap();
+        assert_eq!(settings.string("ssl.key.password"), Some(r"a\user\"));
+        assert_eq!(settings.string("broker.rack"), Some(r"a\b"));
+        assert!(settings.warnings().is_empty(), "{:?}", settings.warnings());
+    }
 
     #[test]
     fn file_names_become_locations_and_passwords() {
