@@ -19,16 +19,16 @@ use controller_core::driver::{Balance, Options};
 use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
 use controller_core::switch::Coordination;
-use janus_controller::{ControllerStores, Failure, positive};
+use janus_controller::{ControllerStores, Failure, positive, raft};
 use metadata::features::{Build, Levels, TABLE};
-use metadata::{Controller, ControllerId, Defaults, Uuid};
+use metadata::{Controller, ControllerId, Defaults, Store, Uuid};
 use metadata_raft::Groups;
 use startup::Security;
-use tikv_jemallocator::Jemalloc;
 
 /// See `docs/internals/decisions/007-jemalloc.md`.
+#[cfg(feature = "jemalloc")]
 #[global_allocator]
-static ALLOCATOR: Jemalloc = Jemalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// The Janus controller: manages cluster metadata and elects partition leaders.
 #[derive(Parser)]
@@ -118,6 +118,9 @@ async fn run(server: &Server) -> Result<(), Failure> {
     let hint = stores.hint()?;
     let initial_users = stores.initial_users(&hint)?;
     let home = stores.open_store(&hint.home_to_open(), hint.generation).await?;
+    if matches!(&hint.home, Store::Raft { voters, .. } if voters.iter().all(|it| it.id != me.id)) {
+        tokio::spawn(raft::warn_without_quorum(Arc::downgrade(&home), me.clone()));
+    }
     let coordination = Coordination::new(me.id, stores, hint, home);
     let endpoint = me.endpoint.clone();
     let mut node = node(settings, me, &directory, pinned_features, &security, addresses, watched);

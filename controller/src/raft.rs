@@ -1,7 +1,7 @@
 //! Coordination by a quorum of the controllers' own, which agrees by Raft.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::anyhow;
@@ -21,6 +21,25 @@ use metadata_raft::{OpenError, QuorumError, RaftConfig, RaftStore, Voter};
 use startup::Security;
 
 use crate::{Failure, positive};
+
+/// When a controller first warns that it has no quorum, and how often it repeats the warning.
+const NO_QUORUM_DELAY: Duration = Duration::from_secs(5);
+const NO_QUORUM_INTERVAL: Duration = Duration::from_secs(60);
+
+/// For a controller that is not an initial voter: warns until a quorum adds it, or its store closes.
+pub async fn warn_without_quorum(quorum: Weak<dyn Quorum>, me: Controller) {
+    let Controller { id, endpoint, .. } = me;
+    tokio::time::sleep(NO_QUORUM_DELAY).await;
+    while quorum.upgrade().is_some_and(|it| it.state().members.is_empty()) {
+        tracing::warn!(
+            "Controller {id} is not in controller.quorum.voters, and no quorum has added it. For a \
+             new cluster, set controller.quorum.voters=ID@HOST:PORT,... on every controller (in a \
+             container, KAFKA_INITIAL_CONTROLLERS) and restart them. To join a running cluster, \
+             run `janus quorum add {id}@{endpoint}`"
+        );
+        tokio::time::sleep(NO_QUORUM_INTERVAL).await;
+    }
+}
 
 /// Opens a store. Its voters found a quorum, or join it.
 pub async fn open(config: RaftConfig) -> Result<RaftStore, Failure> {

@@ -6,6 +6,7 @@ mod config_warnings;
 mod coordinators;
 mod message_format;
 mod ports;
+mod ready;
 mod reporter;
 mod storage;
 
@@ -98,6 +99,7 @@ pub async fn run(
         tokio::spawn(telemetry::serve(security.metrics_endpoint(listener), observer.clone()));
     }
     tokio::spawn(server::serve(ports.listeners, broker.clone()));
+    tokio::spawn(ready::log_when_unfenced(broker.clone()));
 
     tokio::select! {
         () = stop => {}

@@ -1,5 +1,5 @@
-//! Servers in a faulty environment: stale and slow DNS, a low open file limit, and log directories
-//! that Janus cannot use.
+//! Servers in a faulty environment: stale and slow DNS, a low open file limit, log directories
+//! that Janus cannot use, and missing controllers.
 
 use std::fs::{self, File};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use kafka::Chunks;
 use kafka::messages::produce::{PartitionProduceData, TopicProduceData};
-use kafka::messages::{ApiVersionsRequest, ProduceRequest};
+use kafka::messages::{ApiVersionsRequest, MetadataRequest, ProduceRequest};
 use records::BatchBuilder;
 use rustix::fs::{FlockOperation, fcntl_lock};
-use tests::{Cluster, Mode, Program, eventually, with_cluster, with_cluster_in};
+use tests::{Cluster, Mode, Program, binaries, eventually, janus, with_cluster, with_cluster_in};
 
 use crate::wire::ask;
 
@@ -219,4 +219,45 @@ fn a_directory_of_a_running_kafka_or_with_old_formats_is_rejected_untouched() {
         let by_kafka = fcntl_lock(&in_use, FlockOperation::NonBlockingLockExclusive);
         assert!(by_kafka.is_err(), "Kafka cannot lock the directory of a running broker");
     });
+}
+
+#[test]
+fn a_broker_logs_the_ready_lines_only_once_it_is_unfenced() {
+    with_cluster(&[], |cluster| {
+        cluster.json("stop broker 3");
+        cluster.json("topics create before --partitions 1 --replication-factor 1");
+        let address = cluster.bootstrap.split(',').nth(2).unwrap();
+        let mut broker = cluster.broker_process(3).start();
+        broker.wait_for("ready line", |it| it.contains("Transitioning from RECOVERY to RUNNING"));
+        assert!(broker.said().contains("recovered: "), "{}", broker.said());
+        // No retry: the first response must be complete.
+        let mut client = TcpStream::connect(address).unwrap();
+        let metadata = ask(&mut client, &MetadataRequest { topics: None, ..Default::default() }, 9);
+        assert!(metadata.brokers.iter().any(|it| it.node_id == 3), "{metadata:?}");
+        assert!(metadata.topics.iter().any(|it| it.name.as_deref() == Some("before")));
+        for line in ["[KafkaServer id=3] started", "Kafka Server started"] {
+            broker.wait_for(line, |it| it.contains(line));
+        }
+    });
+}
+
+#[test]
+fn a_controller_without_voters_logs_what_to_do() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("server.properties");
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let text = format!(
+        "node.id=7\nprocess.roles=controller\nlisteners=CONTROLLER://127.0.0.1:0\n\
+         log.dirs={}/data\n\
+         controller.quorum.bootstrap.servers={}\n",
+        directory.path().display(),
+        silent.local_addr().unwrap()
+    );
+    fs::write(&file, text).unwrap();
+    janus("format --cluster-id AQEBAQEBAQEBAQEBAQEBAQ --config").argument(&file).success();
+    let mut controller = Program::new(binaries().join("janus-controller")).argument(file).start();
+    let warning = controller.wait_for("warning", |it| it.contains("no quorum has added it"));
+    for advice in ["set controller.quorum.voters=", "janus quorum add 7@127.0.0.1:"] {
+        assert!(warning.contains(advice), "{warning}");
+    }
 }

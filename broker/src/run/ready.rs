@@ -1,0 +1,28 @@
+//! Logs that the broker is ready, in the words that Testcontainers and start scripts wait for.
+
+use std::sync::Arc;
+
+use crate::broker::Broker;
+
+/// Returns once this process is unfenced in the image that its request handlers use.
+pub(super) async fn log_when_unfenced(broker: Arc<Broker>) {
+    let id = broker.options.id;
+    let mut images = broker.membership.images.changes();
+    let mut epochs = broker.membership.broker_epoch.clone();
+    // The image may still have the registration of the previous process.
+    let is_unfenced = || {
+        let epoch = broker.membership.epoch();
+        broker.image().brokers.get(&id).is_some_and(|it| it.epoch == epoch && !it.fenced)
+    };
+    while !is_unfenced() {
+        tokio::select! {
+            Ok(()) = images.changed() => {}
+            Ok(()) = epochs.changed() => {}
+            else => return,
+        }
+    }
+    // Kafka logs the first and the last line in KRaft mode, and the second one before 4.0.
+    tracing::info!("broker {id} is unfenced. Transitioning from RECOVERY to RUNNING");
+    tracing::info!("[KafkaServer id={id}] started");
+    tracing::info!("Kafka Server started (Janus broker {id})");
+}
