@@ -1,5 +1,5 @@
 # Janus on Debian 12, as a replacement for a Kafka image. Build it from the repository root:
-#     docker build -f deploy/docker/Dockerfile -t janus .
+#     docker build -f deploy/docker/Dockerfile -t janus --build-arg JANUS_BUILD=$(git rev-parse --short HEAD) .
 
 FROM rust:1.95-bookworm AS build
 RUN apt-get update \
@@ -7,6 +7,8 @@ RUN apt-get update \
  && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
+# The commit that the programs report as their build.
+ARG JANUS_BUILD=unknown
 # Compiled dependencies are kept in the build cache instead of an image layer.
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/target \
     CARGO_TARGET_DIR=/target cargo build --locked --release --bins \
@@ -23,8 +25,10 @@ RUN apt-get update \
  && install -d -o janus -g root -m 775 /var/lib/janus /bitnami /bitnami/kafka /var/lib/kafka /var/lib/kafka/data
 COPY --from=build /out/ /usr/local/bin/
 COPY deploy/docker/server.properties /etc/janus/
+COPY deploy/docker/scripts/zookeeper-server-start /usr/bin/
+COPY deploy/docker/scripts/configure /etc/confluent/docker/
 # Install the Kafka tools and entry points at the paths that those images use.
-RUN mkdir -p /opt/kafka/bin /opt/bitnami/scripts/kafka /etc/kafka/docker /etc/confluent/docker \
+RUN mkdir -p /opt/kafka/bin /opt/bitnami/scripts/kafka /etc/kafka/docker \
  && ln -s /opt/kafka /opt/bitnami/kafka \
  && for tool in acls broker-api-versions cluster configs console-consumer console-producer consumer-groups \
         delete-records get-offsets leader-election log-dirs metadata-quorum reassign-partitions storage topics; do \
@@ -32,9 +36,19 @@ RUN mkdir -p /opt/kafka/bin /opt/bitnami/scripts/kafka /etc/kafka/docker /etc/co
         ln -s /usr/local/bin/kafka-tools /usr/bin/kafka-$tool; \
     done \
  && ln -s /usr/local/bin/kafka-tools /usr/bin/cub \
- && for server in /opt/bitnami/scripts/kafka/run.sh /etc/kafka/docker/run /etc/confluent/docker/run; do \
+ && for server in /opt/bitnami/scripts/kafka/run.sh /etc/kafka/docker/run /etc/confluent/docker/run \
+        /etc/confluent/docker/launch; do \
         ln -s /usr/local/bin/janus-server $server; \
-    done
+    done \
+ # The start scripts of Testcontainers edit these files, and write the last one.
+ && cd /etc/confluent/docker && cp configure ensure && cp configure bash-config \
+ && chown janus:root . configure ensure && chmod 775 . configure ensure \
+ && install -o janus -g root -m 664 /dev/null /zookeeper.properties
+ARG JANUS_BUILD=unknown
+LABEL org.opencontainers.image.title=Janus \
+      org.opencontainers.image.description="An event streaming cluster that speaks the Kafka protocol" \
+      org.opencontainers.image.version=0.3.0 \
+      org.opencontainers.image.revision=$JANUS_BUILD
 ENV PATH=/opt/kafka/bin:$PATH
 USER janus
 EXPOSE 9092

@@ -18,6 +18,8 @@ x-server: &server
   build:
     context: ../..
     dockerfile: deploy/docker/Dockerfile
+    args:
+      JANUS_BUILD: ${JANUS_BUILD:-unknown}
   restart: unless-stopped
   stop_grace_period: 2m
   secrets: [cluster-secret]

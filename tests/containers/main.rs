@@ -2,6 +2,8 @@
 //! written for images of Kafka. `make containers` makes the images and runs this as root.
 
 mod project;
+mod single;
+mod testcontainers;
 
 use std::time::Duration;
 
@@ -99,6 +101,12 @@ fn a_file_for_bitnamis_image() {
 #[test]
 fn a_file_for_confluents_image_on_zookeeper() {
     let project = Project::up("confluent", &["examples/confluent-zookeeper.yaml"]);
+    survives(&project, ["kafka-1", "kafka-2", "kafka-3"]);
+}
+
+#[test]
+fn a_file_with_a_dynamic_quorum() {
+    let project = Project::up("dynamic", &["examples/dynamic-quorum.yaml"]);
     survives(&project, ["kafka-1", "kafka-2", "kafka-3"]);
 }
 

@@ -1,6 +1,6 @@
 //! One compose file that runs, under a name of its own; gone with everything when it is dropped.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use tests::{Background, Finished, Program, eventually, report};

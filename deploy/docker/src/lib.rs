@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! plan        which programs a container starts, and with which settings   (a function)
+//! quorum      which controllers form the first quorum                     (a function)
 //! volume      where their data lies; volumes that are not ours are refused
 //! supervisor  two programs in one container: signals and exit codes
 //! tools/*     Kafka's shell tools, translated to commands of `janus`       (functions)
@@ -9,7 +10,9 @@
 //!
 //! `janus-server` is the entry point, `kafka-tools` answers to the names of all tools.
 
+pub mod embedded_zookeeper;
 pub mod plan;
+pub mod quorum;
 pub mod secrets;
 pub mod supervisor;
 pub mod tools;

@@ -10,6 +10,8 @@ use std::path::PathBuf;
 
 use config::{Role, Settings, Source, Usage, parse_host_port, server_key};
 
+use crate::quorum::InitialQuorum;
+
 /// The controller's port, where nothing names one.
 const CONTROLLER_PORT: u16 = 9093;
 const INTER_BROKER: &str = "inter.broker.listener.name";
@@ -34,8 +36,7 @@ pub struct Facts {
     pub is_here: Option<fn(&str) -> bool>,
     /// Where data lies that no setting gives a place.
     pub data: PathBuf,
-    /// `ID@HOST:PORT:DIRECTORY,...`, as Kafka's format tool takes it.
-    pub initial_controllers: String,
+    pub initial_quorum: InitialQuorum,
 }
 
 /// What a container starts.
@@ -82,7 +83,10 @@ pub fn plan(settings: &Settings, facts: &Facts) -> Plan {
     let both = roles.len() == 2;
     // One controller may serve many brokers; their internal topics have more replicas then.
     let single = settings.i32(ONE_REPLICA[0]) == 1 || container.fills_in(ONE_REPLICA[0]);
-    let alone = both && !container.zookeeper && container.voters().len() == 1 && single;
+    let expects_controllers = facts.initial_quorum == InitialQuorum::Standalone
+        && settings.list("controller.quorum.bootstrap.servers").len() > 1;
+    let is_only_voter = container.voters().len() == 1 && !expects_controllers;
+    let alone = both && !container.zookeeper && is_only_voter && single;
     let trust = match () {
         () if has(settings, "janus.cluster.secret.file") => Trust::Given,
         () if settings.bool("janus.insecure") => Trust::Given,
@@ -238,6 +242,11 @@ impl<'a> Container<'a> {
         if let Some((host, port)) = voter(voters, self.settings.node_id()) {
             return Endpoint { name: self.control.name.clone(), host, port };
         }
+        self.reachable_control()
+    }
+
+    /// The controller's listener with a host that other containers can reach.
+    fn reachable_control(&self) -> Endpoint {
         let name = self.inter_broker();
         let broker = self.advertised.iter().find(|it| it.name.eq_ignore_ascii_case(name));
         let candidates = [Some(&self.control), broker].into_iter().flatten();
@@ -257,17 +266,18 @@ impl<'a> Container<'a> {
         if !given.is_empty() {
             return given;
         }
-        let initial = self.facts.initial_controllers.split(',').map(str::trim);
-        let initial: Vec<String> =
-            initial.filter_map(|it| Some(it.rsplit_once(':')?.0.to_owned())).collect();
-        if !initial.is_empty() {
-            return initial;
-        }
         let id = self.settings.node_id();
-        match &list("controller.quorum.bootstrap.servers")[..] {
-            [] => vec![format!("{id}@localhost:{}", self.control.port)],
-            [only] => vec![format!("{id}@{only}")],
-            // Who of them has which number is not known here; the controller asks for it.
+        match (&self.facts.initial_quorum, &list("controller.quorum.bootstrap.servers")[..]) {
+            (InitialQuorum::Voters(voters), _) => voters.clone(),
+            (InitialQuorum::Join, _) => Vec::new(),
+            (_, []) => vec![format!("{id}@localhost:{}", self.control.port)],
+            (_, [only]) => vec![format!("{id}@{only}")],
+            (InitialQuorum::Standalone, _) => {
+                let advertised = self.advertised.iter().find(|it| it.name == self.control.name);
+                let own = advertised.cloned().unwrap_or_else(|| self.reachable_control());
+                vec![format!("{id}@{}", own.address())]
+            }
+            // The IDs of the bootstrap servers are unknown. The controller logs what to set.
             _ => Vec::new(),
         }
     }
@@ -306,11 +316,17 @@ fn is_loopback(host: &str) -> bool {
     host == "localhost" || host.starts_with("127.") || host == "::1"
 }
 
+impl Endpoint {
+    fn address(&self) -> String {
+        match self.host.contains(':') {
+            true => format!("[{}]:{}", self.host, self.port),
+            false => format!("{}:{}", self.host, self.port),
+        }
+    }
+}
+
 impl fmt::Display for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.host.contains(':') {
-            true => write!(f, "{}://[{}]:{}", self.name, self.host, self.port),
-            false => write!(f, "{}://{}:{}", self.name, self.host, self.port),
-        }
+        write!(f, "{}://{}", self.name, self.address())
     }
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use config::{Role, Server, Settings};
 use container::plan::{Facts, Plan, Trust, plan};
+use container::quorum::{FORMAT_ARGUMENTS, InitialQuorum};
 use serde_yaml_ng::Value;
 
 type Variables = BTreeMap<String, String>;
@@ -54,7 +55,9 @@ fn variables_of(environment: &Value) -> Variables {
 }
 
 fn facts(variables: &Variables) -> Facts {
+    let format_arguments = variables.get(FORMAT_ARGUMENTS).map_or("", String::as_str);
     Facts {
+        initial_quorum: InitialQuorum::parse("", format_arguments).unwrap().0,
         bitnami: variables.keys().any(|name| name.starts_with("KAFKA_CFG_")),
         host_name: "container".into(),
         data: PathBuf::from("/data"),
@@ -223,5 +226,34 @@ fn a_secured_broker_on_zookeeper_gets_no_open_controller() {
         let text = format!("node.id=1\nzookeeper.connect=z:2181\nadvertised.listeners={listener}");
         let settings = Settings::from_text(&text, "test", &[]).unwrap();
         assert_eq!(plan(&settings, &Facts::default()).trust, trust);
+    }
+}
+
+#[test]
+fn the_format_arguments_choose_the_initial_voters() {
+    let voters = |arguments: &str, bootstrap: &str| {
+        let mut variables = services(&["examples/dynamic-quorum.yaml"]).remove("kafka-2").unwrap();
+        if !arguments.is_empty() {
+            variables.insert(FORMAT_ARGUMENTS.into(), arguments.into());
+            variables.insert("KAFKA_CONTROLLER_QUORUM_BOOTSTRAP_SERVERS".into(), bootstrap.into());
+            variables.insert("KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR".into(), "1".into());
+        }
+        let (plan, servers) = start(variables);
+        assert_eq!(plan.trust, Trust::Anybody, "other controllers must be able to join");
+        servers[0].settings.list("controller.quorum.voters").join(",")
+    };
+    assert_eq!(voters("", ""), "1@kafka-1:9093,2@kafka-2:9093,3@kafka-3:9093");
+    assert_eq!(voters("--standalone", "kafka-1:9093,kafka-2:9093"), "2@kafka-2:9093");
+    assert_eq!(voters("--no-initial-controllers", "kafka-1:9093"), "");
+}
+
+#[test]
+fn the_image_and_the_chart_have_the_version_of_the_programs() {
+    let version = env!("CARGO_PKG_VERSION");
+    for (file, text) in [
+        ("Dockerfile", format!("org.opencontainers.image.version={version} ")),
+        ("../helm/Chart.yaml", format!("\nversion: {version}\nappVersion: \"{version}\"\n")),
+    ] {
+        assert!(std::fs::read_to_string(file).unwrap().contains(&text), "{file} lacks {text}");
     }
 }

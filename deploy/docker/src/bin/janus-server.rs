@@ -1,4 +1,4 @@
-//! `janus-server [broker|controller|COMMAND...]`: the entry point of the image. It reads the variables of
+//! `janus-server [broker|controller|format|COMMAND...]`: the entry point of the image. It reads the variables of
 //! Janus's and of Kafka's images, prepares the volume, and starts the broker, the controller or both.
 //! Any other command is run as it stands, as the entry points of Kafka's images do it.
 
@@ -10,10 +10,12 @@ use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
+use clap::Parser;
 use config::{Role, Settings};
 use container::plan::{Facts, Plan, Program, Trust, plan};
-use container::{secrets, supervisor, volume};
+use container::quorum::{self, InitialQuorum};
+use container::{embedded_zookeeper, secrets, supervisor, volume};
 use uuid::Uuid;
 
 /// Where people mount a `server.properties` in Kafka's images, and the empty one of ours.
@@ -30,20 +32,38 @@ const CLUSTER_IDS: [&str; 4] =
 const CLUSTER_ID_DEFAULT: &str = "5L6g3nShT-eMCtK--X86sw";
 /// Where a container alone keeps the secret that its two programs share.
 const SECRET: &str = "/tmp/janus-cluster-secret";
+/// The file that Confluent's image generates from the variables.
+const GENERATED_FILE: &str = "/etc/kafka/kafka.properties";
+
+/// Format the volume without starting a server, as the first start would.
+#[derive(Debug, Parser)]
+#[command(name = "kafka-storage format")]
+struct Format {
+    /// The cluster ID, unless a variable such as CLUSTER_ID sets one
+    #[arg(short = 't', long, value_name = "ID", allow_hyphen_values = true)]
+    cluster_id: String,
+    /// The container's configuration file
+    #[arg(short, long, value_name = "FILE")]
+    config: String,
+    /// Always in effect: a formatted volume is left unchanged
+    #[arg(short = 'g', long = "ignore-formatted")]
+    _ignore_formatted: bool,
+}
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let role = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => None,
-        ["broker"] => Some(Role::Broker),
-        ["controller"] => Some(Role::Controller),
+    let outcome = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        [] => serve(None, None),
+        ["broker"] => serve(Some(Role::Broker), None),
+        ["controller"] => serve(Some(Role::Controller), None),
+        ["format", ..] => serve(None, Some(&Format::parse_from(&arguments))),
         [command, ..] => {
             let error = Command::new(command).args(&arguments[1..]).exec();
             eprintln!("janus-server: cannot start {command}: {error}");
             return ExitCode::from(127);
         }
     };
-    match serve(role) {
+    match outcome {
         Ok(code) => ExitCode::from(code),
         Err(error) => {
             eprintln!("janus-server: {error:#}");
@@ -53,14 +73,29 @@ fn main() -> ExitCode {
 }
 
 /// Starts what the variables ask for. Returns only when two programs have ended, or none could start.
-fn serve(role: Option<Role>) -> Result<u8> {
+/// With `format`, it stops after preparing the volume.
+fn serve(role: Option<Role>, format: Option<&Format>) -> Result<u8> {
     let file = FILES.into_iter().find(|file| Path::new(file).is_file());
     let file = file.context("server.properties not found")?;
+    if let Some(other) = format.filter(|it| ![file, GENERATED_FILE].contains(&&*it.config)) {
+        bail!(
+            "this container does not read {}; mount it at {}, or format it with `janus format`",
+            other.config,
+            FILES[0]
+        );
+    }
     let variables = secrets::translate(config::environment(), Path::new(secrets::DIRECTORY))?;
     let variable = |name: &str| {
         let found = variables.iter().find(|(variable, _)| variable == name);
         found.map(|(_, value)| value.as_str()).filter(|value| !value.is_empty())
     };
+    let (initial_quorum, ignored) = InitialQuorum::parse(
+        variable(quorum::INITIAL_CONTROLLERS).unwrap_or_default(),
+        variable(quorum::FORMAT_ARGUMENTS).unwrap_or_default(),
+    )?;
+    for option in ignored {
+        eprintln!("janus-server: warning: {option} in {} has no effect", quorum::FORMAT_ARGUMENTS);
+    }
     let facts = Facts {
         role,
         bitnami: variables.iter().any(|(name, _)| name.starts_with("KAFKA_CFG_")),
@@ -68,19 +103,36 @@ fn serve(role: Option<Role>) -> Result<u8> {
         is_here: Some(is_here),
         host_name: config::host_name(),
         data: volume::data_folder(&fs::read_to_string("/proc/self/mountinfo").unwrap_or_default()),
-        initial_controllers: variable("KAFKA_INITIAL_CONTROLLERS").unwrap_or_default().to_owned(),
+        initial_quorum,
     };
     let ids = ["KAFKA_NODE_ID", "KAFKA_CFG_NODE_ID", "KAFKA_BROKER_ID", "KAFKA_CFG_BROKER_ID"];
     let numbered =
         ids.iter().any(|name| variable(name).is_some()) || !file.starts_with("/etc/janus");
-    let first: &[String] = if numbered { &[] } else { &["node.id=1".to_owned()] };
-    let settings = Settings::load(Path::new(file), first, variables.clone().into_iter())
-        .map_err(|errors| anyhow!("invalid container configuration:\n{errors}"))?;
-    let cluster = CLUSTER_IDS.iter().find_map(|name| variable(name)).unwrap_or(CLUSTER_ID_DEFAULT);
+    let mut overrides = if numbered { Vec::new() } else { vec!["node.id=1".to_owned()] };
+    let load = |overrides: &[String]| {
+        Settings::load(Path::new(file), overrides, variables.clone().into_iter())
+            .map_err(|errors| anyhow!("invalid container configuration:\n{errors}"))
+    };
+    let mut settings = load(&overrides)?;
+    let replaces_zookeeper = embedded_zookeeper::is_requested(
+        settings.string("zookeeper.connect").unwrap_or_default(),
+        Path::new(embedded_zookeeper::MARKER),
+        embedded_zookeeper::TIMEOUT,
+    );
+    if replaces_zookeeper {
+        eprintln!(
+            "janus-server: this image has no ZooKeeper server, so the cluster uses raft mode"
+        );
+        overrides.push("zookeeper.connect=".to_owned());
+        settings = load(&overrides)?;
+    }
+    let cluster = CLUSTER_IDS.iter().find_map(|name| variable(name));
+    let cluster = cluster.or(format.map(|it| &*it.cluster_id)).unwrap_or(CLUSTER_ID_DEFAULT);
     let cluster = volume::cluster_id(cluster);
 
     let Plan { programs, trust } = plan(&settings, &facts);
-    let shared = shared(&settings, trust)?;
+    let mut shared = if format.is_some() { Vec::new() } else { shared(&settings, trust)? };
+    shared.extend(replaces_zookeeper.then(|| ("zookeeper.connect", String::new())));
     let both = programs.len() == 2;
     let mut commands = Vec::new();
     for program in &programs {
@@ -88,6 +140,9 @@ fn serve(role: Option<Role>) -> Result<u8> {
             |base: &PathBuf| volume::prepare(base, program.role, both, cluster, settings.node_id());
         let data: Vec<PathBuf> = program.data.iter().map(prepare).collect::<Result<_>>()?;
         commands.push(command(file, program, &data, &shared));
+    }
+    if format.is_some() {
+        return Ok(0);
     }
     for command in &mut commands {
         eprintln!("janus-server: {command:?}");

@@ -81,6 +81,12 @@ fn main() -> ExitCode {
     if let Some(first) = arguments.first_mut() {
         first.clone_from(&tool);
     }
+    if tool == "kafka-storage" && arguments.get(1).is_some_and(|it| it == "format") {
+        // Only the entry point knows the layout of the volume.
+        let error = Command::new("janus-server").args(&arguments[1..]).exec();
+        eprintln!("{tool}: cannot start janus-server: {error}");
+        return ExitCode::FAILURE;
+    }
     let outcome = match steps(&tool, &arguments) {
         Some(Ok(steps)) => steps.into_iter().try_for_each(run),
         Some(Err(error)) => return usage(&error),

@@ -1,0 +1,87 @@
+//! Single containers: what the image reports about itself, and how it reads its variables.
+
+use tests::{Program, eventually};
+
+use crate::project::podman;
+
+/// A running container that is removed when it is dropped.
+struct Container(String);
+
+impl Container {
+    /// `run`: a `podman run` command without the image.
+    fn start(run: Program) -> Self {
+        Self(run.words("--detach janus").success().trim().to_owned())
+    }
+
+    fn wait_for_log(&self, text: &str) -> String {
+        eventually(text, || {
+            let state = podman("inspect --format {{.State.Status}}").argument(&self.0).success();
+            let log = podman("logs").argument(&self.0).run().success();
+            let log = log.stdout + &log.stderr;
+            assert_eq!(state.trim(), "running", "{log}");
+            log.contains(text).then_some(log)
+        })
+    }
+}
+
+impl Drop for Container {
+    fn drop(&mut self) {
+        podman("rm --force --volumes --time 0").argument(&self.0).run();
+    }
+}
+
+#[test]
+fn the_labels_name_the_version_and_build_that_the_programs_report() {
+    let label = |name: &str| {
+        let format = format!("{{{{index .Labels \"org.opencontainers.image.{name}\"}}}}");
+        podman("image inspect janus --format").argument(format).success().trim().to_owned()
+    };
+    let (version, build) = (label("version"), label("revision"));
+    assert!(!["", "unknown"].contains(&&*build), "compile the programs with JANUS_BUILD set");
+    for program in ["janus", "janus-broker", "janus-controller"] {
+        let reported = podman("run --rm janus").argument(program).words("--version").success();
+        assert!(reported.contains(&format!(" {version} (build {build},")), "{reported}");
+    }
+}
+
+#[test]
+fn a_jaas_entry_continues_over_backslashes() {
+    let module = "org.apache.kafka.common.security.plain.PlainLoginModule required";
+    // YAML folds a plain scalar into one line, and keeps the lines of a block scalar.
+    let entry = format!("{module} \\ user_a=\"first\" \\\n  user_b=\"second\";\n");
+    let variable = "KAFKA_LISTENER_NAME_OUTSIDE_PLAIN_SASL_JAAS_CONFIG";
+    let run = podman(
+        "run --publish 127.0.0.1:29094:29094 \
+         --env KAFKA_LISTENERS=INSIDE://:9092,OUTSIDE://:29094 \
+         --env KAFKA_ADVERTISED_LISTENERS=INSIDE://localhost:9092,OUTSIDE://127.0.0.1:29094 \
+         --env KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=INSIDE:PLAINTEXT,OUTSIDE:SASL_PLAINTEXT \
+         --env KAFKA_INTER_BROKER_LISTENER_NAME=INSIDE \
+         --env KAFKA_SASL_ENABLED_MECHANISMS=PLAIN \
+         --env KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1 --env",
+    );
+    let container = Container::start(run.argument(format!("{variable}={entry}")));
+    let log = container.wait_for_log("Kafka Server started");
+    assert!(log.contains(&format!("{variable}: a backslash")) && !log.contains("user_b"), "{log}");
+    for (user, password) in [("a", "first"), ("b", "second")] {
+        let kcat = Program::new("kcat")
+            .words("-L -b 127.0.0.1:29094 -X security.protocol=SASL_PLAINTEXT")
+            .words(&format!("-X sasl.mechanism=PLAIN -X sasl.username={user}"))
+            .words(&format!("-X sasl.password={password}"));
+        assert!(kcat.success().contains("broker 1 at 127.0.0.1:29094"));
+    }
+}
+
+#[test]
+fn kafka_storage_format_sets_the_cluster_id_and_rejects_an_unread_file() {
+    let id = "AQEBAQEBAQEBAQEBAQEBAQ";
+    let format = format!("kafka-storage format --ignore-formatted -t {id} -c");
+    let script = format!(
+        "{format} /etc/kafka/kafka.properties && \
+         {{ janus-server & cub kafka-ready -b localhost:9092 1 60; }} && \
+         kafka-cluster cluster-id --bootstrap-server localhost:9092"
+    );
+    let output = podman("run --rm janus sh -c").argument(script).success();
+    assert!(output.contains(&format!("Cluster ID: {id}\n")), "{output}");
+    let error = podman("run --rm janus").words(&format).words("/tmp/other").run().failure(2);
+    assert!(error.contains("does not read /tmp/other"), "{error}");
+}
