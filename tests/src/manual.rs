@@ -5,7 +5,22 @@ use std::path::Path;
 
 use pulldown_cmark::{CodeBlockKind, Event, Options, Parser, Tag, TagEnd};
 
+use crate::{Program, eventually};
+
 const GENERATED: &str = "<!-- generated below this line; see CONTRIBUTING.md -->\n";
+
+/// Makes the commands print what they print on a terminal, all of it to stdout.
+const TERMINAL: &str = r#"
+janus() { command janus --output table "$@"; }
+exec 2>&1
+set -euo pipefail
+"#;
+
+/// The units of times and sizes, which vary with the number.
+const UNITS: [&str; 7] = ["ms", "s", "B", "KiB", "MiB", "GiB", "TiB"];
+
+/// The length of a cluster, topic or directory id.
+const ID_LENGTH: usize = 22;
 
 /// The root of the repository, as seen from a running test.
 pub fn root() -> &'static Path {
@@ -17,24 +32,157 @@ pub fn read(page: &str) -> String {
     fs::read_to_string(root().join(page)).unwrap_or_else(|error| panic!("{page}: {error}"))
 }
 
-/// The fenced code blocks of one language, in order.
-pub fn code_blocks(page: &str, language: &str) -> Vec<String> {
-    let text = read(page);
-    let (mut blocks, mut current) = (Vec::new(), None);
-    for event in Parser::new_ext(&text, Options::ENABLE_TABLES) {
-        match (event, &mut current) {
-            (Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(name))), _)
-                if &*name == language =>
-            {
-                current = Some(String::new());
+/// A fenced code block.
+struct Block {
+    /// The nearest heading above it.
+    heading: String,
+    /// What follows the opening fence.
+    info: String,
+    code: String,
+}
+
+fn blocks(markdown: &str) -> Vec<Block> {
+    let (mut blocks, mut heading, mut text) = (Vec::new(), String::new(), String::new());
+    let mut fence = None;
+    for event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
+        match event {
+            Event::Start(Tag::Heading { .. }) => text.clear(),
+            Event::Start(Tag::CodeBlock(CodeBlockKind::Fenced(info))) => {
+                text.clear();
+                fence = Some(info.into_string());
             }
-            (Event::Text(code), Some(block)) => block.push_str(&code),
-            (Event::End(TagEnd::CodeBlock), _) => blocks.extend(current.take()),
+            Event::Text(part) | Event::Code(part) => text.push_str(&part),
+            Event::End(TagEnd::Heading(_)) => heading.clone_from(&text),
+            Event::End(TagEnd::CodeBlock) => {
+                let block = |info| Block { heading: heading.clone(), info, code: text.clone() };
+                blocks.extend(fence.take().map(block));
+            }
             _ => {}
         }
     }
+    blocks
+}
+
+/// The fenced code blocks of one language, in order.
+pub fn code_blocks(page: &str, language: &str) -> Vec<String> {
+    let blocks = blocks(&read(page)).into_iter().filter(|it| it.info == language);
+    let blocks: Vec<String> = blocks.map(|it| it.code).collect();
     assert!(!blocks.is_empty(), "{page} has no {language} blocks");
     blocks
+}
+
+/// An `sh` block, and the output that the `text` block after it shows.
+///
+/// Every shown line must occur in the real output, in any order, apart from its numbers, ids and
+/// paths. `...` stands for omitted text. The commands must fail if the shown output starts with
+/// `error:` or `failing:`, and succeed otherwise.
+///
+/// A block that is fenced as `sh eventually` is safe to repeat, and runs until all of that holds.
+#[derive(Debug)]
+pub struct Example {
+    /// The nearest heading above it.
+    pub heading: String,
+    /// The shell commands.
+    pub commands: String,
+    shown: String,
+    is_repeatable: bool,
+}
+
+/// The examples of a page, in order.
+pub fn examples(page: &str) -> Vec<Example> {
+    let mut examples: Vec<Example> = Vec::new();
+    for Block { heading, info, code } in blocks(&read(page)) {
+        match (info.as_str(), examples.last_mut()) {
+            ("sh" | "sh eventually", _) => examples.push(Example {
+                heading,
+                commands: code,
+                shown: String::new(),
+                is_repeatable: info != "sh",
+            }),
+            ("text", Some(last)) if last.heading == heading => last.shown += &code,
+            _ => {}
+        }
+    }
+    assert!(!examples.is_empty(), "{page} has no examples");
+    examples
+}
+
+impl Example {
+    /// Runs it in a `bash` from `shell`, and checks the shown output. Returns the real output.
+    pub fn check(&self, shell: impl Fn() -> Program) -> String {
+        self.expect(shell, &self.shown)
+    }
+
+    /// Runs it in another mode than the page shows, where symptoms and output differ.
+    pub fn run(&self, shell: impl Fn() -> Program) -> String {
+        if self.fails() { String::new() } else { self.expect(shell, "") }
+    }
+
+    fn fails(&self) -> bool {
+        self.shown.starts_with("error:") || self.shown.starts_with("failing:")
+    }
+
+    fn expect(&self, shell: impl Fn() -> Program, shown: &str) -> String {
+        let script = format!("{TERMINAL}{}", self.commands);
+        let mut reported = String::new();
+        eventually(&format!("`{}` prints:\n{shown}", self.commands.trim()), || {
+            let finished = shell().words("-c").argument(&script).run();
+            let missing = missing_lines(shown, &finished.stdout);
+            if missing.is_empty() && finished.status.success() != self.fails() {
+                return Some(finished.stdout);
+            }
+            let difference = format!("{finished}\nshown but not printed: {missing:#?}");
+            assert!(self.is_repeatable, "{difference}");
+            if mask(&difference) != reported {
+                eprintln!("{difference}");
+                reported = mask(&difference);
+            }
+            None
+        })
+    }
+}
+
+/// The lines of `shown` that `output` lacks, by the rules of [`Example`].
+pub fn missing_lines<'a>(shown: &'a str, output: &str) -> Vec<&'a str> {
+    let output: Vec<String> = output.lines().map(mask).collect();
+    let occurs = |line: &str| {
+        let parts: Vec<String> = line.split("...").map(mask).collect();
+        output.iter().any(|it| matches(&parts, it))
+    };
+    shown.lines().filter(|line| !line.is_empty() && !occurs(line)).collect()
+}
+
+/// Whether a line consists of these parts, with any text between them.
+fn matches(parts: &[String], line: &str) -> bool {
+    let [first, middle @ .., last] = parts else { return parts[0] == line };
+    let inner = line.strip_prefix(first.as_str()).and_then(|it| it.strip_suffix(last.as_str()));
+    inner
+        .and_then(|it| {
+            middle.iter().try_fold(it, |rest, part| Some(rest.split_once(part.as_str())?.1))
+        })
+        .is_some()
+}
+
+/// Removes what differs between two runs: alignment, numbers with their units, ids and paths.
+fn mask(text: &str) -> String {
+    let words = text.split_whitespace().filter(|word| !UNITS.contains(word));
+    Vec::from_iter(words.map(mask_word)).join(" ")
+}
+
+fn mask_word(word: &str) -> String {
+    let is_separator = |it: char| !it.is_ascii_alphanumeric() && !"-_".contains(it);
+    if word.starts_with('/') || word.split(is_separator).any(|it| it.len() >= ID_LENGTH) {
+        return "*".to_owned();
+    }
+    let mut masked = String::new();
+    for character in word.chars() {
+        match character {
+            '0'..='9' | '.' if masked.ends_with('#') => {}
+            '0'..='9' => masked.push('#'),
+            _ => masked.push(character),
+        }
+    }
+    masked
 }
 
 /// A heading with a table, or nothing if there are no rows.

@@ -1,11 +1,12 @@
-//! Runs the commands of the README and the quick start, and generates the CLI reference.
+//! Runs the commands of the README and the quick start, and keeps the references current.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
-use tests::manual::{assert_generated, code_blocks, read, root};
+use tests::manual::{assert_generated, code_blocks, examples, read, root};
 use tests::{Program, binaries, janus};
 
 /// Make runs this test with the programs already built, so its targets get only a dry run.
@@ -19,21 +20,25 @@ bootstrap() { sed -n 's|^listeners=PLAINTEXT://\([^,]*\).*|\1|p' janus-data/brok
 struct Home(TempDir);
 
 impl Home {
-    fn run(&self, commands: &str) -> String {
-        // Without a network namespace, port 9092 may belong to another cluster.
-        let commands = commands.replace("localhost:9092", "$(bootstrap)");
+    fn shell(&self) -> Program {
         let path = format!("{}:{}", binaries().display(), std::env::var("PATH").unwrap());
         Program::new("bash")
-            .words("-o pipefail -euxc")
-            .argument(format!("{PRELUDE}{commands}"))
             .variable("HOME", self.0.path().to_str().unwrap())
             .variable("SOURCES", root().canonicalize().unwrap().to_str().unwrap())
             .variable("PATH", &path)
             .variable("JANUS_DATA", "")
             .variable("JANUS_BOOTSTRAP", "")
             .limit(Duration::from_secs(400))
-            .success()
     }
+
+    fn run(&self, commands: &str) -> String {
+        self.shell().words("-o pipefail -euxc").argument(script(commands)).success()
+    }
+}
+
+fn script(commands: &str) -> String {
+    // Without a network namespace, port 9092 may belong to another cluster.
+    format!("{PRELUDE}{}", commands.replace("localhost:9092", "$(bootstrap)"))
 }
 
 impl Drop for Home {
@@ -64,11 +69,31 @@ fn the_commands_of_the_readme_work() {
 #[test]
 fn the_commands_of_the_quick_start_work() {
     let home = Home(TempDir::new().unwrap());
-    let output = home.run(&code_blocks("docs/quick-start.md", "sh").concat());
+    let mut output = String::new();
+    for mut example in examples("docs/quick-start.md") {
+        example.commands = script(&example.commands);
+        output += &example.check(|| home.shell());
+    }
     for expected in ["alice ordered a book", "alice=book", "bob=lamp", "carol=desk"] {
         assert!(output.lines().any(|line| line == expected), "no {expected} in:\n{output}");
     }
     assert!(!home.0.path().join("janus-data/broker-1").exists());
+}
+
+#[test]
+fn the_manual_explains_every_alert() {
+    let rules = read("deploy/prometheus/alerts.yml");
+    let alerts = rules
+        .split("- alert: ")
+        .skip(1)
+        .map(|rule| (rule.lines().next().unwrap(), rule.contains("severity: critical")));
+    let page = read("docs/operations/alerts.md");
+    let rows = page.lines().filter_map(|row| {
+        let (start, rest) = row.split_once('`')?;
+        let (name, _) = rest.split_once('`')?;
+        ["| ", "| **"].contains(&start).then_some((name, start == "| **"))
+    });
+    assert_eq!(BTreeSet::from_iter(rows), BTreeSet::from_iter(alerts));
 }
 
 #[test]

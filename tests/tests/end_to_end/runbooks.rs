@@ -1,32 +1,50 @@
-//! Breaks a cluster, runs the commands of `docs/operations/recovery.md`, and reads every record back at its offset.
+//! Breaks a cluster, follows a runbook of the manual, compares the output that it shows, and reads
+//! every record back at its offset.
 
 use std::fs;
+use std::net::TcpListener;
 use std::ops::Range;
 use std::path::PathBuf;
 
 use serde_json::json;
-use tests::{Cluster, Mode, Program, with_cluster, with_cluster_in};
+use tests::manual::{examples, missing_lines};
+use tests::{Cluster, Mode, Program, eventually, with_cluster, with_cluster_in};
 
-const PAGE: &str = include_str!("../../../docs/operations/recovery.md");
+const RECOVERY: &str = "docs/operations/recovery.md";
+const STRAYS: &str = "docs/operations/strays.md";
+const RESTARTS: &str = "docs/operations/restarts.md";
+const USERS: &str = "docs/security/users.md";
 const CONTROLLERS: [&str; 3] = ["controller 101", "controller 102", "controller 103"];
 const REJECTED: &str = "metadata store rejected";
 
-/// The shell blocks under a heading.
-fn runbook(cluster: &Cluster, heading: &str) -> Program {
-    let section = PAGE.split("\n## ").find(|it| it.starts_with(heading)).unwrap();
-    let script: String =
-        section.split("```sh\n").skip(1).map(|it| it.split_once("```").unwrap().0).collect();
+/// Runs the examples under a heading, and returns their output. The pages show raft mode.
+fn runbook(cluster: &Cluster, page: &str, heading: &str) -> String {
+    follow(cluster, page, heading, Mode::Raft, &[])
+}
+
+/// The same for a runbook that shows the mode `shown`, or needs more variables.
+fn follow(
+    cluster: &Cluster,
+    page: &str,
+    heading: &str,
+    shown: Mode,
+    variables: &[(&str, &str)],
+) -> String {
     let variable = |name| std::env::var(name).unwrap();
-    Program::new("bash")
-        .words("-euxc")
-        .argument(script)
-        .variable("PATH", &format!("{}:{}", variable("JANUS_BIN_DIR"), variable("PATH")))
-        .variable("JANUS_BOOTSTRAP", "")
-        .variable("JANUS_DATA", cluster.data().to_str().unwrap())
-        .variable(
-            "CLUSTER_ID",
-            &property(cluster, "broker 3", "data/meta.properties", "cluster.id"),
-        )
+    let cluster_id = property(cluster, "broker 3", "data/meta.properties", "cluster.id");
+    let shell = || {
+        let shell = Program::new("bash")
+            .variable("PATH", &format!("{}:{}", variable("JANUS_BIN_DIR"), variable("PATH")))
+            .variable("JANUS_BOOTSTRAP", "")
+            .variable("JANUS_DATA", cluster.data().to_str().unwrap())
+            .variable("CLUSTER_ID", &cluster_id);
+        variables.iter().fold(shell, |shell, (name, value)| shell.variable(name, value))
+    };
+    let mut steps = examples(page);
+    steps.retain(|it| it.heading == heading);
+    assert!(!steps.is_empty(), "{page} has no runbook {heading}");
+    let is_shown = cluster.mode == shown;
+    steps.iter().map(|it| if is_shown { it.check(shell) } else { it.run(shell) }).collect()
 }
 
 fn path(cluster: &Cluster, server: &str, name: &str) -> PathBuf {
@@ -120,6 +138,19 @@ fn verify_both_topics(cluster: &Cluster) {
 }
 
 #[test]
+fn shown_output_may_differ_only_in_numbers_ids_and_paths() {
+    let output = "formatted /tmp/a/data for q3Zk8mTbQeKx1nVw7LpYcA in 1.2 s\n\
+                  12   127.0.0.1:10050  running\n\
+                  failing: no controller is active\n";
+    let current = "1 127.0.0.1:9092 running\n...\n\nfailing: ... controller ... active\n\
+                   formatted /var/lib/janus for 7-pYcAq3Zk8mTbQeKx1nVw in 747 ms";
+    assert_eq!(missing_lines(current, output), [""; 0]);
+    let stale =
+        ["1 127.0.0.1:9092 fenced", "failing: no", "degraded: no ...", "... broker ... active"];
+    assert_eq!(missing_lines(&stale.join("\n"), output), stale);
+}
+
+#[test]
 fn lost_store() {
     with_cluster(&[], |cluster| {
         begin(cluster);
@@ -129,7 +160,7 @@ fn lost_store() {
             each(cluster, "kill", store(cluster));
         }
         wipe(cluster, store(cluster));
-        runbook(cluster, "Lost store").success();
+        runbook(cluster, RECOVERY, "Lost store");
         verify_both_topics(cluster);
     });
 }
@@ -150,7 +181,7 @@ fn restored_backup() {
             fs::remove_dir_all(path(cluster, server, "data")).unwrap();
             fs::rename(path(cluster, server, "backup"), path(cluster, server, "data")).unwrap();
         }
-        runbook(cluster, "Restored backup").success();
+        runbook(cluster, RECOVERY, "Restored backup");
         verify_both_topics(cluster);
     });
 }
@@ -168,11 +199,8 @@ fn lose_quorum(cluster: &Cluster) {
 fn lost_quorum() {
     with_cluster_in(Mode::Raft, &[], |cluster| {
         lose_quorum(cluster);
-        let finished = runbook(cluster, "Lost quorum").run().success();
-        assert!(
-            finished.stderr.contains("is not a voter; run `janus quorum add 102@"),
-            "{finished}"
-        );
+        let output = runbook(cluster, RECOVERY, "Lost quorum");
+        assert!(output.contains("is not a voter; run `janus quorum add 102@"), "{output}");
         cluster.json("kill controller 101");
         verify_both_topics(cluster);
     });
@@ -193,7 +221,7 @@ fn silent_brokers() {
             let format = cluster.janus(&format!("format --cluster-id {id} --config"));
             format.argument(path(cluster, server, "server.properties")).success();
         }
-        runbook(cluster, "Silent brokers").success();
+        runbook(cluster, RECOVERY, "Silent brokers");
         verify_both_topics(cluster);
     });
 }
@@ -212,7 +240,13 @@ fn wrong_chroot() {
         }
         let error = cluster.janus("start all").run().failure(1);
         assert!(error.contains("janus mode recover"), "{error}");
-        runbook(cluster, "Wrong chroot").variable("ZOOKEEPER_CONNECT", &right).success();
+        follow(
+            cluster,
+            RECOVERY,
+            "Wrong chroot",
+            Mode::ZooKeeper,
+            &[("ZOOKEEPER_CONNECT", &right)],
+        );
         verify(cluster, "orders", 0, 10);
         assert_eq!(cluster.json("mode status")["mode"], "zookeeper");
     });
@@ -229,10 +263,86 @@ fn lost_disk() {
         produce(cluster, "orders", 0, 10..110);
         each(cluster, "stop", &["broker 3", "broker 1"]);
         wipe(cluster, &["broker 1"]);
-        let finished = runbook(cluster, "Lost disk").run().success();
-        assert!(finished.stderr.contains("only on brokers [1]: orders-0"), "{finished}");
+        let output = runbook(cluster, RECOVERY, "Lost disk");
+        assert!(output.contains("only on brokers [1]: orders-0"), "{output}");
         verify(cluster, "orders", 0, 110);
         assert_eq!(cluster.json("mode status")["generation"], 1);
+    });
+}
+
+#[test]
+fn lost_controller_disk_and_restarts() {
+    with_cluster_in(Mode::Raft, &[], |cluster| {
+        create_orders(cluster, &[]);
+        produce(cluster, "orders", 0, 0..10);
+        cluster.json("stop controller 103");
+        wipe(cluster, &["controller 103"]);
+        runbook(cluster, RECOVERY, "Lost controller disk");
+        runbook(cluster, RESTARTS, "Rolling restart");
+        runbook(cluster, RESTARTS, "May this server stop?");
+        verify(cluster, "orders", 0, 10);
+    });
+}
+
+#[test]
+fn halted_followers_and_strays() {
+    let settings = ["min.insync.replicas=1", "janus.unclean.recovery.timeout.ms=0"];
+    with_cluster_in(Mode::Raft, &settings, |cluster| {
+        cluster.expect_error("stopped replicating");
+        let log = |broker, name| cluster.log_dir(broker).join(name);
+        let copy = |from: PathBuf, to: PathBuf| {
+            Program::new("cp").words("-a").argument(from).argument(to).success();
+        };
+        create_orders(cluster, &[]);
+        produce(cluster, "orders", 0, 0..10);
+        copy(log(1, "orders-0"), cluster.folder().join("backup"));
+        // The last record tells the followers that the others are committed.
+        produce(cluster, "orders", 0, 10..109);
+        produce(cluster, "orders", 0, 109..110);
+        each(cluster, "kill", &["broker 2", "broker 3"]);
+        eventually("broker 1 is alone in the ISR", || {
+            let described = cluster.json("topics describe orders");
+            (described[0]["partitions"][0]["isr"] == json!([1])).then_some(())
+        });
+        cluster.json("kill broker 1");
+        fs::remove_dir_all(log(1, "orders-0")).unwrap();
+        copy(cluster.folder().join("backup"), log(1, "orders-0"));
+        cluster.json("start all");
+        runbook(cluster, STRAYS, "A follower has halted");
+        verify(cluster, "orders", 0, 110);
+
+        // Every broker has a log of a topic that the metadata lacks.
+        cluster.json("down");
+        for broker in 1..=3 {
+            copy(log(broker, "orders-0"), log(broker, "invoices-0"));
+            let id = "version: 0\ntopic_id: q3Zk8mTbQeKx1nVw7LpYcA";
+            fs::write(log(broker, "invoices-0/partition.metadata"), id).unwrap();
+        }
+        cluster.json("up --detach");
+        runbook(cluster, STRAYS, "A broker has strays");
+        verify(cluster, "invoices", 0, 120);
+    });
+}
+
+#[test]
+fn locked_out() {
+    with_cluster_in(Mode::Raft, &["--secure"], |cluster| {
+        // Like a broker of `janus deploy init`, it does not ask for certificates by default.
+        let config = path(cluster, "broker 1", "server.properties");
+        let text = fs::read_to_string(&config).unwrap().replace("ssl.client.auth=required\n", "");
+        fs::write(&config, &text).unwrap();
+        cluster.json("users delete admin --yes");
+
+        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let security = cluster.data().join("security");
+        let variables = [
+            ("CONFIG", config.to_str().unwrap()),
+            ("RESCUE", &format!("localhost:{port}")),
+            ("SECURITY", security.to_str().unwrap()),
+        ];
+        follow(cluster, USERS, "Locked out", Mode::Raft, &variables);
+        assert_eq!(fs::read_to_string(&config).unwrap(), text);
+        cluster.json("topics create orders");
     });
 }
 
