@@ -8,16 +8,7 @@ use std::collections::{HashMap, HashSet};
 
 use super::cycles::{Graph, circles};
 use super::versions::{KeyVersions, Version, committed, versions};
-use super::{Action, History, Key, Missing, Operation, Outcome, Step, Value, Verdict};
-
-/// Whether the history ends with a read of every partition from beginning to end.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum FinalRead {
-    /// It does: what must be in the log and is not part of that read is lost, also if it was read before.
-    Complete,
-    /// It does not: only gaps below the highest record read count as lost.
-    Partial,
-}
+use super::{Action, FinalRead, History, Key, Missing, Operation, Outcome, Step, Value, Verdict};
 
 /// Judges a history. Linear in its records, apart from one sort of the distinct ones.
 pub fn check(history: &History, final_read: FinalRead) -> Verdict {

@@ -9,13 +9,12 @@ mod cycles;
 mod file;
 mod transactions;
 mod uncommitted;
+mod verdict;
 mod versions;
 
-pub use checker::{FinalRead, check};
+pub use checker::check;
 pub use file::{HistoryFileError, read, write};
 pub use verdict::{Finding, Judgement, Missing, Verdict};
-
-mod verdict;
 
 use std::collections::HashMap;
 
@@ -34,6 +33,15 @@ pub enum Outcome {
     Info,
     /// It certainly did not take place.
     Fail,
+}
+
+/// Whether the history ends with a read of every partition from beginning to end.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FinalRead {
+    /// It does: what must be in the log and is not part of that read is lost, also if it was read before.
+    Complete,
+    /// It does not: only gaps below the highest record read count as lost.
+    Partial,
 }
 
 /// One value written to one key.
