@@ -14,6 +14,7 @@ STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
 # The commit of the release that the upgrade tests start from: 0.2.0.
 RELEASED = 777b8f5
 export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
+export TESTCONTAINERS_HOME ?= $(HOME)/.cache/janus/testcontainers
 PREFIX ?= /usr/local
 MODE ?= raft
 ifeq ($(MODE),modes)
@@ -24,14 +25,14 @@ TOOLS_HOME ?= $(HOME)/.cache/janus/tools
 # The commit that the programs report as their build.
 export JANUS_BUILD ?= $(shell git rev-parse --short HEAD 2>/dev/null)
 
-# The demo and `make test` share this build; see docs/internals/decisions/046-build-profiles.md.
-QUICK = $(CARGO_TARGET_DIR)/quick
-BUILD_QUICK = CFLAGS='-g0 -Og' cargo build --locked --profile quick --features mutants/possible
-
+# The dev profile, for the demo, clippy and the crate tests: docs/internals/decisions/046-build-profiles.md.
 # Always the whole workspace: a selection of packages changes features, and compiles dependencies again.
-NEXTEST_RUN = JANUS_PYTHON=$(PYTHON_HOME)/bin/python $(TOOLS_HOME)/bin/cargo-nextest nextest run --locked --workspace
-NEXTEST = JANUS_BIN_DIR=$(QUICK) $(NEXTEST_RUN)
-NEXTEST_SOAK = JANUS_SOAK=1 JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release $(NEXTEST_RUN) --profile soak
+DEV_CFLAGS = CFLAGS='-g0 -O0'
+DEV_FLAGS = --locked --workspace --no-default-features
+BUILD_DEV = $(DEV_CFLAGS) cargo build $(DEV_FLAGS)
+NEXTEST = JANUS_BIN_DIR=$(CARGO_TARGET_DIR)/release JANUS_PYTHON=$(PYTHON_HOME)/bin/python \
+    $(DEV_CFLAGS) $(TOOLS_HOME)/bin/cargo-nextest nextest run $(DEV_FLAGS)
+NEXTEST_SOAK = JANUS_SOAK=1 $(NEXTEST) --profile soak
 # A nextest filter expression, for example: make e2e FILTER='test(kills::)'
 FILTER ?= all()
 # Without root, tests that mount file systems or create networks are reported as skipped.
@@ -49,8 +50,8 @@ SIMULATED = memory raft zookeeper
 
 BUILD_PACKAGES = gcc g++ make pkg-config libclang-dev librocksdb-dev libssl-dev zlib1g-dev
 CONTAINER_PACKAGES = containernetworking-plugins debootstrap golang-github-containernetworking-plugin-dnsname \
-    kcat podman podman-compose runc
-TEST_PACKAGES = chromium chromium-driver kcat default-jre-headless maven openssl python3-venv zookeeper iproute2 procps systemd
+    default-jdk-headless kcat maven podman podman-compose python3-venv runc
+TEST_PACKAGES = chromium chromium-driver chromium-headless-shell kcat default-jre-headless maven openssl python3-venv zookeeper iproute2 procps systemd
 
 # No target is a file.
 .PHONY: $(shell sed -n 's/^\([a-z][a-z0-9-]*\):.*/\1/p' $(lastword $(MAKEFILE_LIST)))
@@ -59,21 +60,24 @@ TEST_PACKAGES = chromium chromium-driver kcat default-jre-headless maven openssl
 build: tools ## Build the fully optimized programs
 	cargo build --locked --release
 
-build-quick: tools ## Build the programs for the demo and the tests, in half the time
-	$(BUILD_QUICK)
-
 help: ## List these targets
 	@sed -n 's/^\([a-z0-9-]*\):.*## /\1\t/p' $(MAKEFILE_LIST) | expand -t 20
 
-# The CLI is named so that dependencies get the features of `make build`, and are not compiled again.
+# The same with the simulation and the switch model, whose feature `mutants/possible` then applies to all of them.
+# The servers still contain no code that enables a mutant.
 build-test-programs: tools
-	cargo build --locked --release -p janus -p simulation -p switch-model --bin simulation --bin switch-model
+	cargo build --locked --release -p janus -p janus-broker -p janus-controller -p disk-faults -p container \
+	    -p simulation -p switch-model
+
+# Naming an example gives the dependencies the features that they have in tests, so `make test` reuses this build.
+build-demo: tools
+	$(BUILD_DEV) --bin janus --bin janus-broker --bin janus-controller --example shop
 
 # Runs the online shop on a cluster through two faults and two mode switches, and reports lost and duplicated records.
 # Without ZooKeeper it skips the switches. On a terminal, the shop and its console keep running until Ctrl-C.
-demo: build-quick ## Run an online shop through two faults and two mode switches
+demo: build-demo ## Run an online shop through two faults and two mode switches
 	@tests/setup/packages default-jre-headless zookeeper || [ $(MODE) = raft ]
-	$(QUICK)/janus demo --page --mode $(MODE)
+	$(CARGO_TARGET_DIR)/debug/janus demo --page --mode $(MODE)
 
 # The quick loop, from one debug build: no JVM, cluster or root.
 check: ## Lint, and run the tests that need no JVM, cluster or root
@@ -83,7 +87,7 @@ check-tests: tools-check
 	$(NEXTEST) --profile check -E '$(SELECTED)'
 
 check-histories: tools
-	cargo build --locked --workspace --bins --tests
+	$(BUILD_DEV) --bins --tests
 	for mode in raft zookeeper; do \
 	    $(CARGO_TARGET_DIR)/debug/simulation --mode $$mode seeds --count 6 || exit 1; \
 	done
@@ -93,8 +97,8 @@ test: ## Run everything that CI runs
 	@$(STAGES) lint switch-model simulation all-tests
 
 # Crate tests and end-to-end tests in one run, so that their waits overlap.
-all-tests: build-quick tools-test
-	cargo build --locked --workspace --bins --tests
+all-tests: build-test-programs tools-test
+	$(BUILD_DEV) --bins --tests
 	$(NEXTEST) -E '$(SELECTED)'
 
 # Real binaries and real Kafka clients.
@@ -114,7 +118,7 @@ switch-model: build-test-programs ## Run the model checker of the mode switch
 
 # New seeds, full sizes and repetition: hours.
 soak: ## Run new seeds and the slow tests for hours (root, Go, micromamba)
-	@$(STAGES) soak-seeds soak-model switch-kills soak-tests doc-tests differential stream-processors adoption kubernetes
+	@$(STAGES) soak-seeds soak-model switch-kills soak-tests stress doc-tests differential stream-processors adoption kubernetes
 
 # Resumes where the last run stopped, and keeps the histories that fail.
 soak-seeds: build-test-programs
@@ -129,12 +133,17 @@ soak-model: build-test-programs
 soak-tests: build tools-test
 	go -C tests/go/secure-client mod download
 	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
-	cargo build --locked --workspace --bins --tests
+	$(BUILD_DEV) --bins --tests
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'
 	$(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)'
 
+# Finds the races that an idle machine hides.
+stress: tools-test ## Run every crate test 20 times, many more at once than there are cores
+	$(BUILD_DEV) --bins --tests
+	$(NEXTEST) --profile stress --stress-count 20 -E '$(SELECTED)'
+
 doc-tests: tools
-	cargo test --locked --workspace --doc
+	$(DEV_CFLAGS) cargo test $(DEV_FLAGS) --doc
 
 # Kills a server at every step of a mode switch, in both directions: 60 kills in half an hour. Resumes on the same commit.
 switch-kills: build tools-test
@@ -157,7 +166,7 @@ FUZZ ?= $(HOME)/.cache/janus/fuzz
 FUZZ_SECONDS ?= 600
 fuzz: tools ## Fuzz each parser for FUZZ_SECONDS
 	RUSTC_WORKSPACE_WRAPPER=$(CURDIR)/tests/fuzz/instrument CARGO_INCREMENTAL=0 \
-	    cargo build --locked --workspace --features fuzz/engine --bin fuzzer
+	    $(BUILD_DEV) --features fuzz/engine --bin fuzzer
 	tests/fuzz/run $(CARGO_TARGET_DIR)/debug/fuzzer $(FUZZ) $(FUZZ_SECONDS) $(FUZZ_TARGETS)
 
 # What 1,000, 10,000 and 100,000 partitions cost in each mode, and how long they are without leaders: 20 minutes.
@@ -167,11 +176,12 @@ scale: build ## Measure up to 100,000 partitions
 
 # Builds the image of deploy/docker and runs it in real containers, in both modes; as root. The stage that
 # compiles takes the binaries of `make build`; COMPILE=1 has it compile, which takes ten minutes and more.
-containers: build ## Test the container image and Testcontainers on Podman (root)
+containers: build ## Test the container image and Testcontainers on Podman (root, Go)
 	@tests/setup/packages $(CONTAINER_PACKAGES)
 	@tests/setup/images
+	@tests/setup/testcontainers $(TESTCONTAINERS_HOME)
 	tests/setup/janus-image $(if $(COMPILE),,$(CARGO_TARGET_DIR)/release)
-	cargo test --locked -p tests --features containers --test containers -- --test-threads=1
+	$(DEV_CFLAGS) cargo test $(DEV_FLAGS) --features tests/containers --test containers -- --test-threads=1
 
 # Operates the Helm chart on a one-node Kubernetes in private namespaces, in both modes; as root, with micromamba.
 KUBERNETES_HOME ?= $(HOME)/.cache/janus/kubernetes
@@ -253,7 +263,7 @@ lint-clients: tools-java
 
 lint-quick: tools-check
 	cargo fmt --all -- --check
-	cargo clippy --locked --workspace --all-targets --features mutant-servers/servers,fuzz/fuzzer -- -D warnings
+	$(DEV_CFLAGS) cargo clippy $(DEV_FLAGS) --all-targets --features mutant-servers/servers,fuzz/fuzzer -- -D warnings
 	$(TOOLS_HOME)/bin/cargo-deny --locked --workspace check licenses bans sources
 	tests/setup/lint-scripts
 	tests/setup/lint-sources python $(LINTERS_HOME)
