@@ -40,19 +40,36 @@ fn a_cluster_of_the_first_version_starts_whole() {
     with_old_cluster("5d2892b", assert_whole);
 }
 
+/// Checks what `tests/fixtures/create` wrote with the features of levels 2 and 3.
+fn assert_security_and_transactions(cluster: &Cluster) {
+    for (kind, entry) in [("users", "SCRAM-SHA"), ("acls", "orders"), ("quotas", "1048576")] {
+        let listed = cluster.janus(&format!("{kind} list")).success();
+        assert!(listed.contains("app") && listed.contains(entry), "{listed}");
+    }
+    // The next producer with its id aborts the transaction that was left open.
+    cluster.janus("produce ledger --transactional open").input("later\n").success();
+    let committed = cluster.janus("consume ledger --from-beginning --max 2").success();
+    assert_eq!(committed, "committed\nlater\n");
+    assert_eq!(cluster.json("groups describe audit")["offsets"][0]["committed"], 1);
+}
+
+#[test]
+fn a_switched_cluster_of_release_0_2_0_starts_whole() {
+    with_old_cluster("0.2.0", |cluster| {
+        assert_whole(cluster);
+        assert_eq!(cluster.status()["features"]["finalized"]["janus.version"], 3);
+        assert_security_and_transactions(cluster);
+        // Reading an export verifies the hash that its release computed.
+        let export = cluster.data().join("export.json");
+        cluster.janus("metadata diff").argument(&export).argument(&export).success();
+    });
+}
+
 #[test]
 fn a_switched_cluster_at_level_3_starts_whole() {
     with_old_cluster("level-3", |cluster| {
         assert_whole(cluster);
-        for (kind, entry) in [("users", "SCRAM-SHA"), ("acls", "orders"), ("quotas", "1048576")] {
-            let listed = cluster.janus(&format!("{kind} list")).success();
-            assert!(listed.contains("app") && listed.contains(entry), "{listed}");
-        }
-        // The next producer with its id aborts the transaction that was left open.
-        cluster.janus("produce ledger --transactional open").input("later\n").success();
-        let committed = cluster.janus("consume ledger --from-beginning --max 2").success();
-        assert_eq!(committed, "committed\nlater\n");
-        assert_eq!(cluster.json("groups describe audit")["offsets"][0]["committed"], 1);
+        assert_security_and_transactions(cluster);
     });
 }
 
