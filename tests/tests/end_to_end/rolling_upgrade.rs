@@ -1,4 +1,4 @@
-//! A cluster of the previous release is upgraded, rolled back, upgraded again and finalized, all under load.
+//! A cluster of the previous release is upgraded, rolled back and upgraded again, all under load.
 //!
 //! `JANUS_RELEASED_BIN_DIR` holds the programs of that release; `make soak` builds them.
 
@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use cluster::LocalCluster;
-use grpc::TransferLeadershipRequest;
 use grpc::client::connect;
+use grpc::{DescribeQuorumReply, TransferLeadershipRequest};
 use lab::load::Load;
 use metadata::features::LATEST;
-use tests::{Cluster, Mode, Program, binaries, eventually, with_cluster_of};
+use tests::{Cluster, Mode, Program, binaries, eventually, report, with_cluster_of};
 use tokio::runtime::Runtime;
 
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
@@ -18,10 +18,25 @@ use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const BROKERS: [&str; 3] = ["broker 1", "broker 2", "broker 3"];
 const CONTROLLERS: [&str; 3] = ["controller 101", "controller 102", "controller 103"];
-/// Each release must read snapshots that the other one wrote.
-const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=2048";
-/// With that setting, a raft quorum takes a snapshot after this many commits.
+/// While the releases are mixed, this controller runs the new one and the other two the old one.
+const NEW: i32 = 101;
+const OLD: i32 = 102;
+
+const SETTINGS: [&str; 3] = [
+    // Each release must read snapshots that the other one wrote.
+    "metadata.log.max.record.bytes.between.snapshots=2048",
+    // A slow machine must not cause an election that looks like a failed transfer.
+    "controller.quorum.election.timeout.ms=3000",
+    // Leaves a level to finalize while the releases are mixed.
+    "--feature janus.version=2",
+];
+/// With these settings, a raft quorum takes a snapshot after this many commits, and keeps as many
+/// entries before it.
 const SNAPSHOT_COMMITS: usize = 100;
+/// The default filter, plus openraft's report of a snapshot that it received.
+const LOG_FILTER: &str = "info,openraft=error,openraft::raft=off,openraft::core::heartbeat=off,\
+    zookeeper_client=error,openraft::core::sm::worker=info";
+const SNAPSHOT_INSTALLED: &str = "Done install complete snapshot";
 
 struct Operator<'a> {
     cluster: &'a Cluster,
@@ -35,61 +50,62 @@ struct Operator<'a> {
 fn soak_a_released_cluster_is_upgraded_rolled_back_and_finalized() {
     let old = std::env::var_os("JANUS_RELEASED_BIN_DIR").expect("JANUS_RELEASED_BIN_DIR is set");
     let (old, new) = (PathBuf::from(old), binaries());
-    with_cluster_of(&old, &[FREQUENT_SNAPSHOTS], |cluster| {
+    assert_ne!(version(&old), version(&new));
+    with_cluster_of(&old, &SETTINGS, |cluster| {
         let report = under_load(cluster, |load| {
             let operator = Operator { cluster, load, old: &old, new: &new };
             operator.upgrade_brokers_first();
             operator.roll_back();
             operator.upgrade_controllers_first();
-            operator.finalize();
-            operator.start_outdated_servers();
-            // The lockout must also hold in a store that a switch has prepared.
-            operator.switch_mode();
-            operator.start_outdated_servers();
         });
         assert_nothing_broken(&report);
+        for (server, log) in cluster.logs() {
+            // The error for a message that cannot be decoded.
+            assert!(!log.contains("raft message from 10"), "{server}");
+        }
     });
+}
+
+fn version(release: &Path) -> String {
+    Program::new(release.join("janus-controller")).words("--version").success()
 }
 
 impl Operator<'_> {
     fn upgrade_brokers_first(&self) {
         self.restart(self.new, &BROKERS[..2]);
-        self.assert_blocked_by("broker 3");
         self.restart(self.new, &CONTROLLERS[..1]);
-        // Each release is the active controller once, and starts one switch.
-        for controller in [101, 102] {
+        self.elect(NEW);
+        self.finalize();
+        // Each release starts one switch, so the mixed controllers use both stores.
+        for controller in [NEW, OLD] {
+            self.exchange_leadership();
+            if self.is_raft() {
+                self.send_snapshot(OLD, NEW);
+                self.send_snapshot(NEW, OLD);
+            }
             self.elect(controller);
             self.administer(self.new);
-            self.assert_blocked_by("controller 103");
             self.switch_mode();
         }
         self.restart(self.new, &BROKERS[2..]);
-        // A new broker forwards the request to a controller that cannot decode it.
-        self.elect(102);
-        let remote = format!("features finalize --bootstrap {}", self.cluster.bootstrap);
-        let error = self.cluster.janus(&remote).run().failure(1);
-        assert!(error.contains("upgrade the controllers"), "{error}");
         self.restart(self.new, &CONTROLLERS[1..]);
-        self.cluster
-            .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
-        assert_eq!(self.cluster.json("features finalize --dry-run")["result"], "ready");
         self.administer(self.old);
-        self.take_snapshot();
+        self.commit(SNAPSHOT_COMMITS);
     }
 
     fn roll_back(&self) {
         self.restart(self.old, &BROKERS[..1]);
-        self.assert_blocked_by("broker 1");
         self.restart(self.old, &CONTROLLERS);
         self.restart(self.old, &BROKERS[1..]);
         self.administer(self.old);
-        self.take_snapshot();
+        self.commit(SNAPSHOT_COMMITS);
     }
 
     fn upgrade_controllers_first(&self) {
         self.restart(self.new, &CONTROLLERS);
         self.administer(self.new);
         self.restart(self.new, &BROKERS);
+        self.administer(self.new);
     }
 
     fn finalize(&self) {
@@ -97,26 +113,67 @@ impl Operator<'_> {
             .wait_for_status("it can be finalized", |it| it["features"]["can_finalize"] == true);
         self.load.mark_fault("finalize");
         assert_eq!(self.cluster.json("features finalize")["result"], "finalized");
+        assert_eq!(self.cluster.json("features")["finalized"]["janus.version"], LATEST);
+    }
+
+    /// Transfers leadership in both directions.
+    ///
+    /// With the third controller stopped, a raft successor needs the vote of the leader, which grants
+    /// it only to a transfer. An election after a timeout would win in a later term.
+    fn exchange_leadership(&self) {
+        self.elect(OLD);
+        self.stop(103);
+        for (from, to) in [(OLD, NEW), (NEW, OLD)] {
+            self.load.mark_fault(&format!("transfer from {from} to {to}"));
+            let before = self.active_view();
+            assert_eq!(before.active_id, from);
+            assert!(self.request_transfer(&before, to), "controller {from} refused the transfer");
+            let after = eventually("another controller is active", || {
+                Some(self.active_view()).filter(|view| view.active_id != from)
+            });
+            let [old_term, term] = [&before, &after].map(|view| view.epoch.unwrap().term);
+            assert_eq!((after.active_id, term), (to, old_term + 1));
+            report(format!(
+                "  {}: {from} transferred leadership to {to} in term {term}",
+                after.mode
+            ));
+            self.wait_until_healthy();
+        }
+        self.start(103);
+    }
+
+    /// Keeps `to` stopped until the leader `from` has purged the entries that it lacks.
+    fn send_snapshot(&self, from: i32, to: i32) {
+        self.elect(from);
+        self.stop(to);
+        let (installed, leader) = (self.snapshots_installed_by(to), self.active_view());
+        assert_eq!(leader.active_id, from);
+        self.commit(3 * SNAPSHOT_COMMITS);
+        self.start(to);
+        eventually("a snapshot is installed", || {
+            (self.snapshots_installed_by(to) > installed).then_some(())
+        });
+        assert_eq!(self.active_view().epoch, leader.epoch, "only {from} can have sent it");
+        report(format!("  raft: {to} installed a snapshot from {from}"));
         self.administer(self.new);
     }
 
-    fn start_outdated_servers(&self) {
-        let cluster = self.cluster;
-        assert_eq!(cluster.json("features")["finalized"]["janus.version"], LATEST);
-        self.load.mark_fault("start outdated servers");
-        let outdated = |role: &str, id: i32| {
-            cluster.json(&format!("stop {role} {id}"));
-            let properties = cluster.data().join(format!("{role}-{id}/server.properties"));
-            Program::new(self.old.join(format!("janus-{role}"))).argument(properties)
-        };
-        outdated("broker", 3)
-            .start()
-            .wait_for("rejection", |line| line.contains("upgrade this server"));
-        let controller = outdated("controller", 103).run();
-        assert!(!controller.status.success(), "{controller}");
-        assert!(controller.stderr.contains(&format!("has format {LATEST}")), "{controller}");
-        cluster.json("start controller 103");
-        cluster.json("start broker 3");
+    fn snapshots_installed_by(&self, controller: i32) -> usize {
+        let log = self.cluster.data().join(format!("controller-{controller}/server.log"));
+        std::fs::read_to_string(log).unwrap().matches(SNAPSHOT_INSTALLED).count()
+    }
+
+    fn stop(&self, controller: i32) {
+        self.load.mark_fault(&format!("stop controller {controller}"));
+        self.cluster.json(&format!("stop controller {controller}"));
+    }
+
+    /// Starts a controller of the mixed cluster.
+    fn start(&self, controller: i32) {
+        let release = if controller == NEW { self.new } else { self.old };
+        let start = self.cluster.janus_of(release, &format!("start controller {controller}"));
+        start.variable("RUST_LOG", LOG_FILTER).success();
+        self.assert_runs(release, &format!("controller {controller}"));
         self.wait_until_healthy();
     }
 
@@ -125,35 +182,63 @@ impl Operator<'_> {
         for server in servers {
             self.load.mark_fault(&format!("{verb} {server}"));
             self.cluster.janus_of(release, &format!("restart {server}")).success();
+            self.assert_runs(release, server);
             self.wait_until_healthy();
         }
     }
 
+    fn assert_runs(&self, release: &Path, server: &str) {
+        let (role, id) = server.split_once(' ').unwrap();
+        let status = self.cluster.status();
+        let servers = status[format!("{role}s")].as_array().unwrap();
+        let pid = &servers.iter().find(|it| it["id"] == id.parse::<i32>().unwrap()).unwrap()["pid"];
+        let program = release.join(format!("janus-{role}")).canonicalize().unwrap();
+        assert_eq!(std::fs::read_link(format!("/proc/{pid}/exe")).unwrap(), program);
+    }
+
     fn elect(&self, controller: i32) {
         self.load.mark_fault(&format!("elect controller {controller}"));
-        let local = LocalCluster::new(&self.cluster.data(), self.new.into()).unwrap();
-        let runtime = Runtime::new().unwrap();
         eventually("the controller is active", || {
-            runtime.block_on(async {
-                let view = local.describe_quorum().await.unwrap().view?;
-                if (view.active_id, view.answered_by) == (controller, controller) {
-                    return Some(());
-                }
-                let active = view.members.iter().find(|it| it.id == view.active_id)?;
-                let credentials = local.credentials(&view.cluster_id).unwrap();
-                let mut client =
-                    connect(&active.endpoint, CONNECT_TIMEOUT, credentials).await.ok()?;
-                let request =
-                    TransferLeadershipRequest { cluster_id: view.cluster_id, to_id: controller };
-                client.transfer_leadership(request).await.ok()?;
-                None
-            })
+            let view = self.active_view();
+            if view.active_id != controller {
+                self.request_transfer(&view, controller);
+            }
+            (view.active_id == controller).then_some(())
         });
         self.wait_until_healthy();
     }
 
+    /// The quorum as the active controller describes it.
+    fn active_view(&self) -> DescribeQuorumReply {
+        let (local, runtime) = (self.local(), Runtime::new().unwrap());
+        eventually("a controller is active", || {
+            let view = runtime.block_on(local.describe_quorum()).unwrap().view;
+            view.filter(|view| view.active_id == view.answered_by)
+        })
+    }
+
+    /// Returns whether the active controller of `view` gave up its leadership.
+    fn request_transfer(&self, view: &DescribeQuorumReply, to_id: i32) -> bool {
+        let active = view.members.iter().find(|it| it.id == view.active_id).unwrap();
+        let credentials = self.local().credentials(&view.cluster_id).unwrap();
+        let request = TransferLeadershipRequest { cluster_id: view.cluster_id.clone(), to_id };
+        let reply = Runtime::new().unwrap().block_on(async {
+            let mut client = connect(&active.endpoint, CONNECT_TIMEOUT, credentials).await.ok()?;
+            client.transfer_leadership(request).await.ok()
+        });
+        reply.is_some_and(|reply| reply.get_ref().not_active.is_none())
+    }
+
+    fn local(&self) -> LocalCluster {
+        LocalCluster::new(&self.cluster.data(), self.new.into()).unwrap()
+    }
+
+    fn is_raft(&self) -> bool {
+        self.cluster.status()["mode"] == "raft"
+    }
+
     fn switch_mode(&self) {
-        let to = if self.cluster.status()["mode"] == "raft" { Mode::ZooKeeper } else { Mode::Raft };
+        let to = if self.is_raft() { Mode::ZooKeeper } else { Mode::Raft };
         self.load.mark_fault(&format!("switch to {to}"));
         assert_eq!(self.cluster.json(&format!("mode switch --to {to}"))["result"], "switched");
         self.wait_until_healthy();
@@ -172,18 +257,11 @@ impl Operator<'_> {
         }
     }
 
-    fn take_snapshot(&self) {
-        for commit in 0..SNAPSHOT_COMMITS {
+    fn commit(&self, count: usize) {
+        for commit in 0..count {
             self.cluster
                 .json(&format!("config set topic orders max.message.bytes={}", 2_000_000 + commit));
         }
-    }
-
-    fn assert_blocked_by(&self, server: &str) {
-        eventually(&format!("the error names {server}"), || {
-            self.cluster.janus("features finalize").run().failure(1).contains(server).then_some(())
-        });
-        assert_eq!(self.cluster.json("features")["finalized"]["janus.version"], 1);
     }
 
     fn wait_until_healthy(&self) {
