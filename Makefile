@@ -11,10 +11,13 @@ LINTERS_HOME ?= $(HOME)/.cache/janus/linters
 SUITES_HOME ?= $(HOME)/.cache/janus/client-suites
 FLINK_BUILD ?= $(HOME)/.cache/janus/flink
 STREAMS_LIBS ?= $(HOME)/.cache/janus/streams/libs
+export TESTCONTAINERS_HOME ?= $(HOME)/.cache/janus/testcontainers
 # The commit of the release that the upgrade tests start from: 0.2.0.
 RELEASED = 777b8f5
 export JANUS_RELEASED_BIN_DIR ?= $(HOME)/.cache/janus/release-$(RELEASED)
-export TESTCONTAINERS_HOME ?= $(HOME)/.cache/janus/testcontainers
+# The last release with feature level 1, whose servers a finalized cluster must lock out: 0.1.0.
+LEVEL_1 = a5ebc50
+export JANUS_LEVEL_1_BIN_DIR ?= $(HOME)/.cache/janus/release-$(LEVEL_1)
 PREFIX ?= /usr/local
 MODE ?= raft
 ifeq ($(MODE),modes)
@@ -133,6 +136,7 @@ soak-model: build-test-programs
 soak-tests: build tools-test
 	go -C tests/go/secure-client mod download
 	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
+	tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR)
 	$(BUILD_DEV) --bins --tests
 	PROPTEST_RNG_SEED=$(shell date +%s) $(NEXTEST_SOAK) --no-tests pass -E '$(SELECTED)'
 	$(NEXTEST_SOAK) --no-tests pass --run-ignored only -E 'test(soak_) & $(SELECTED)'

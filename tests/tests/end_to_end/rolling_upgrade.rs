@@ -2,6 +2,8 @@
 //!
 //! `JANUS_RELEASED_BIN_DIR` holds the programs of that release; `make soak` builds them.
 
+mod lower_level;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,9 +24,10 @@ const CONTROLLERS: [&str; 3] = ["controller 101", "controller 102", "controller 
 const NEW: i32 = 101;
 const OLD: i32 = 102;
 
+/// Each release must read snapshots that the other one wrote.
+const FREQUENT_SNAPSHOTS: &str = "metadata.log.max.record.bytes.between.snapshots=2048";
 const SETTINGS: [&str; 3] = [
-    // Each release must read snapshots that the other one wrote.
-    "metadata.log.max.record.bytes.between.snapshots=2048",
+    FREQUENT_SNAPSHOTS,
     // A slow machine must not cause an election that looks like a failed transfer.
     "controller.quorum.election.timeout.ms=3000",
     // Leaves a level to finalize while the releases are mixed.
