@@ -27,6 +27,8 @@ const JVM: [&str; 7] = [
     "-Dorg.slf4j.simpleLogger.showDateTime=true",
     "-Dorg.slf4j.simpleLogger.dateTimeFormat=[yyyy-MM-dd HH:mm:ss,SSS]",
 ];
+/// The file in a server's directory that names the ZooKeeper with which it first started.
+const INSTALLATION: &str = "installation";
 /// A session is at least two ticks: failures can be noticed after a second.
 const TICK_MS: u32 = 500;
 /// How long a server may take to answer. A paused one does not.
@@ -45,13 +47,20 @@ pub fn can_start_zookeeper() -> bool {
     search.zookeeper().is_ok() && search.java().is_ok()
 }
 
-/// The program and its arguments. Writes the logging configuration if the installation needs one.
+/// The program and its arguments. Records the installation, and writes the logging configuration
+/// if it needs one.
 pub(super) fn command(id: ServerId, data: &Path) -> Result<(PathBuf, Vec<String>)> {
     let search = Search::of_this_process();
-    let found = search.zookeeper().and_then(|zookeeper| Ok((zookeeper, search.java()?)));
+    let record = id.folder(data).join(INSTALLATION);
+    let found = search.recorded_zookeeper(&record).and_then(|it| Ok((it, search.java()?)));
     let (zookeeper, java) = found.map_err(|error| {
         anyhow!("{error}. To use a running ensemble instead, specify --zookeeper HOST:PORT,...")
     })?;
+    if !record.exists() {
+        let home = std::path::absolute(zookeeper.home())?;
+        fs::write(&record, format!("{}\n", home.display()))
+            .with_context(|| format!("cannot write {}", record.display()))?;
+    }
     let mut class_path = zookeeper.class_path();
     if let ZooKeeper::Release(_) = zookeeper {
         let logging = id.folder(data).join("logging");

@@ -247,8 +247,8 @@ fn faults(cluster: &LocalCluster, seconds: u64, output: &Output) -> Result<Vec<F
     faults.push(fault("both back", at(0.45), move || Box::pin(revive(mended, dead))));
     if !cluster::can_start_zookeeper() {
         output.note(
-            "skipping the mode switch because ZooKeeper is not installed; install it with \
-                     `apt-get install zookeeper`",
+            "skipping the mode switch because ZooKeeper is not installed, or has no Java; run \
+             `apt-get install zookeeper`, or set ZOOKEEPER_HOME and JAVA_HOME",
         );
         return Ok(faults);
     }

@@ -46,6 +46,11 @@ pub(crate) enum NotFound {
         .0.join(", ")
     )]
     ZooKeeper(Vec<String>),
+    #[error(
+        "ZooKeeper is no longer in {home}; install it there again, or delete {record} to use \
+         another installation, which must not be an older version"
+    )]
+    Recorded { home: String, record: String },
 }
 
 /// A directory with ZooKeeper's jars.
@@ -69,6 +74,14 @@ impl ZooKeeper {
         };
         let directories = ["lib", "libs"].map(|it| home.join(it));
         directories.into_iter().find(|it| entries(it).iter().any(is_server)).map(Self::Release)
+    }
+
+    /// The directory that [`Self::in_home`] finds it in.
+    pub(crate) fn home(&self) -> &Path {
+        match self {
+            Self::Package(jars) => jars,
+            Self::Release(jars) => jars.parent().unwrap_or(jars),
+        }
     }
 
     /// The class path, without the logging configuration.
@@ -113,6 +126,18 @@ impl Search {
         places.extend([self.named_by("KAFKA_HOME"), self.home_of("zookeeper-server-start.sh")]);
         places.extend(KAFKA_HOMES.map(|it| self.usual(it)));
         first(places, ZooKeeper::in_home).map_err(NotFound::ZooKeeper)
+    }
+
+    /// The installation whose home is in the file `record`, or the result of a search if there is
+    /// no such file. A server must keep its installation: ZooKeeper 3.8.0 silently skips
+    /// transactions in the logs of later versions.
+    pub(crate) fn recorded_zookeeper(&self, record: &Path) -> Result<ZooKeeper, NotFound> {
+        let Ok(home) = fs::read_to_string(record) else { return self.zookeeper() };
+        let home = home.trim_end_matches('\n');
+        ZooKeeper::in_home(Path::new(home)).ok_or_else(|| NotFound::Recorded {
+            home: home.to_owned(),
+            record: record.display().to_string(),
+        })
     }
 
     fn variable(&self, name: &str) -> Option<&OsString> {

@@ -135,3 +135,20 @@ fn errors_name_the_places_and_the_variable() {
     );
     assert!(error.contains("or set JAVA_HOME"), "{error}");
 }
+
+#[test]
+fn a_server_keeps_the_zookeeper_that_it_first_started_with() {
+    let machine = Machine::new();
+    let jar = machine.add("opt/kafka/libs/zookeeper-3.8.4.jar");
+    let record = machine.search.root.join("installation");
+    let first = machine.search.recorded_zookeeper(&record).unwrap();
+    fs::write(&record, format!("{}\n", first.home().display())).unwrap();
+
+    machine.add("usr/share/java/zookeeper.jar");
+    assert_ne!(machine.search.zookeeper().unwrap(), first);
+    assert_eq!(machine.search.recorded_zookeeper(&record).unwrap(), first);
+
+    fs::remove_file(jar).unwrap();
+    let error = machine.search.recorded_zookeeper(&record).unwrap_err().to_string();
+    assert!(error.contains("/opt/kafka;") && error.contains("/installation "), "{error}");
+}
