@@ -6,6 +6,19 @@ use anyhow::{Result, bail};
 pub const FORMAT_ARGUMENTS: &str = "STORAGE_FORMAT_ARGS";
 /// The value of `--initial-controllers`, as in Bitnami's image.
 pub const INITIAL_CONTROLLERS: &str = "KAFKA_INITIAL_CONTROLLERS";
+/// Kafka's other options, each of which takes a value.
+const IGNORED_OPTIONS: [&str; 10] = [
+    "--add-scram",
+    "-S",
+    "--cluster-id",
+    "-t",
+    "--config",
+    "-c",
+    "--feature",
+    "-f",
+    "--release-version",
+    "-r",
+];
 
 /// How a controller without `controller.quorum.voters` gets its first quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,27 +38,38 @@ impl InitialQuorum {
     pub fn parse(initial_controllers: &str, format_arguments: &str) -> Result<(Self, Vec<String>)> {
         // YAML folds a list that has one voter per line into "a, b".
         let arguments = format_arguments.split(',').map(str::trim).collect::<Vec<_>>().join(",");
-        let mut words = arguments.split_whitespace();
+        // No error repeats a word: the value of --add-scram has a password.
+        let Some(words) = shlex::split(&arguments) else {
+            bail!("{FORMAT_ARGUMENTS}: a quote is not closed");
+        };
+        let mut words = words.iter().map(String::as_str).enumerate();
         let (mut quorum, mut ignored) = (Self::Unspecified, Vec::new());
-        while let Some(word) = words.next() {
+        while let Some((index, word)) = words.next() {
             let (option, value) =
                 word.split_once('=').map_or((word, None), |it| (it.0, Some(it.1)));
             let given = match option {
                 "--standalone" | "-s" => Self::Standalone,
                 "--no-initial-controllers" | "-N" => Self::Join,
                 "--initial-controllers" | "-I" => {
-                    let list = value.or_else(|| words.next()).unwrap_or_default();
+                    let list = value.or_else(|| Some(words.next()?.1)).unwrap_or_default();
                     if !list.contains('@') {
                         bail!("{FORMAT_ARGUMENTS}: {option} needs ID@HOST:PORT:DIRECTORY,...");
                     }
-                    Self::voters(list.trim_matches(['"', '\'']))
+                    Self::voters(list)
                 }
                 "--ignore-formatted" | "-g" => continue,
-                _ => {
-                    // Not the values: that of --add-scram has a password.
-                    ignored.extend(option.starts_with('-').then(|| option.to_owned()));
+                _ if IGNORED_OPTIONS.contains(&option) => {
+                    if value.is_none() {
+                        words.next();
+                    }
+                    ignored.push(option.to_owned());
                     continue;
                 }
+                _ => bail!(
+                    "{FORMAT_ARGUMENTS}: word {} is not an option of `kafka-storage format`; \
+                     separate voters with commas, and quote only single values",
+                    index + 1
+                ),
             };
             if std::mem::replace(&mut quorum, given) != Self::Unspecified {
                 bail!(
@@ -93,7 +117,7 @@ mod tests {
 
     #[test]
     fn other_options_are_reported_without_their_values() {
-        let arguments = "--add-scram SCRAM-SHA-256=[name=a,password=b] -N --feature=x=1";
+        let arguments = "--add-scram 'SCRAM-SHA-256=[name=a,password=b -c]' \"-N\" --feature=x=1";
         let (quorum, ignored) = InitialQuorum::parse("", arguments).unwrap();
         assert_eq!(quorum, InitialQuorum::Join);
         assert_eq!(ignored, ["--add-scram", "--feature"]);
@@ -101,11 +125,18 @@ mod tests {
 
     #[test]
     fn incomplete_and_conflicting_options_are_errors() {
-        for (arguments, reason) in
-            [("-I", "needs ID@"), ("-I -g", "needs ID@"), ("-s -N", "only one")]
-        {
+        for (arguments, reason) in [
+            ("-I", "needs ID@"),
+            ("-I -g", "needs ID@"),
+            ("-s -N", "only one"),
+            ("-I 1@a:1 2@b:1", "word 3 is not"),
+            ("'-s -g'", "word 1 is not"),
+            ("-S [password=my -secret]", "word 3 is not"),
+            ("-S '[password=secret", "quote is not closed"),
+        ] {
             let error = InitialQuorum::parse("", arguments).unwrap_err().to_string();
             assert!(error.starts_with(FORMAT_ARGUMENTS) && error.contains(reason), "{error}");
+            assert!(!error.contains("secret"), "{error}");
         }
     }
 }
