@@ -79,7 +79,7 @@ build-demo: tools
 # Runs the online shop on a cluster through two faults and two mode switches, and reports lost and duplicated records.
 # Without ZooKeeper it skips the switches. On a terminal, the shop and its console keep running until Ctrl-C.
 demo: build-demo ## Run an online shop through two faults and two mode switches
-	@tests/setup/packages default-jre-headless zookeeper || [ $(MODE) = raft ]
+	@tests/setup/packages default-jre-headless zookeeper || [ $(MODE) = raft ] || [ -n "$$ZOOKEEPER_HOME" ]
 	$(CARGO_TARGET_DIR)/debug/janus demo --page --mode $(MODE)
 
 # The quick loop, from one debug build: no JVM, cluster or root.
@@ -326,7 +326,9 @@ image: ## Build the container image with ENGINE, and save it in PACKAGES
 	mkdir -p $(PACKAGES)
 	$(ENGINE) save --output $(PACKAGES)/janus-$(VERSION)-image.tar janus:$(VERSION)
 
-install: build ## Install the fully optimized programs in PREFIX
+# Not `build` as a prerequisite: in `make build test install`, the tests replace its output.
+install: ## Install the fully optimized programs in PREFIX
+	@$(MAKE) --no-print-directory build
 	install -d $(PREFIX)/bin
 	install -m 755 $(addprefix $(CARGO_TARGET_DIR)/release/,janus janus-broker janus-controller) $(PREFIX)/bin
 	install -d $(PREFIX)/lib
