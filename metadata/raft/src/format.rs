@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use crate::types::{self, Batch, Member, NodeKey};
 
 #[cfg(test)]
-mod golden;
+mod tests;
 
 #[derive(Clone, Copy, Serialize, Deserialize)]
 pub(crate) struct LogId {
