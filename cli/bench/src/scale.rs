@@ -243,7 +243,7 @@ async fn wrong_topic(
     topics: &[String],
     wanted: &impl Fn(&MetadataResponsePartition) -> bool,
 ) -> Option<String> {
-    let known = async { Client::connect(endpoint).await?.metadata(Some(topics)).await };
+    let known = async { Client::connect(endpoint).await?.cached_metadata(Some(topics)).await };
     let Ok(known) = known.await else { return topics.last().cloned() };
     let is_wrong =
         |it: &&MetadataResponseTopic| it.partitions.is_empty() || !it.partitions.iter().all(wanted);

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use authentication::client::Login;
 use bytes::{Bytes, BytesMut};
 use kafka::messages::{
-    ApiVersionsRequest, ApiVersionsResponse, SaslAuthenticateRequest, SaslHandshakeRequest,
+    ApiVersionsRequest, ApiVersionsResponse, MetadataResponse, SaslAuthenticateRequest,
+    SaslHandshakeRequest,
 };
 use kafka::{DecodeError, EncodeError, ErrorCode, Message, Request};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -115,6 +116,18 @@ impl Connection {
     /// Whether the broker is a Janus broker, and so serves JanusStrays.
     pub fn is_janus(&self) -> bool {
         self.versions.contains_key(&kafka::ApiKey::JanusStrays.code())
+    }
+
+    /// The address of the broker to ask instead, if this broker's `metadata` may be stale.
+    ///
+    /// A Janus broker names itself as the controller while it holds its lease. Without the lease,
+    /// it names another broker. This is detected only at an address that the broker advertises.
+    pub fn redirect(&self, metadata: &MetadataResponse) -> Option<String> {
+        let mut brokers =
+            metadata.brokers.iter().map(|it| (it.node_id, format!("{}:{}", it.host, it.port)));
+        let (own_id, _) = brokers.clone().find(|(_, address)| *address == self.address)?;
+        let (id, address) = brokers.find(|(id, _)| *id == metadata.controller_id)?;
+        (self.is_janus() && id != own_id).then_some(address)
     }
 
     /// Sends a request in the newest version that both sides know and waits for its answer.

@@ -60,6 +60,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// After so long a wait the client looks for the reason, and asks less often.
 const LONG_WAIT: Duration = Duration::from_secs(2);
 const LONG_RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// How long to wait for fresher metadata from another broker, which may be paused.
+const REDIRECT_TIMEOUT: Duration = Duration::from_secs(1);
 const ACL_ADVICE: &str = "an administrator can grant access with `janus acls add`";
 
 /// A client of one cluster.
@@ -96,7 +98,7 @@ impl Client {
             controller: None,
             patience: Patience::default(),
         };
-        let metadata = client.metadata(Some(&[])).await;
+        let metadata = client.cached_metadata(Some(&[])).await;
         match Credentials::current().login {
             // A SASL listener responds to ApiVersions, and closes the connection at any other request.
             None => metadata.context(
@@ -113,9 +115,34 @@ impl Client {
         self.brokers.keys().copied()
     }
 
-    /// The state of some topics, or of all of them.
+    /// The state of some topics, or of all of them, from a broker that reaches the controller if
+    /// there is one.
     pub async fn metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
+        let response = self.cached_metadata(topics).await?;
+        let Some(address) = self.any.redirect(&response) else { return Ok(response) };
+        let redirected = async {
+            let mut connection = Connection::open(&address, CALL_TIMEOUT).await.ok()?;
+            let response = connection.call(&metadata_request(topics)).await.ok()?;
+            connection.redirect(&response).is_none().then_some((connection, response))
+        };
+        match tokio::time::timeout(REDIRECT_TIMEOUT, redirected).await {
+            Ok(Some((connection, response))) => {
+                self.any = connection;
+                self.update_brokers(&response);
+                Ok(response)
+            }
+            _ => Ok(response),
+        }
+    }
+
+    /// The same from the connected broker, even if it has lost the controller.
+    pub async fn cached_metadata(&mut self, topics: Option<&[String]>) -> Result<MetadataResponse> {
         let response = self.call(&metadata_request(topics)).await?;
+        self.update_brokers(&response);
+        Ok(response)
+    }
+
+    fn update_brokers(&mut self, response: &MetadataResponse) {
         self.brokers = response
             .brokers
             .iter()
@@ -123,7 +150,6 @@ impl Client {
             .collect();
         self.cluster_id = response.cluster_id.as_ref().map(|id| id.to_string());
         self.controller = Some(response.controller_id).filter(|id| *id >= 0);
-        Ok(response)
     }
 
     /// Asks any broker; another one when the first does not answer.

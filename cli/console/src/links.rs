@@ -8,6 +8,7 @@ use client::{ClientError, Connection};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use kafka::Request;
+use kafka::messages::MetadataResponse;
 
 use crate::layout::Layout;
 
@@ -99,6 +100,21 @@ impl AnyLink {
                 self.links.push(Link::new(address, self.timeout));
             }
         }
+    }
+
+    /// Asks another broker first from now on, if the one that returned `metadata` has lost the
+    /// controller.
+    pub(crate) fn avoid_stale_broker(&mut self, metadata: &MetadataResponse) {
+        let connection = self.links.first().and_then(|link| link.connection.as_ref());
+        let Some(address) = connection.and_then(|it| it.redirect(metadata)) else { return };
+        if let Some(index) = self.links.iter().position(|link| link.address == address) {
+            self.links.swap(0, index);
+        }
+    }
+
+    /// Asks fenced brokers last, because their metadata may be stale.
+    pub(crate) fn prefer_unfenced(&mut self, layout: &Layout) {
+        self.links.sort_by_key(|link| layout.brokers.values().all(|it| it.address != link.address));
     }
 
     /// The first answer. One that hangs costs a moment, once: who answered is asked first next time.

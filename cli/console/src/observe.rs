@@ -162,6 +162,7 @@ impl Observer {
                 Ok(response) => {
                     let layout = Layout::of(&response);
                     links.follow(&layout);
+                    links.avoid_stale_broker(&response);
                     self.hear(News::Layout(layout));
                 }
                 Err(error) => self.hear(News::Silence(error.to_string())),

@@ -1,7 +1,9 @@
 //! `janus demo`: the shop stays open while servers die and the mode is switched.
 
-use serde_json::Value;
-use tests::{Browser, Mode, janus, report};
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+use tests::{Browser, Mode, eventually, http, janus, report};
 
 #[test]
 fn the_shop_sells_through_kills_and_a_switch_in_each_direction() {
@@ -26,7 +28,8 @@ fn the_shop_sells_through_kills_and_a_switch_in_each_direction() {
 
 #[test]
 fn a_visitor_cuts_the_network_and_nothing_is_lost() {
-    let mut shop = janus("demo --page --seconds 60 -o json").start();
+    // The demo's own faults come too late to be mistaken for the effect of the visitor's.
+    let mut shop = janus("demo --page --seconds 900 --rate 200 -o json").start();
     let line = shop.wait_for("address", |line| line.contains("http://"));
     let url = line.split_whitespace().find(|word| word.starts_with("http://")).unwrap();
     let browser = Browser::open(url);
@@ -41,6 +44,32 @@ fn a_visitor_cuts_the_network_and_nothing_is_lost() {
         "it is whole",
         "document.querySelector(\"[aria-label='Partition the network']\") != null",
     );
+    browser.wait_for("it is unfenced", &format!("!{}", says("is unavailable")));
+
+    // The tools ask the first broker first. Isolated, it keeps serving its stale metadata.
+    let line = shop.wait_for("brokers", |line| line.contains("Starting the shop on"));
+    let first = line.split([' ', ',']).find(|word| word.contains(':')).unwrap();
+    let change = |fault: &str| {
+        let body =
+            json!({ "change": "fault", "fault": fault, "server": { "role": "broker", "id": 1 } });
+        let address = url.split('/').nth(2).unwrap();
+        let origin = format!("http://{address}");
+        let (status, text) =
+            http(address, "POST", "/change", &[("Origin", &origin)], &body.to_string());
+        assert_eq!(status, 200, "{text}");
+    };
+    change("cut");
+    browser.wait_for("the first broker is fenced", &says("Broker 1 is unavailable"));
+    eventually("the first broker refers the CLI to another", || {
+        let text = janus(&format!("topics describe --bootstrap {first} -o json")).success();
+        let topics: Value = serde_json::from_str(&text).unwrap();
+        let partitions =
+            topics.as_array()?.iter().flat_map(|it| it["partitions"].as_array().unwrap());
+        let leaders: BTreeSet<_> = partitions.map(|it| it["leader"].as_i64()).collect();
+        (leaders == [Some(2), Some(3)].into()).then_some(())
+    });
+    change("heal");
+    browser.wait_for("the first broker is unfenced", &format!("!{}", says("is unavailable")));
     browser.wait_for("nothing is lost", &says("No data lost"));
     shop.interrupt();
     let (_, said) = shop.finish();

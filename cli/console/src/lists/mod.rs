@@ -121,7 +121,9 @@ impl<T> Listing<T> {
 impl Observer {
     fn any_broker(&self) -> AnyLink {
         let mut link = AnyLink::new(&self.bootstrap, REQUEST_TIMEOUT);
-        link.follow(&self.known().layout);
+        let layout = self.known().layout.clone();
+        link.follow(&layout);
+        link.prefer_unfenced(&layout);
         link
     }
 }
