@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use config::Settings;
-use coordinator::Marker;
+use coordinator_state::Marker;
 use futures::FutureExt;
-use group::{
+use group_state::{
     Assignor, Bounded, Config, ConsumerConfig, Coordinator, GroupError, Job, Name, Reply, Request,
     partition_for,
 };

@@ -108,7 +108,7 @@ async fn skip_superseded(
 async fn complete_offsets(groups: &Groups, partition: i32, marker: Marker) -> ErrorCode {
     let Marker { producer_id, producer_epoch, coordinator_epoch, commit, transaction_version } =
         marker;
-    let marker = coordinator::Marker {
+    let marker = coordinator_state::Marker {
         producer_id,
         producer_epoch,
         coordinator_epoch,

@@ -228,15 +228,15 @@ impl PeerConnection {
         self.receive::<R>(version).await
     }
 
-    /// Sends a request; its answer comes with a later [`PeerConnection::receive`], within `patience`
+    /// Sends a request; its answer comes with a later [`PeerConnection::receive`], within `time_limit`
     /// from now on.
     pub async fn send<R: Request>(
         &mut self,
         request: &R,
         version: i16,
-        patience: Duration,
+        time_limit: Duration,
     ) -> Result<(), PeerError> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + time_limit;
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = kafka::encode_request(
             self.correlation_id,
@@ -354,13 +354,13 @@ mod tests {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
         let mut connection = PeerConnection::over(stream.into(), 1);
-        let patience = Duration::from_millis(100);
-        connection.send(&FetchRequest::default(), 17, patience).await.unwrap();
+        let time_limit = Duration::from_millis(100);
+        connection.send(&FetchRequest::default(), 17, time_limit).await.unwrap();
         let answer = loop {
             tokio::select! {
                 answer = connection.receive::<FetchRequest>(17) => break answer,
                 // News of other things come more often than that.
-                () = tokio::time::sleep(patience / 10) => {}
+                () = tokio::time::sleep(time_limit / 10) => {}
             }
         };
         assert!(matches!(answer, Err(PeerError::TimedOut)));

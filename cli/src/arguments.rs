@@ -17,7 +17,7 @@ use crate::commands::{
 };
 use crate::contexts::{Context, Contexts};
 use crate::output::{Format, Output, confirm, is_person_there};
-use client::{Client, Credentials, Patience};
+use client::{Client, Credentials, WaitPolicy};
 use cluster::{LocalCluster, find_binaries};
 
 const DATA_DEFAULT: &str = "janus-data";
@@ -116,7 +116,7 @@ enum Command {
     #[command(subcommand)]
     Quotas(quotas::Quotas),
     #[command(subcommand)]
-    Mode(mode::Mode),
+    Mode(mode::ModeCommand),
     #[command(subcommand)]
     Quorum(quorum::Quorum),
     #[command(subcommand)]
@@ -416,14 +416,14 @@ impl Common {
     /// The same by other addresses of it.
     pub(crate) async fn client_of(&self, bootstrap: &str) -> Result<Client> {
         let mut client = Client::connect(bootstrap).await?;
-        client.patience = self.patience(&ProgressBar::hidden());
+        client.wait_policy = self.wait_policy(&ProgressBar::hidden());
         Ok(client)
     }
 
     /// For a command that shows its progress.
-    pub(crate) fn patience(&self, progress: &ProgressBar) -> Patience {
+    pub(crate) fn wait_policy(&self, progress: &ProgressBar) -> WaitPolicy {
         let (output, progress) = (self.output(), progress.clone());
-        Patience::new(Duration::from_secs(self.timeout), move |reason| {
+        WaitPolicy::new(Duration::from_secs(self.timeout), move |reason| {
             progress.suspend(|| output.note(reason));
         })
     }

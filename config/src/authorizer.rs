@@ -37,9 +37,9 @@ impl Loader {
             "" => {
                 for key in [SUPER_USERS, "allow.everyone.if.no.acl.found", AUDIT_ONLY] {
                     if self.settings.is_set(key) {
-                        let place = self.settings.place(key);
+                        let origin = self.settings.origin(key);
                         self.warn(
-                            &place,
+                            &origin,
                             format!("{key} has no effect without an authorizer; {enable}"),
                         );
                     }
@@ -70,8 +70,8 @@ impl Loader {
             self.fail_at(CLASS, reason, format!("set {SECRET} on every server"));
         }
         if self.settings.bool(AUDIT_ONLY) {
-            let place = self.settings.place(AUDIT_ONLY);
-            self.warn(&place, format!("{AUDIT_ONLY} is set, so ACLs are not enforced"));
+            let origin = self.settings.origin(AUDIT_ONLY);
+            self.warn(&origin, format!("{AUDIT_ONLY} is set, so ACLs are not enforced"));
         }
     }
 }

@@ -13,7 +13,7 @@ pub struct ConfigErrors {
 /// One thing that is wrong.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError {
-    pub place: Place,
+    pub origin: Origin,
     pub reason: String,
     /// What to do. There is always something.
     pub suggestion: String,
@@ -21,7 +21,7 @@ pub struct ConfigError {
 
 /// Where a value stands. In the order in which errors are told.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum Origin {
     /// A line of the file, counted from 1.
     Line { file: Arc<str>, line: usize },
     /// The file as a whole: what is missing has no line.
@@ -38,7 +38,7 @@ impl ConfigErrors {
         if errors.is_empty() {
             return Ok(value);
         }
-        errors.sort_by(|a, b| a.place.cmp(&b.place));
+        errors.sort_by(|a, b| a.origin.cmp(&b.origin));
         Err(Self { errors })
     }
 }
@@ -64,17 +64,17 @@ impl fmt::Display for ConfigErrors {
 
 impl fmt::Display for ConfigError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}: {}; {}", self.place, self.reason, self.suggestion)
+        write!(f, "{}: {}; {}", self.origin, self.reason, self.suggestion)
     }
 }
 
-impl fmt::Display for Place {
+impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Place::Line { file, line } => write!(f, "{file}:{line}"),
-            Place::File(file) => f.write_str(file),
-            Place::Environment(variable) => write!(f, "environment variable {variable}"),
-            Place::Override(text) => write!(f, "--override {text}"),
+            Origin::Line { file, line } => write!(f, "{file}:{line}"),
+            Origin::File(file) => f.write_str(file),
+            Origin::Environment(variable) => write!(f, "environment variable {variable}"),
+            Origin::Override(text) => write!(f, "--override {text}"),
         }
     }
 }

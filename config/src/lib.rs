@@ -42,7 +42,7 @@ pub use dynamic::{
     parse_connection_overrides, validate_broker_config, validate_client_metrics_config,
     validate_group_config, validate_topic_config, validate_topic_configs, validate_topic_together,
 };
-pub use error::{ConfigError, ConfigErrors, Place};
+pub use error::{ConfigError, ConfigErrors, Origin};
 pub use key::{
     Check, Key, Scope, Type, Update, Usage, client_metrics_keys, group_keys, nearest,
     parse_host_port, server_key, server_keys, topic_key, topic_keys,

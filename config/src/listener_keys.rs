@@ -1,6 +1,6 @@
 //! Keys that apply to one listener: `listener.name.NAME.[MECHANISM.]KEY`.
 
-use crate::{Key, Place, Source, server_key};
+use crate::{Key, Origin, Source, server_key};
 
 pub(crate) const PREFIX: &str = "listener.name.";
 
@@ -12,7 +12,7 @@ pub(crate) struct ListenerValue {
     pub(crate) key: &'static Key,
     pub(crate) value: String,
     pub(crate) source: Source,
-    pub(crate) place: Place,
+    pub(crate) origin: Origin,
 }
 
 impl ListenerValue {

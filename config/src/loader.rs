@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
-use crate::error::{ConfigError, ConfigErrors, Place};
+use crate::error::{ConfigError, ConfigErrors, Origin};
 use crate::listener_keys::{self, ListenerValue, known_key, listener_key};
 use crate::properties;
 use crate::{Key, Settings, Source, Usage, nearest, server_key, server_keys};
@@ -19,7 +19,7 @@ pub(crate) struct Loader {
     pub(crate) errors: Vec<ConfigError>,
     /// Keys that somebody wanted to set and whose value is wrong: their defaults say nothing.
     broken: BTreeSet<&'static str>,
-    pub(crate) unknown_listener_keys: Vec<(String, Place)>,
+    pub(crate) unknown_listener_keys: Vec<(String, Origin)>,
 }
 
 impl Loader {
@@ -44,7 +44,7 @@ impl Loader {
         let mut loader = Self::default();
         loader.settings.origin = origin.clone();
         let (properties, malformed) = properties::parse(text);
-        let at = |line| Place::Line { file: origin.clone(), line };
+        let at = |line| Origin::Line { file: origin.clone(), line };
         for error in malformed {
             loader.fail(at(error.line), error.reason, error.suggestion);
         }
@@ -66,10 +66,10 @@ impl Loader {
         }
         loader.put_environment(environment);
         for text in overrides {
-            let place = Place::Override(without_secret(text));
+            let origin = Origin::Override(without_secret(text));
             match text.split_once('=') {
-                Some((key, value)) => loader.put(key.trim(), value, Source::Override, place),
-                None => loader.fail(place, "missing '='", "use --override key=value"),
+                Some((key, value)) => loader.put(key.trim(), value, Source::Override, origin),
+                None => loader.fail(origin, "missing '='", "use --override key=value"),
             }
         }
         loader.check_together();
@@ -88,12 +88,12 @@ impl Loader {
 
     pub(crate) fn fail(
         &mut self,
-        place: Place,
+        origin: Origin,
         reason: impl Into<String>,
         suggestion: impl Into<String>,
     ) {
         let (reason, suggestion) = (reason.into(), suggestion.into());
-        self.errors.push(ConfigError { place, reason, suggestion });
+        self.errors.push(ConfigError { origin, reason, suggestion });
     }
 
     /// The same at the place of `key`.
@@ -128,15 +128,15 @@ impl Loader {
         found.sort_by(|a, b| (a.0, &a.1).cmp(&(b.0, &b.1)));
         for (_, variable, key, value) in found {
             if literal.split(',').any(|name| name.trim() == variable) {
-                self.put(&key, &value, Source::Environment, Place::Environment(variable));
+                self.put(&key, &value, Source::Environment, Origin::Environment(variable));
             } else {
-                self.put_escaped(&key, &value, Place::Environment(variable));
+                self.put_escaped(&key, &value, Origin::Environment(variable));
             }
         }
     }
 
     /// Kafka's images copy a variable into `server.properties`, so the escapes of that file apply.
-    fn put_escaped(&mut self, key: &str, text: &str, place: Place) {
+    fn put_escaped(&mut self, key: &str, text: &str, origin: Origin) {
         let advice = format!(
             "write \\\\ for a literal backslash, or list the variable in {LITERAL_VARIABLES}"
         );
@@ -144,11 +144,11 @@ impl Loader {
             Ok(value) => value,
             Err(reason) => {
                 self.broken.extend(known_key(key).map(|it| it.name));
-                return self.fail(place, reason, advice);
+                return self.fail(origin, reason, advice);
             }
         };
         let errors = self.errors.len();
-        self.put(key, &value, Source::Environment, place.clone());
+        self.put(key, &value, Source::Environment, origin.clone());
         if value.trim() == text.trim() {
             return;
         }
@@ -157,7 +157,7 @@ impl Loader {
         );
         match self.errors.get_mut(errors) {
             Some(error) => error.suggestion = format!("{}; {change}", error.suggestion),
-            None => self.warn(&place, change),
+            None => self.warn(&origin, change),
         }
     }
 
@@ -165,28 +165,28 @@ impl Loader {
         let name = name_of_variable(rest);
         let hint = nearest(&name, server_keys()).map(|key| format!("; did you mean {key}?"));
         let warning = format!("unknown key '{name}'{}", hint.unwrap_or_default());
-        self.warn(&Place::Environment(variable.to_owned()), warning);
+        self.warn(&Origin::Environment(variable.to_owned()), warning);
     }
 
-    pub(crate) fn put(&mut self, name: &str, value: &str, source: Source, place: Place) {
+    pub(crate) fn put(&mut self, name: &str, value: &str, source: Source, origin: Origin) {
         let value = value.trim();
         let prefixed = listener_key(name);
         let Some(key) = server_key(name).or(prefixed.map(|(_, key)| key)) else {
-            return self.put_unknown(name, value, place);
+            return self.put_unknown(name, value, origin);
         };
         if let Err(reason) = key.validate(value) {
             self.broken.insert(key.name);
-            return self.fail(place, reason, key.suggestion(value));
+            return self.fail(origin, reason, key.suggestion(value));
         }
         match key.usage {
             Usage::Used => {}
             Usage::Refused if Some(value) == key.default || value.is_empty() => {}
             Usage::Refused => {
                 let reason = format!("'{name}' enables a feature that Janus does not support");
-                return self.fail(place, reason, "remove the setting to run without this feature");
+                return self.fail(origin, reason, "remove the setting to run without this feature");
             }
-            Usage::Unused => self.warn(&place, format!("'{name}' has no effect in Janus")),
-            Usage::Retired => self.warn(&place, format!("'{name}' has no effect: {}", key.doc)),
+            Usage::Unused => self.warn(&origin, format!("'{name}' has no effect in Janus")),
+            Usage::Retired => self.warn(&origin, format!("'{name}' has no effect: {}", key.doc)),
         }
         let before = if let Some((scope, _)) = prefixed {
             let values = Arc::make_mut(&mut self.settings.listener_values);
@@ -197,30 +197,30 @@ impl Loader {
                 key,
                 value: value.into(),
                 source,
-                place: place.clone(),
+                origin: origin.clone(),
             });
             before
         } else {
-            self.settings.places_mut().insert(key.name, place.clone());
+            self.settings.places_mut().insert(key.name, origin.clone());
             self.settings.fixed.insert(key.name, (value.to_string(), source))
         };
         if let (Some((before, Source::File { line })), Source::File { .. }) = (before, source) {
             if before == value {
-                self.warn(&place, format!("duplicate key '{name}'; line {line} has no effect"));
+                self.warn(&origin, format!("duplicate key '{name}'; line {line} has no effect"));
             } else {
                 let reason =
                     format!("duplicate key '{name}' conflicts with the value on line {line}");
-                self.fail(place, reason, "remove one of the two lines");
+                self.fail(origin, reason, "remove one of the two lines");
             }
         }
     }
 
-    fn put_unknown(&mut self, name: &str, value: &str, place: Place) {
+    fn put_unknown(&mut self, name: &str, value: &str, origin: Origin) {
         if name.starts_with(listener_keys::PREFIX) {
-            self.unknown_listener_keys.push((name.into(), place.clone()));
+            self.unknown_listener_keys.push((name.into(), origin.clone()));
         }
         if belongs_to_a_listener_or_plugin(name) {
-            return self.warn(&place, format!("'{name}' has no effect in Janus"));
+            return self.warn(&origin, format!("'{name}' has no effect in Janus"));
         }
         // A line without a value may be a password that was wrapped or lost its '='. So may inline PEM.
         let is_base64 = name.len() >= 20
@@ -231,18 +231,18 @@ impl Loader {
         match nearest(name, server_keys()) {
             Some(near) => {
                 self.broken.insert(near);
-                self.fail(place, reason, format!("did you mean '{near}'?"));
+                self.fail(origin, reason, format!("did you mean '{near}'?"));
             }
             None => {
                 let suggestion =
                     "remove it, or see docs/reference/configuration.md for the supported keys";
-                self.fail(place, reason, suggestion);
+                self.fail(origin, reason, suggestion);
             }
         }
     }
 
-    pub(crate) fn warn(&mut self, place: &Place, warning: String) {
-        self.settings.warnings.push(format!("{place}: {warning}"));
+    pub(crate) fn warn(&mut self, origin: &Origin, warning: String) {
+        self.settings.warnings.push(format!("{origin}: {warning}"));
     }
 
     /// What only several keys together can get wrong, whoever reads them.
@@ -347,8 +347,8 @@ impl Loader {
                     "{key}: {name} is relative to the server's working directory; use an \
                      absolute path"
                 );
-                let place = self.settings.place(key);
-                self.warn(&place, warning);
+                let origin = self.settings.origin(key);
+                self.warn(&origin, warning);
             }
         }
         for key in ["log.dirs", "log.dir", "metadata.log.dir", "janus.log.dir"] {
@@ -375,12 +375,12 @@ pub fn environment() -> impl Iterator<Item = (String, String)> {
 }
 
 fn read_text(path: &Path, origin: &Arc<str>) -> Result<String, ConfigError> {
-    let unreadable = |place: Place, reason: String, suggestion: &str| ConfigError {
-        place,
+    let unreadable = |origin: Origin, reason: String, suggestion: &str| ConfigError {
+        origin,
         reason,
         suggestion: suggestion.into(),
     };
-    let whole = Place::File(origin.clone());
+    let whole = Origin::File(origin.clone());
     if path.is_dir() {
         let suggestion = "specify the path to a server.properties file";
         return Err(unreadable(whole, "the path is a directory, not a file".into(), suggestion));
@@ -392,7 +392,7 @@ fn read_text(path: &Path, origin: &Arc<str>) -> Result<String, ConfigError> {
             _ => "see docs/reference/text-files.md",
         };
         let line =
-            error.line().map(|line| Place::Line { file: origin.clone(), line: line as usize });
+            error.line().map(|line| Origin::Line { file: origin.clone(), line: line as usize });
         unreadable(line.unwrap_or(whole), reason, suggestion)
     })
 }

@@ -41,8 +41,8 @@ impl Settings {
     pub(crate) fn shadowed(&self) -> Vec<String> {
         let mut warnings = self.overridden(false);
         if self.is_set("log.dir") && self.is_set("log.dirs") {
-            let (place, dirs) = (self.place("log.dir"), self.str("log.dirs"));
-            warnings.push(format!("{place}: log.dir has no effect: log.dirs={dirs} is in force"));
+            let (origin, dirs) = (self.origin("log.dir"), self.str("log.dirs"));
+            warnings.push(format!("{origin}: log.dir has no effect: log.dirs={dirs} is in force"));
         }
         warnings
     }
@@ -62,7 +62,7 @@ impl Settings {
             let default = key.default.map(|it| format!(", or {it} if they do not set it"));
             format!(
                 "{}: '{}' has no effect here: the value of the {readers} is in force{}",
-                self.place(key.name),
+                self.origin(key.name),
                 key.name,
                 default.unwrap_or_default()
             )
@@ -91,9 +91,9 @@ impl Settings {
                     && is_dynamic(winner.source) == by_dynamic
             });
             for loser in losers.filter(|it| reported.insert(it.name)) {
-                let (place, name, value) = (self.place(loser.name), loser.name, &loser.value);
+                let (origin, name, value) = (self.origin(loser.name), loser.name, &loser.value);
                 let in_force = self.describe_winner(winner);
-                warnings.push(format!("{place}: {name}={value} has no effect: {in_force}"));
+                warnings.push(format!("{origin}: {name}={value} has no effect: {in_force}"));
             }
         }
         warnings

@@ -3,7 +3,7 @@
 use crate::listener_keys::{ListenerValue, PREFIX};
 use crate::loader::{Loader, name_of_variable};
 use crate::{
-    Key, Listeners, METRICS_LISTENER, Place, SecurityProtocol, Source, Usage, nearest, server_key,
+    Key, Listeners, METRICS_LISTENER, Origin, SecurityProtocol, Source, Usage, nearest, server_key,
     server_keys,
 };
 
@@ -51,26 +51,26 @@ impl Loader {
     pub(crate) fn read_security_variables(&mut self, environment: &[(String, String)]) {
         for (variable, value) in environment {
             let Some(name) = variable.strip_prefix("KAFKA_") else { continue };
-            let place = Place::Environment(variable.clone());
+            let origin = Origin::Environment(variable.clone());
             let is_off = ["", "none", "plaintext"].contains(&value.to_lowercase().as_str());
             // Kubernetes defines such variables for a service that is named kafka-tls.
             let is_service_link = name.contains("_PORT") || name.contains("_SERVICE_");
             if name == "OPTS" {
-                self.read_java_options(value, &place);
+                self.read_java_options(value, &origin);
             } else if is_off || is_service_link {
                 continue;
             } else if let Some((_, key)) =
                 IMAGE_VARIABLES.iter().find(|(prefix, _)| name.starts_with(prefix))
             {
                 self.fail(
-                    place,
+                    origin,
                     "the server does not read this security setting",
                     format!("unset it and set {key}"),
                 );
             } else if let Some(key) = misspelled_security_key(name) {
                 let meant = key.name.to_uppercase().replace('.', "_");
                 self.fail(
-                    place,
+                    origin,
                     "unknown security setting",
                     format!("did you mean KAFKA_{meant}?"),
                 );
@@ -78,7 +78,7 @@ impl Loader {
         }
     }
 
-    fn read_java_options(&mut self, options: &str, place: &Place) {
+    fn read_java_options(&mut self, options: &str, origin: &Origin) {
         for option in options.split_whitespace() {
             let (key, value) = match option.trim_matches(['"', '\'']).split_once('=') {
                 Some(("-Djava.security.auth.login.config", path)) => (
@@ -97,7 +97,7 @@ impl Loader {
                 _ => continue,
             };
             if !self.settings.is_set(key) {
-                self.put(key, value, Source::Environment, place.clone());
+                self.put(key, value, Source::Environment, origin.clone());
             }
         }
     }
@@ -110,14 +110,14 @@ impl Loader {
                 .iter()
                 .filter(|it| it.security_protocol != SecurityProtocol::Plaintext)
         };
-        for (name, place) in std::mem::take(&mut self.unknown_listener_keys) {
+        for (name, origin) in std::mem::take(&mut self.unknown_listener_keys) {
             let lower = name.to_lowercase().replace('_', ".");
             let rest = secured().find_map(|it| {
                 lower.strip_prefix(&format!("{PREFIX}{}", it.name.to_lowercase().replace('_', ".")))
             });
             if rest.is_some_and(|rest| rest.contains(".ssl.") || rest.contains(".sasl.")) {
                 self.fail(
-                    place,
+                    origin,
                     format!("unknown key '{name}'"),
                     "see docs/reference/configuration.md for the supported keys",
                 );
@@ -139,8 +139,8 @@ impl Loader {
             let Some((reason, suggestion)) = problem else { continue };
             let reason = format!("'{}' {reason}", value.name());
             match secured().next() {
-                Some(_) => self.fail(value.place.clone(), reason, suggestion),
-                None => self.warn(&value.place, format!("{reason}; {suggestion}")),
+                Some(_) => self.fail(value.origin.clone(), reason, suggestion),
+                None => self.warn(&value.origin, format!("{reason}; {suggestion}")),
             }
         }
         self.check_unprefixed_keys(listeners);
@@ -188,13 +188,19 @@ impl Loader {
             && !protocols().any(|it| it == SecurityProtocol::Ssl)
             && !self.is_moving_to_tls()
         {
-            let place = self.settings.place(CLIENT_AUTH);
-            self.warn(&place, format!("{CLIENT_AUTH} has no effect, because no listener uses SSL"));
+            let origin = self.settings.origin(CLIENT_AUTH);
+            self.warn(
+                &origin,
+                format!("{CLIENT_AUTH} has no effect, because no listener uses SSL"),
+            );
         }
         let is_broker = !listeners.inter_broker.is_empty();
         if is_broker && self.settings.is_set(MECHANISMS) && !protocols().any(|it| it.has_sasl()) {
-            let place = self.settings.place(MECHANISMS);
-            self.warn(&place, format!("{MECHANISMS} has no effect, because no listener uses SASL"));
+            let origin = self.settings.origin(MECHANISMS);
+            self.warn(
+                &origin,
+                format!("{MECHANISMS} has no effect, because no listener uses SASL"),
+            );
         }
     }
 

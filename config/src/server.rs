@@ -74,8 +74,8 @@ impl Loader {
                 "{key}: this process runs only the {mine} role; run janus-{other} with a separate \
                  configuration file"
             );
-            let place = self.settings.place(key);
-            self.warn(&place, warning);
+            let origin = self.settings.origin(key);
+            self.warn(&origin, warning);
         }
     }
 

@@ -8,7 +8,9 @@ use std::sync::Arc;
 use crate::key::{elements, parse_bool};
 use crate::listener_keys::{ListenerValue, is_per_listener, listener_key};
 use crate::loader::Loader;
-use crate::{ConfigError, ConfigErrors, Key, Place, Source, Type, Update, server_key, server_keys};
+use crate::{
+    ConfigError, ConfigErrors, Key, Origin, Source, Type, Update, server_key, server_keys,
+};
 
 /// The validated configuration of one server.
 ///
@@ -27,7 +29,7 @@ pub struct Settings {
     pub(crate) warnings: Vec<String>,
     /// What the file is called.
     pub(crate) origin: Arc<str>,
-    places: Arc<BTreeMap<&'static str, Place>>,
+    places: Arc<BTreeMap<&'static str, Origin>>,
 }
 
 impl Settings {
@@ -48,8 +50,8 @@ impl Settings {
     }
 
     /// Where the value of `key` stands; the file as a whole for a default.
-    pub fn place(&self, key: &str) -> Place {
-        self.places.get(key).cloned().unwrap_or_else(|| Place::File(self.origin.clone()))
+    pub fn origin(&self, key: &str) -> Origin {
+        self.places.get(key).cloned().unwrap_or_else(|| Origin::File(self.origin.clone()))
     }
 
     /// Something that is wrong with the value of `key`.
@@ -59,10 +61,14 @@ impl Settings {
         reason: impl Into<String>,
         suggestion: impl Into<String>,
     ) -> ConfigError {
-        ConfigError { place: self.place(key), reason: reason.into(), suggestion: suggestion.into() }
+        ConfigError {
+            origin: self.origin(key),
+            reason: reason.into(),
+            suggestion: suggestion.into(),
+        }
     }
 
-    pub(crate) fn places_mut(&mut self) -> &mut BTreeMap<&'static str, Place> {
+    pub(crate) fn places_mut(&mut self) -> &mut BTreeMap<&'static str, Origin> {
         Arc::make_mut(&mut self.places)
     }
 
@@ -99,13 +105,13 @@ impl Settings {
                 let applies = (for_broker || key.update == Update::ClusterWide)
                     && !key.is_sensitive()
                     && key.validate(value).is_ok();
-                let place = Place::File(self.origin.clone());
+                let origin = Origin::File(self.origin.clone());
                 applies.then(|| ListenerValue {
                     scope: scope.into(),
                     key,
                     value: value.trim().into(),
                     source,
-                    place,
+                    origin,
                 })
             })
         });
@@ -146,9 +152,9 @@ impl Settings {
         listener: &str,
         mechanism: Option<&str>,
         key: &str,
-    ) -> (String, Place) {
+    ) -> (String, Origin) {
         let own = self.listener_value(listener, mechanism, key);
-        own.map_or_else(|| (key.into(), self.place(key)), |own| (own.name(), own.place.clone()))
+        own.map_or_else(|| (key.into(), self.origin(key)), |own| (own.name(), own.origin.clone()))
     }
 
     /// The keys with a listener prefix, by full name. Sensitive values are left out.

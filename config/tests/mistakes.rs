@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use config::{Place, Role, Server};
+use config::{Origin, Role, Server};
 
 /// Right for a broker; line 5 is free.
 const BROKER: [&str; 5] = [
@@ -246,14 +246,14 @@ fn each_kind_of_mistake_is_refused_with_file_line_reason_and_suggestion() {
         let wrong = wrong.err().unwrap_or_else(|| panic!("{kind} is accepted"));
         let [error] = &wrong.errors[..] else { panic!("{kind} has an echo:\n{wrong}") };
         let file = path.display().to_string().into();
-        let place = match named {
-            0 => Place::File(file),
-            line => Place::Line { file, line: *line },
+        let origin = match named {
+            0 => Origin::File(file),
+            line => Origin::Line { file, line: *line },
         };
-        assert_eq!(error.place, place, "{kind}: {error}");
+        assert_eq!(error.origin, origin, "{kind}: {error}");
         assert!(error.reason.contains(reason), "{kind}: {error}");
         assert!(error.suggestion.contains(suggestion), "{kind}: {error}");
-        assert_eq!(wrong.to_string(), format!("{place}: {}; {}", error.reason, error.suggestion));
+        assert_eq!(wrong.to_string(), format!("{origin}: {}; {}", error.reason, error.suggestion));
     }
 }
 

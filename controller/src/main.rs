@@ -18,7 +18,7 @@ use controller_core::access::AccessOptions;
 use controller_core::driver::{Balance, Options};
 use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
-use controller_core::switch::Coordination;
+use controller_core::switch::StoreMultiplexer;
 use janus_controller::{ControllerStores, Failure, positive, raft};
 use metadata::features::{Build, Levels, TABLE};
 use metadata::{Controller, ControllerId, Defaults, Store, Uuid};
@@ -121,7 +121,7 @@ async fn run(server: &Server) -> Result<(), Failure> {
     if matches!(&hint.home, Store::Raft { voters, .. } if voters.iter().all(|it| it.id != me.id)) {
         tokio::spawn(raft::warn_without_quorum(Arc::downgrade(&home), me.clone()));
     }
-    let coordination = Coordination::new(me.id, stores, hint, home);
+    let multiplexer = StoreMultiplexer::new(me.id, stores, hint, home);
     let endpoint = me.endpoint.clone();
     let mut node = node(settings, me, &directory, pinned_features, &security, addresses, watched);
     node.options.access.initial_users = initial_users;
@@ -135,7 +135,7 @@ async fn run(server: &Server) -> Result<(), Failure> {
     };
     info!("Started controller {} on {endpoint}, listening on {bound}", settings.node_id());
     tokio::select! {
-        ended = node.run_in(socket, coordination, stop) => ended?,
+        ended = node.run_in(socket, multiplexer, stop) => ended?,
         error = replaced(directory.marker()) => return Err(Failure::Runtime(error.into())),
     }
     info!("Stopped controller {}", settings.node_id());

@@ -15,7 +15,7 @@ use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use grpc::QuorumMember;
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
-    ClusterImage, Controller, ControllerId, Coordination, MetadataStore, Mode, Position, Uuid,
+    ClusterImage, Controller, ControllerId, MetadataStore, Mode, ModeRecord, Position, Uuid,
 };
 use metadata_raft::{OpenError, QuorumError, RaftConfig, RaftStore, Voter};
 use startup::Security;
@@ -111,7 +111,7 @@ impl Quorum for RaftQuorum {
         self.0.read().map_err(StoreError::unavailable)
     }
 
-    fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.0.mode()
     }
 
@@ -150,7 +150,7 @@ fn state(store: &RaftStore) -> QuorumState {
         })),
     };
     QuorumState {
-        mode: Some(Coordination::Raft),
+        mode: Some(Mode::Raft),
         committed_offset: view.committed_offset.unwrap_or(0),
         members: view.members.into_iter().map(member).collect(),
         zookeeper_connect: String::new(),

@@ -1,4 +1,4 @@
-//! The stores that this controller can open, and `coordination.json`, its memory of those that it needs.
+//! The stores that this controller can open, and `multiplexer.json`, its memory of those that it needs.
 //!
 //! The configuration says where the metadata of a new cluster is. After a switch the file knows better, so a
 //! server starts from its old configuration in the mode that the cluster has now. Only where the ensemble is may
@@ -22,7 +22,7 @@ use config::initial_users::{self, InitialUser};
 use controller_core::quorum::{Quorum, StoreError};
 use controller_core::switch::Stores;
 use grpc::ZnodeLease;
-use metadata::switch::{FIRST_GENERATION, Founder, Hint};
+use metadata::switch::{FIRST_GENERATION, Hint, InitialVoter};
 use metadata::target::Contents;
 use metadata::{ClusterImage, Controller, ControllerId, Store, Uuid};
 use metadata_raft::{Groups, RaftConfig, Voter};
@@ -126,7 +126,7 @@ impl ControllerStores {
         if let Some(connect) = self.zookeeper_connect() {
             return Ok(Store::ZooKeeper { connect: connect.to_owned() });
         }
-        let founder = |voter: Voter| Founder { id: voter.id, endpoint: voter.endpoint };
+        let founder = |voter: Voter| InitialVoter { id: voter.id, endpoint: voter.endpoint };
         let voters = raft::initial_controllers(&self.settings)?.into_iter().map(founder).collect();
         Ok(Store::Raft { group: Uuid::nil(), voters })
     }
@@ -155,13 +155,16 @@ impl ControllerStores {
     pub fn raft_config(
         &self,
         group: Uuid,
-        voters: &[Founder],
+        voters: &[InitialVoter],
         generation: u32,
     ) -> Result<RaftConfig, Failure> {
         let Self { settings, directory, me, security, addresses, .. } = self;
         let config = raft::configuration(settings, directory, me, security, addresses)?;
-        let voter =
-            |it: &Founder| Voter { id: it.id, endpoint: it.endpoint.clone(), directory_id: None };
+        let voter = |it: &InitialVoter| Voter {
+            id: it.id,
+            endpoint: it.endpoint.clone(),
+            directory_id: None,
+        };
         Ok(RaftConfig {
             group,
             directory: self.group_directory(group),
@@ -282,7 +285,7 @@ impl Stores for ControllerStores {
     }
 
     fn alone(&self) -> Store {
-        let founder = Founder { id: self.me.id, endpoint: self.me.endpoint.clone() };
+        let founder = InitialVoter { id: self.me.id, endpoint: self.me.endpoint.clone() };
         Store::Raft { group: Uuid::new_v4(), voters: vec![founder] }
     }
 

@@ -15,7 +15,7 @@ use grpc::{QuorumMember, ZnodeLease};
 use metadata::features::{JANUS_VERSION, SECURITY};
 use metadata::switch::FIRST_GENERATION;
 use metadata::{
-    BrokerId, ClusterImage, Controller, ControllerId, Coordination, MetadataStore, Mode, Position,
+    BrokerId, ClusterImage, Controller, ControllerId, MetadataStore, Mode, ModeRecord, Position,
 };
 use metadata_zookeeper::{Candidate, OpenError, ZooKeeperConfig, ZooKeeperStore};
 
@@ -157,7 +157,7 @@ impl Quorum for ZooKeeperQuorum {
         Ok(self.store.read().await?)
     }
 
-    fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.store.mode()
     }
 
@@ -192,7 +192,7 @@ fn state(store: &ZooKeeperStore) -> QuorumState {
         last_caught_up_timestamp_ms: -1,
     };
     QuorumState {
-        mode: Some(Coordination::ZooKeeper),
+        mode: Some(Mode::ZooKeeper),
         committed_offset: view.committed_offset,
         members: view.candidates.into_iter().map(member).collect(),
         zookeeper_connect: view.connect,

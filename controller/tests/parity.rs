@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use metadata::memory::MemoryStore;
 use metadata::{
-    ClusterImage, ControllerEpoch, Defaults, MetadataStore, Mode, Record, Store, Uuid, codec,
+    ClusterImage, ControllerEpoch, Defaults, MetadataStore, ModeRecord, Record, Store, Uuid, codec,
     decide,
 };
 use metadata_raft::memory::MemoryDisk;
@@ -27,7 +27,7 @@ use tokio::time::timeout;
 const CLUSTER: &str = "5L6g3nShT-eMCtK--X86sw";
 const ME: i32 = 101;
 /// Nothing here takes as long, however slow the machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// Lives, and the steps of each between two moves.
 const LIVES: usize = 4;
 const STEPS: usize = 150;
@@ -35,7 +35,7 @@ const STEPS: usize = 150;
 const READ_EVERY: usize = 10;
 
 /// A store that this test leads.
-struct Place {
+struct LedStore {
     store: Arc<dyn MetadataStore>,
     epoch: ControllerEpoch,
     name: Store,
@@ -49,10 +49,11 @@ enum Opened {
     ZooKeeper(Arc<ZooKeeperStore>),
 }
 
-impl Place {
+impl LedStore {
     async fn lead(store: Arc<dyn MetadataStore>, name: Store, opened: Opened) -> Self {
         let mut leadership = store.leadership();
-        let elected = timeout(PATIENCE, leadership.wait_for(|now| now.leader == Some(ME))).await;
+        let elected =
+            timeout(WAIT_TIMEOUT, leadership.wait_for(|now| now.leader == Some(ME))).await;
         let epoch = elected.expect("it is elected").unwrap().epoch;
         Self { store, epoch, name, opened }
     }
@@ -130,7 +131,7 @@ impl Place {
         let mut records = next.load().await.delta(&image);
         records.retain(|record| !about_stores(record));
         let generation = next.epoch.generation;
-        let mode = Mode { generation, serves: next.name.clone(), next: None, left_at_ms: 1 };
+        let mode = ModeRecord { generation, serves: next.name.clone(), next: None, left_at_ms: 1 };
         next.commit(&records).await;
         self.commit(&[Record::Mode(mode.clone())]).await;
         next.commit(&[Record::Mode(mode)]).await;
@@ -150,7 +151,7 @@ impl Place {
 }
 
 /// Decides on what the first store has, and writes it to all.
-async fn live(script: &mut Script, steps: &[Step], places: &[Place]) {
+async fn live(script: &mut Script, steps: &[Step], places: &[LedStore]) {
     let mut image = places[0].load().await;
     for (number, step) in steps.iter().enumerate() {
         let Some(command) = script.command(&image, step) else { continue };
@@ -165,7 +166,7 @@ async fn live(script: &mut Script, steps: &[Step], places: &[Place]) {
     }
 }
 
-async fn compare(image: &ClusterImage, places: &[Place], step: &Step) {
+async fn compare(image: &ClusterImage, places: &[LedStore], step: &Step) {
     for place in places {
         let found = place.load().await;
         assert_eq!(found.hash(), image.hash(), "{:?} after {step:?}", place.name);
@@ -188,22 +189,22 @@ async fn every_store_tells_the_same_life_also_after_moves_there_and_back() {
         let (mut script, folder) = (Script::default(), folder.path().join(number.to_string()));
         let [there, back] = ["there", "back"].map(|it| format!("{address}/{number}/{it}"));
         let mut places = [
-            Place::memory().await,
-            Place::raft(1, &folder).await,
-            Place::zookeeper(1, &there).await,
+            LedStore::memory().await,
+            LedStore::raft(1, &folder).await,
+            LedStore::zookeeper(1, &there).await,
         ];
         live(&mut script, steps.next().unwrap(), &places).await;
 
         let [memory, raft, zookeeper] = places;
-        let to_zookeeper = Place::zookeeper(2, &back).await;
-        let to_raft = Place::raft(2, &folder).await;
+        let to_zookeeper = LedStore::zookeeper(2, &back).await;
+        let to_raft = LedStore::raft(2, &folder).await;
         places = [memory, raft.leave_for(to_zookeeper).await, zookeeper.leave_for(to_raft).await];
         live(&mut script, steps.next().unwrap(), &places).await;
 
         // Back to the tree that was left, and to a quorum of its own.
         let [memory, zookeeper, raft] = places;
-        let to_zookeeper = Place::zookeeper(3, &there).await;
-        let to_raft = Place::raft(3, &folder).await;
+        let to_zookeeper = LedStore::zookeeper(3, &there).await;
+        let to_raft = LedStore::raft(3, &folder).await;
         places = [memory, zookeeper.leave_for(to_raft).await, raft.leave_for(to_zookeeper).await];
         live(&mut script, steps.next().unwrap(), &places).await;
         for place in &places {

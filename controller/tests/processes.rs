@@ -15,7 +15,7 @@ use grpc::DescribeQuorumRequest;
 use grpc::auth::Credentials;
 use grpc::client::{ControllerClient, connect};
 use metadata::{ClusterImage, Uuid};
-use support::{CLUSTER, PATIENCE, TestBroker, create_topic};
+use support::{CLUSTER, TestBroker, WAIT_TIMEOUT, create_topic};
 use tokio::time::{sleep, timeout};
 
 const IDS: [i32; 3] = [101, 102, 103];
@@ -88,7 +88,7 @@ impl Cluster {
                 sleep(PAUSE).await;
             }
         };
-        timeout(PATIENCE, ended).await.expect("the process ends")
+        timeout(WAIT_TIMEOUT, ended).await.expect("the process ends")
     }
 
     /// The active controller, once there is one.
@@ -99,7 +99,7 @@ impl Cluster {
                     if self.processes[index].is_none() {
                         continue;
                     }
-                    let Ok(mut client) = connect(endpoint, PATIENCE, Credentials::none()).await
+                    let Ok(mut client) = connect(endpoint, WAIT_TIMEOUT, Credentials::none()).await
                     else {
                         continue;
                     };
@@ -115,7 +115,7 @@ impl Cluster {
                 sleep(PAUSE).await;
             }
         };
-        timeout(PATIENCE, search).await.expect("a controller is elected")
+        timeout(WAIT_TIMEOUT, search).await.expect("a controller is elected")
     }
 
     /// Connects the broker to the active controller, as often as it takes. Says which one it is, and
@@ -132,7 +132,7 @@ impl Cluster {
                 sleep(PAUSE).await;
             }
         };
-        timeout(PATIENCE, connect).await.expect("the controller serves")
+        timeout(WAIT_TIMEOUT, connect).await.expect("the controller serves")
     }
 }
 

@@ -15,8 +15,9 @@ use uuid::Uuid;
 
 use crate::{
     BATCH_BYTES_MAX, Broker, BrokerId, Cluster, ClusterImage, CommitError, Config, ConfigResource,
-    Controller, ControllerEpoch, ControllerId, Feature, Leadership, Listener, MetadataStore, Mode,
-    Partition, Position, ProducerIds, Record, Store, Topic, TopicPartition, codec, switch::Founder,
+    Controller, ControllerEpoch, ControllerId, Feature, Leadership, Listener, MetadataStore,
+    ModeRecord, Partition, Position, ProducerIds, Record, Store, Topic, TopicPartition, codec,
+    switch::InitialVoter,
 };
 
 /// Some controllers that contend for one store, with an empty one to begin with.
@@ -231,7 +232,7 @@ impl Run {
         contenders: &mut dyn Contenders,
         leader: Leader,
     ) {
-        let left = Mode { next: None, ..mode(leader.epoch.generation + 1, None) };
+        let left = ModeRecord { next: None, ..mode(leader.epoch.generation + 1, None) };
         self.commit(&leader, &[Record::Mode(left)]).await;
         self.check_fenced(&*leader.store, leader.epoch, "by the successor of its store").await;
         contenders.depose().await;
@@ -354,10 +355,10 @@ fn life_of_a_cluster(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
 }
 
 /// What a store of controllers says of itself.
-fn mode(generation: u32, next: Option<&Store>) -> Mode {
-    let founder = Founder { id: 101, endpoint: "controller1:9093".into() };
+fn mode(generation: u32, next: Option<&Store>) -> ModeRecord {
+    let founder = InitialVoter { id: 101, endpoint: "controller1:9093".into() };
     let serves = Store::Raft { group: Uuid::from_u128(5), voters: vec![founder] };
-    Mode { generation, serves, next: next.cloned(), left_at_ms: 0 }
+    ModeRecord { generation, serves, next: next.cloned(), left_at_ms: 0 }
 }
 
 /// A partition as it is when its topic is new: all replicas in sync, led by the first.

@@ -14,8 +14,9 @@ use uuid::Uuid;
 
 use crate::features::{FeatureLevels, INITIAL, JANUS_VERSION, Level};
 use crate::{
-    Broker, BrokerId, ConfigResource, Controller, ControllerId, Feature, Fingerprint, Lineage,
-    Mode, Partition, Position, ProducerIds, Record, Tombstone, Topic, TopicPartition,
+    Broker, BrokerId, ConfigResource, Controller, ControllerId, DeletionProof, Feature,
+    Fingerprint, Lineage, ModeRecord, Partition, Position, ProducerIds, Record, Topic,
+    TopicPartition,
 };
 
 /// An immutable view of the cluster.
@@ -40,12 +41,12 @@ pub struct ClusterImage {
     pub feature_levels: Option<Arc<FeatureLevels>>,
     pub lineage: Option<Arc<Lineage>>,
     /// By sequence number.
-    pub tombstones: OrdMap<u64, Arc<Tombstone>>,
+    pub deletion_proofs: OrdMap<u64, Arc<DeletionProof>>,
     pub acls: Acls,
     pub credentials: OrdMap<(Arc<str>, ScramMechanism), Arc<ScramCredential>>,
     pub quotas: Quotas,
     /// `None`: the cluster never switched.
-    pub mode: Option<Arc<Mode>>,
+    pub mode: Option<Arc<ModeRecord>>,
     /// Of a store that is prepared, or was once.
     pub copied: Option<Position>,
     /// Broker epochs up to this one are used up, beside those of registered brokers. `None`: no broker was ever
@@ -109,11 +110,11 @@ impl ClusterImage {
             }
             Record::Copied(it) => self.copied = Some(*it),
             Record::Lineage(it) => sum.set(&mut self.lineage, "lineage", Arc::new(it.clone())),
-            Record::Tombstone(it) => {
-                sum.put(&mut self.tombstones, "tombstone", it.sequence, Arc::new(*it));
+            Record::DeletionProof(it) => {
+                sum.put(&mut self.deletion_proofs, "tombstone", it.sequence, Arc::new(*it));
             }
-            Record::TombstoneRemoved(sequence) => {
-                sum.take(&mut self.tombstones, "tombstone", sequence);
+            Record::DeletionProofRemoved(sequence) => {
+                sum.take(&mut self.deletion_proofs, "tombstone", sequence);
             }
             Record::Acls(it) => sum.set_acls(&mut self.acls, &it.pattern, it.entries.clone()),
             Record::UserCredential(it) => {

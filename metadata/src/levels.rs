@@ -5,7 +5,7 @@
 use crate::control::{ConfigOperation, Election, TopicSelector};
 use crate::features::{DATA_SAFETY, INITIAL, JANUS_VERSION, Level, SECURITY};
 use crate::recovery::Step;
-use crate::{Command, ConfigResource, ControlError, Mode, Record, Store, TombstoneCause};
+use crate::{Command, ConfigResource, ControlError, DeletionCause, ModeRecord, Record, Store};
 
 impl Record {
     /// The lowest `janus.version` that has this record.
@@ -27,12 +27,12 @@ impl Record {
             Self::Mode(it) => mode(it),
             // A server that does not support the finalized level must fail to read this record.
             Self::FeatureLevels(it) => it.level(JANUS_VERSION).max(DATA_SAFETY),
-            Self::Lineage(_) | Self::TombstoneRemoved(_) => DATA_SAFETY,
+            Self::Lineage(_) | Self::DeletionProofRemoved(_) => DATA_SAFETY,
             Self::Acls(_) | Self::UserCredential(_) | Self::ClientQuota(_) => SECURITY,
-            Self::Tombstone(it) => match it.cause {
-                TombstoneCause::TopicDeleted
-                | TombstoneCause::Reassigned { .. }
-                | TombstoneCause::UncleanElection { .. } => DATA_SAFETY,
+            Self::DeletionProof(it) => match it.cause {
+                DeletionCause::TopicDeleted
+                | DeletionCause::Reassigned { .. }
+                | DeletionCause::UncleanElection { .. } => DATA_SAFETY,
             },
         }
     }
@@ -126,7 +126,7 @@ fn operation(operation: &ConfigOperation) -> Level {
     }
 }
 
-fn mode(mode: &Mode) -> Level {
+fn mode(mode: &ModeRecord) -> Level {
     let store = |store: &Store| match store {
         Store::Raft { .. } | Store::ZooKeeper { .. } => INITIAL,
     };

@@ -16,7 +16,8 @@ mod commit;
 #[cfg(feature = "contract")]
 pub mod contract;
 pub mod control;
-mod difference;
+pub mod deletion_proof;
+mod delta;
 pub mod features;
 mod fingerprint;
 pub mod identity;
@@ -31,7 +32,6 @@ pub mod recovery;
 mod store;
 pub mod switch;
 pub mod target;
-pub mod tombstone;
 pub mod unclean_recovery;
 
 pub use codec::BATCH_BYTES_MAX;
@@ -43,4 +43,4 @@ pub use image::ClusterImage;
 pub use lineage::{Lineage, TermStart};
 pub use record::*;
 pub use store::{Leadership, MetadataStore};
-pub use switch::{Coordination, Mode, Store};
+pub use switch::{Mode, ModeRecord, Store};

@@ -8,13 +8,13 @@ use tokio::sync::watch;
 
 use crate::{
     BATCH_BYTES_MAX, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership,
-    MetadataStore, Mode, Offset, Record, codec, switch,
+    MetadataStore, ModeRecord, Offset, Record, codec, switch,
 };
 
 /// One store that all contenders of a test share.
 pub struct MemoryStore {
     leadership: watch::Sender<Leadership>,
-    mode: watch::Sender<Option<Arc<Mode>>>,
+    mode: watch::Sender<Option<Arc<ModeRecord>>>,
     state: Mutex<Stored>,
 }
 
@@ -49,7 +49,7 @@ impl MemoryStore {
     }
 
     /// The record that says which store serves.
-    pub fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.mode.subscribe()
     }
 

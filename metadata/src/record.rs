@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 pub use uuid::Uuid;
 
-use crate::{FeatureLevels, Lineage, Mode, Position, name};
+use crate::{FeatureLevels, Lineage, ModeRecord, Position, name};
 
 /// A broker's `node.id`.
 pub type BrokerId = i32;
@@ -48,7 +48,7 @@ pub enum Record {
     /// An entry of Kafka's `/feature` znode. It is preserved and has no effect.
     Feature(Feature),
     /// No version that could not switch ever wrote one, whatever it would have said.
-    Mode(Mode),
+    Mode(ModeRecord),
     /// The highest epoch that any broker had had when one was unregistered: what that one leaves behind, so
     /// that no broker ever gets its epoch again.
     LastBrokerEpoch(i64),
@@ -58,9 +58,12 @@ pub enum Record {
     FeatureLevels(FeatureLevels),
     /// The identity of the store and its recent controller terms.
     Lineage(Lineage),
-    Tombstone(Tombstone),
+    /// Exports and znodes call it a tombstone.
+    #[serde(rename = "Tombstone")]
+    DeletionProof(DeletionProof),
     /// Drops the tombstone with this sequence number.
-    TombstoneRemoved(u64),
+    #[serde(rename = "TombstoneRemoved")]
+    DeletionProofRemoved(u64),
     Acls(ResourceAcls),
     UserCredential(UserCredential),
     ClientQuota(ClientQuota),
@@ -182,15 +185,15 @@ pub struct Feature {
 
 /// Proof of a decision that allows brokers to remove records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Tombstone {
+pub struct DeletionProof {
     /// Increases with each tombstone; the oldest are dropped first.
     pub sequence: u64,
     pub topic_id: Uuid,
-    pub cause: TombstoneCause,
+    pub cause: DeletionCause,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum TombstoneCause {
+pub enum DeletionCause {
     TopicDeleted,
     /// The replica on `broker` was removed by the change that started `leader_epoch`.
     Reassigned {

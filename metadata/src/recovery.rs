@@ -12,10 +12,10 @@ use mutants::Mutant;
 use serde::{Deserialize, Serialize};
 
 use crate::log_report::LogReports;
-use crate::switch::{FIRST_GENERATION, Place};
+use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{
-    BrokerId, BrokerIds, ClusterImage, Config, ConfigResource, ControllerEpoch, Partition,
-    Position, ProducerIds, Record, Store, TombstoneCause, Topic, TopicPartition, Uuid,
+    BrokerId, BrokerIds, ClusterImage, Config, ConfigResource, ControllerEpoch, DeletionCause,
+    Partition, Position, ProducerIds, Record, Store, Topic, TopicPartition, Uuid,
 };
 
 /// No partition changes this often between the making of a copy and the loss of the store.
@@ -168,7 +168,7 @@ fn carry(record: Record, floor: i32) -> Option<Record> {
             })
         }
         // The replica may have been moved back since.
-        Record::Tombstone(it) if matches!(it.cause, TombstoneCause::Reassigned { .. }) => {
+        Record::DeletionProof(it) if matches!(it.cause, DeletionCause::Reassigned { .. }) => {
             return None;
         }
         Record::Controller(_)
@@ -184,7 +184,7 @@ fn carry(record: Record, floor: i32) -> Option<Record> {
 mod tests {
     use super::*;
     use crate::contract::partition;
-    use crate::{Controller, Mode};
+    use crate::{Controller, ModeRecord};
 
     #[test]
     fn a_store_is_as_new_as_what_it_holds() {
@@ -196,7 +196,7 @@ mod tests {
         };
         let mode = |generation, serves: &Store, next: Option<&Store>| {
             let (serves, next) = (serves.clone(), next.cloned());
-            Record::Mode(Mode { generation, serves, next, left_at_ms: 0 })
+            Record::Mode(ModeRecord { generation, serves, next, left_at_ms: 0 })
         };
         let found =
             |records: &[Record]| position(&ensemble, &ClusterImage::from_records(records), at(3));

@@ -18,13 +18,13 @@ use uuid::Uuid;
 
 use crate::{CommitError, ControllerEpoch, ControllerId, Position, Record};
 
-/// The generation of a cluster that never switched. Its store may hold no [`Mode`] at all.
+/// The generation of a cluster that never switched. Its store may hold no [`ModeRecord`] at all.
 pub const FIRST_GENERATION: u32 = 1;
 
 /// Names a store.
 ///
 /// It is a trait because the explorer of `tests/switch-model` has shorter names.
-pub trait Place: Clone {
+pub trait StoreId: Clone {
     /// Whether both names mean one store, however they say how to reach it.
     fn is(&self, other: &Self) -> bool;
 }
@@ -32,13 +32,13 @@ pub trait Place: Clone {
 /// The kinds of stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Coordination {
+pub enum Mode {
     Raft,
     ZooKeeper,
 }
 
 /// As commands and answers write it.
-impl std::fmt::Display for Coordination {
+impl std::fmt::Display for Mode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
             Self::Raft => "raft",
@@ -55,7 +55,7 @@ pub enum Store {
         /// Drawn for each new quorum; nil for the one with which a cluster was founded.
         group: Uuid,
         /// Who founded it.
-        voters: Vec<Founder>,
+        voters: Vec<InitialVoter>,
     },
     ZooKeeper {
         /// host:port,... and an optional chroot.
@@ -65,17 +65,17 @@ pub enum Store {
 
 /// A controller that founds a quorum together with others.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Founder {
+pub struct InitialVoter {
     pub id: ControllerId,
     /// host:port of its gRPC services.
     pub endpoint: String,
 }
 
 impl Store {
-    pub fn mode(&self) -> Coordination {
+    pub fn mode(&self) -> Mode {
         match self {
-            Self::Raft { .. } => Coordination::Raft,
-            Self::ZooKeeper { .. } => Coordination::ZooKeeper,
+            Self::Raft { .. } => Mode::Raft,
+            Self::ZooKeeper { .. } => Mode::ZooKeeper,
         }
     }
 
@@ -88,7 +88,7 @@ impl Store {
     }
 }
 
-impl Place for Store {
+impl StoreId for Store {
     /// Ensembles are told apart by the generation in which they serve: one of them at a time is in use.
     fn is(&self, other: &Self) -> bool {
         match (self, other) {
@@ -102,7 +102,7 @@ impl Place for Store {
 /// The durable record that decides which store serves. A store that was left keeps the one that names
 /// its successor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Mode<S = Store> {
+pub struct ModeRecord<S = Store> {
     /// Rises with every switch.
     pub generation: u32,
     pub serves: S,
@@ -131,9 +131,9 @@ pub struct Hint<S = Store> {
 #[derive(Clone, Copy, Debug)]
 pub enum Seen<'a, S = Store> {
     /// The record of the store where it is at home.
-    Home(&'a Mode<S>),
+    Home(&'a ModeRecord<S>),
     /// The record of the other store that it has open.
-    Target(&'a Mode<S>),
+    Target(&'a ModeRecord<S>),
     /// What another controller remembers.
     Peer(&'a Hint<S>),
 }
@@ -151,7 +151,7 @@ impl Hint {
     }
 }
 
-impl<S: Place> Hint<S> {
+impl<S: StoreId> Hint<S> {
     /// What this controller should remember now. A controller that changes its generation leads nothing
     /// any more, also where the same store serves again.
     pub fn learn(&self, seen: Seen<'_, S>) -> Self {
@@ -188,7 +188,7 @@ impl<S: Place> Hint<S> {
     /// Whether the leader of the store `home` is the active controller, given the store's own record.
     ///
     /// An older record is that of a store which was lost and came back. A newer one must be learned first.
-    pub fn serves(&self, mode: Option<&Mode<S>>) -> bool {
+    pub fn serves(&self, mode: Option<&ModeRecord<S>>) -> bool {
         if self.generation < self.lost_before {
             return false;
         }
@@ -200,17 +200,21 @@ impl<S: Place> Hint<S> {
 }
 
 /// Whether a store takes records that were decided under `generation`, given its own record. `new`: the
-/// [`Mode`] among them.
+/// [`ModeRecord`] among them.
 ///
 /// So a store that was left takes nothing more, and none goes back.
-pub fn admits<S>(stored: Option<&Mode<S>>, generation: u32, new: Option<&Mode<S>>) -> bool {
+pub fn admits<S>(
+    stored: Option<&ModeRecord<S>>,
+    generation: u32,
+    new: Option<&ModeRecord<S>>,
+) -> bool {
     let Some(stored) = stored else { return true };
     generation >= stored.generation && new.is_none_or(|new| new.generation >= stored.generation)
 }
 
 /// [`admits`] as every store applies it to a batch.
 pub fn check(
-    stored: Option<&Mode>,
+    stored: Option<&ModeRecord>,
     epoch: ControllerEpoch,
     records: &[Record],
 ) -> Result<(), CommitError> {
@@ -231,11 +235,11 @@ pub fn check(
 
 /// Whether the leader of the copy `target` takes an image with the record `sent` that stands at
 /// `position`. The copy holds the record `stored`, and has followed its source up to `copied`.
-pub fn follows<S: Place, P: PartialOrd>(
+pub fn follows<S: StoreId, P: PartialOrd>(
     target: &S,
-    stored: Option<&Mode<S>>,
+    stored: Option<&ModeRecord<S>>,
     copied: &P,
-    sent: &Mode<S>,
+    sent: &ModeRecord<S>,
     position: &P,
 ) -> bool {
     let meant = sent.next.as_ref().is_some_and(|next| next.is(target));
@@ -252,16 +256,16 @@ pub struct Confirmation<S = Store, P = (Position, u64)> {
 
 /// The record with which the active controller leaves its store, once the copy holds everything that it
 /// ever decided. `mode` is the store's present record, `decided` what its image is.
-pub fn successor<S: Place, P: PartialEq>(
-    mode: &Mode<S>,
+pub fn successor<S: StoreId, P: PartialEq>(
+    mode: &ModeRecord<S>,
     decided: &P,
     confirmed: Option<&Confirmation<S, P>>,
     left_at_ms: i64,
-) -> Option<Mode<S>> {
+) -> Option<ModeRecord<S>> {
     let next = mode.next.as_ref()?;
     let is_whole = |holds: &P| holds == decided || mutants::active(Mutant::LeaveTooEarly);
     let confirmed = confirmed.filter(|it| it.target.is(next) && is_whole(&it.holds));
-    confirmed.map(|_| Mode {
+    confirmed.map(|_| ModeRecord {
         generation: mode.generation + 1,
         serves: next.clone(),
         next: None,
@@ -271,7 +275,11 @@ pub fn successor<S: Place, P: PartialEq>(
 
 /// Whether the leader of the copy `target` must finish the switch: the record `source` of its source
 /// names it, and the copy does not have that record yet. It verifies the copy first.
-pub fn takes_over<S: Place>(target: &S, stored: Option<&Mode<S>>, source: &Mode<S>) -> bool {
+pub fn takes_over<S: StoreId>(
+    target: &S,
+    stored: Option<&ModeRecord<S>>,
+    source: &ModeRecord<S>,
+) -> bool {
     source.serves.is(target) && stored.is_none_or(|it| source.generation > it.generation)
 }
 
@@ -281,7 +289,7 @@ mod tests {
 
     #[test]
     fn only_the_first_quorum_of_a_cluster_is_founded_by_who_opens_it() {
-        let voters = vec![Founder { id: 1, endpoint: "127.0.0.1:9093".into() }];
+        let voters = vec![InitialVoter { id: 1, endpoint: "127.0.0.1:9093".into() }];
         let home = Store::Raft { group: Uuid::from_u128(1), voters };
         let first = Hint { generation: 1, home, target: None, lost_before: 0 };
         assert_eq!(first.home_to_open(), first.home);
@@ -299,9 +307,9 @@ mod tests {
         assert!(!told.serves(None));
         assert_eq!(told.learn(Seen::Peer(&known)), told);
         let home = told.home.clone();
-        let back = Mode { generation: 2, serves: home.clone(), next: None, left_at_ms: 0 };
+        let back = ModeRecord { generation: 2, serves: home.clone(), next: None, left_at_ms: 0 };
         assert!(!told.learn(Seen::Home(&back)).serves(Some(&back)));
-        let founded = Mode { generation: 3, ..back };
+        let founded = ModeRecord { generation: 3, ..back };
         assert!(told.learn(Seen::Home(&founded)).serves(Some(&founded)));
     }
 }

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::switch::{FIRST_GENERATION, Place};
+use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{BrokerId, ClusterImage, ControllerId, Store, Uuid};
 
 /// What a store contains, and which servers have a session with it.
@@ -132,7 +132,7 @@ fn random_ids(image: &ClusterImage) -> impl Iterator<Item = Uuid> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Controller, Lineage, Mode, Record, Topic};
+    use crate::{Controller, Lineage, ModeRecord, Record, Topic};
 
     fn ensemble() -> Store {
         Store::ZooKeeper { connect: "zk1:2181".into() }
@@ -156,7 +156,7 @@ mod tests {
                 id: Uuid::from_u128(topic),
                 partitions: 0,
             }),
-            Record::Mode(Mode { generation, serves, next: None, left_at_ms: 0 }),
+            Record::Mode(ModeRecord { generation, serves, next: None, left_at_ms: 0 }),
         ])
     }
 

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use crate::features::Level;
 use crate::log_report::{LogReports, LogState, OpenLog, most_complete};
-use crate::{BrokerId, BrokerIds, ClusterImage, Partition, TombstoneCause};
+use crate::{BrokerId, BrokerIds, ClusterImage, DeletionCause, Partition};
 
 /// Brokers of earlier levels do not report the logs of an unverified partition.
 pub const LEVEL: Level = 3;
@@ -69,9 +69,9 @@ fn candidates(
 }
 
 fn last_unclean_epoch(image: &ClusterImage, topic_id: Uuid, index: i32) -> Option<i32> {
-    let tombstones = image.tombstones.values().filter(|it| it.topic_id == topic_id);
-    let epochs = tombstones.filter_map(|it| match it.cause {
-        TombstoneCause::UncleanElection { partition, leader_epoch } if partition == index => {
+    let deletion_proofs = image.deletion_proofs.values().filter(|it| it.topic_id == topic_id);
+    let epochs = deletion_proofs.filter_map(|it| match it.cause {
+        DeletionCause::UncleanElection { partition, leader_epoch } if partition == index => {
             Some(leader_epoch)
         }
         _ => None,

@@ -16,9 +16,10 @@ use metadata::features::{INITIAL, LATEST, Level};
 use metadata::recovery::{RestoreTopic, Step};
 use metadata::{
     BATCH_BYTES_MAX, Broker, ClientQuota, Cluster, ClusterImage, Command, Config, ConfigResource,
-    ControlError, Controller, ControllerEpoch, Feature, FeatureLevels, Lineage, Listener, Mode,
-    Outcome, Partition, Position, ProducerIds, Record, ResourceAcls, Store, TermStart, Tombstone,
-    TombstoneCause, Topic, TopicPartition, UserCredential, Uuid, switch::Founder,
+    ControlError, Controller, ControllerEpoch, DeletionCause, DeletionProof, Feature,
+    FeatureLevels, Lineage, Listener, ModeRecord, Outcome, Partition, Position, ProducerIds,
+    Record, ResourceAcls, Store, TermStart, Topic, TopicPartition, UserCredential, Uuid,
+    switch::InitialVoter,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -49,7 +50,8 @@ fn added_by(level: Level) -> String {
     for record in sample_records().into_iter().filter(|it| it.level() == level) {
         let bytes = codec::encode_records(std::slice::from_ref(&record));
         assert_eq!(codec::decode_records(&bytes).unwrap(), std::slice::from_ref(&record));
-        line("record", format!("{record:?}"), bytes);
+        // The golden files use the stored name.
+        line("record", format!("{record:?}").replace("DeletionProof", "Tombstone"), bytes);
     }
     // Two servers of different versions compare it.
     let mut held = sample_records();
@@ -302,8 +304,8 @@ fn sample_records() -> Vec<Record> {
     let config = |resource| {
         Record::Config(Config { resource, values: [("k".to_string(), "v".to_string())].into() })
     };
-    let tombstone = |sequence, cause| {
-        Record::Tombstone(Tombstone { sequence, topic_id: Uuid::from_u128(4), cause })
+    let deletion_proof = |sequence, cause| {
+        Record::DeletionProof(DeletionProof { sequence, topic_id: Uuid::from_u128(4), cause })
     };
     vec![
         Record::Cluster(Cluster { id: "5L6g3nShT-eMCtK--X86sw".into() }),
@@ -330,16 +332,16 @@ fn sample_records() -> Vec<Record> {
         config(ConfigResource::ClientMetrics("m".into())),
         Record::ProducerIds(ProducerIds { next: 1000, broker: 1, broker_epoch: 2 }),
         Record::Feature(Feature { name: "f".into(), level: 3 }),
-        Record::Mode(Mode {
+        Record::Mode(ModeRecord {
             generation: 1,
             serves: Store::Raft {
                 group: Uuid::nil(),
-                voters: vec![Founder { id: 101, endpoint: "h:1".into() }],
+                voters: vec![InitialVoter { id: 101, endpoint: "h:1".into() }],
             },
             next: Some(Store::ZooKeeper { connect: "z:1/c".into() }),
             left_at_ms: 0,
         }),
-        Record::Mode(Mode {
+        Record::Mode(ModeRecord {
             generation: 2,
             serves: Store::ZooKeeper { connect: "z:1/c".into() },
             next: None,
@@ -359,10 +361,10 @@ fn sample_records() -> Vec<Record> {
                 fingerprint: 7,
             }],
         }),
-        tombstone(1, TombstoneCause::TopicDeleted),
-        tombstone(2, TombstoneCause::Reassigned { partition: 1, broker: 2, leader_epoch: 3 }),
-        tombstone(3, TombstoneCause::UncleanElection { partition: 1, leader_epoch: 3 }),
-        Record::TombstoneRemoved(300),
+        deletion_proof(1, DeletionCause::TopicDeleted),
+        deletion_proof(2, DeletionCause::Reassigned { partition: 1, broker: 2, leader_epoch: 3 }),
+        deletion_proof(3, DeletionCause::UncleanElection { partition: 1, leader_epoch: 3 }),
+        Record::DeletionProofRemoved(300),
         Record::FeatureLevels(FeatureLevels::at(3)),
         Record::Acls(ResourceAcls {
             pattern: acls().remove(0).pattern,
@@ -442,7 +444,7 @@ fn sample_commands() -> Vec<Command> {
         Command::Reconcile,
         Command::FormCluster { cluster_id: "c".into() },
         Command::ReassignPartition { partition: id, replicas: Some(vec![1]) },
-        Command::ChangeMode(Mode {
+        Command::ChangeMode(ModeRecord {
             generation: 2,
             serves: Store::ZooKeeper { connect: "z:1/c".into() },
             next: None,

@@ -8,7 +8,7 @@ use metadata::features::{
 };
 use metadata::{
     Broker, ClusterImage, Command, Config, ConfigResource, ControlError, Controller, Defaults,
-    FeatureLevels, Mode, Outcome, Record, Store, Topic, Uuid, decide,
+    FeatureLevels, ModeRecord, Outcome, Record, Store, Topic, Uuid, decide,
 };
 
 const TRANSACTIONS: &str = "transaction.version";
@@ -155,10 +155,10 @@ fn finalizing_is_rejected_during_a_mode_switch() {
     let (mut image, request) = upgraded();
     let serves = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
     let next = Some(Store::ZooKeeper { connect: "z:1".into() });
-    let mode = Mode { generation: 1, serves, next, left_at_ms: 0 };
+    let mode = ModeRecord { generation: 1, serves, next, left_at_ms: 0 };
     image.apply(&Record::Mode(mode.clone()));
     assert!(finalize(&image, &request).unwrap_err().to_string().contains("during a mode switch"));
-    image.apply(&Record::Mode(Mode { next: None, ..mode }));
+    image.apply(&Record::Mode(ModeRecord { next: None, ..mode }));
     assert!(finalize(&image, &request).is_ok());
 }
 
@@ -178,7 +178,7 @@ fn nothing_passes_the_gate_that_a_server_cannot_read() {
     let initial = ClusterImage::default();
     let level = Record::FeatureLevels(FeatureLevels::at(LATEST));
     let finalized = ClusterImage::from_records([&level]);
-    let new = Record::TombstoneRemoved(1);
+    let new = Record::DeletionProofRemoved(1);
     let passes = |image, records: &[&Record]| {
         confine(image, Ok(records.iter().copied().cloned().collect()), LATEST).is_ok()
     };

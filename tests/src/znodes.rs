@@ -49,13 +49,13 @@ pub struct Difference {
 }
 
 /// A place in a tree: the path of a znode, and the names that lead into its JSON.
-type Place = (String, Vec<String>);
+type JsonPath = (String, Vec<String>);
 
 /// The name of all elements of an array.
 const ELEMENTS: &str = "[]";
 
 /// The kinds of everything in a tree.
-type Shape = BTreeMap<Place, BTreeSet<String>>;
+type Shape = BTreeMap<JsonPath, BTreeSet<String>>;
 
 impl Ensemble {
     /// Connects to `HOST:PORT,...`, with or without a chroot behind it.
@@ -130,7 +130,7 @@ impl Tree {
 }
 
 /// Adds the kinds of everything inside a JSON value.
-fn add_members((path, names): &Place, value: &Value, shape: &mut Shape) {
+fn add_members((path, names): &JsonPath, value: &Value, shape: &mut Shape) {
     let inner: Vec<(&str, &Value)> = match value {
         Value::Object(object) => object.iter().map(|(name, it)| (name.as_str(), it)).collect(),
         Value::Array(array) => array.iter().map(|it| (ELEMENTS, it)).collect(),
@@ -190,7 +190,7 @@ pub fn differences((left, a): (&str, &Tree), (right, b): (&str, &Tree)) -> BTree
 }
 
 /// Whether the place right above one is there, so that the place itself could be.
-fn is_expected((path, names): &Place, shape: &Shape) -> bool {
+fn is_expected((path, names): &JsonPath, shape: &Shape) -> bool {
     match (names.split_last(), path.rsplit_once('/')) {
         (Some((name, above)), _) => {
             name != ELEMENTS && shape.contains_key(&(path.clone(), above.to_vec()))
@@ -200,7 +200,7 @@ fn is_expected((path, names): &Place, shape: &Shape) -> bool {
     }
 }
 
-fn difference((path, names): &Place, what: String) -> Difference {
+fn difference((path, names): &JsonPath, what: String) -> Difference {
     let member = names.iter().map(|name| match name.as_str() {
         ELEMENTS => ELEMENTS.to_owned(),
         name => format!(".{name}"),

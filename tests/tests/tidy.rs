@@ -59,17 +59,17 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
         ],
     ),
     ("partition-log", &["records"]),
-    ("replica", &["metadata"]),
+    ("replica-state", &["metadata"]),
     ("strays", &["kafka"]),
-    ("coordinator", &[]),
-    ("transaction", &["coordinator", "kafka"]),
-    ("group", &["coordinator", "kafka"]),
+    ("coordinator-state", &[]),
+    ("transaction-state", &["coordinator-state", "kafka"]),
+    ("group-state", &["coordinator-state", "kafka"]),
     (
         "janus-broker",
         &[
             "config",
-            "coordinator",
-            "group",
+            "coordinator-state",
+            "group-state",
             "grpc",
             "kafka",
             "metadata",
@@ -77,11 +77,11 @@ const DEPENDENCIES: &[(&str, &[&str])] = &[
             "metadata-zookeeper",
             "partition-log",
             "records",
-            "replica",
+            "replica-state",
             "strays",
             "startup",
             "telemetry",
-            "transaction",
+            "transaction-state",
         ],
     ),
     ("client", &["strays", "config", "kafka", "records"]),
@@ -127,7 +127,7 @@ const OWNED: [(&str, &str); 3] = [
 
 /// Imports that close a circle between modules of one crate, and why they stay: (folder, from, to, why).
 const CIRCLES: &[(&str, &str, &str, &str)] = &[
-    ("broker/group", "request", "reply", "every request knows its refusal"),
+    ("broker/group-state", "request", "reply", "every request knows its refusal"),
     ("broker/log", "directory", "log", "the error of a log that does not open"),
     ("cli", "arguments", "commands", "clap: the program's arguments are those of its commands"),
     ("cli/bench", "load", "probe", "what is measured after a load belongs to its result"),
@@ -237,13 +237,12 @@ fn pure_cores_know_no_clock_no_socket_and_no_chance() {
         "rand",
         "Uuid::new_v4",
     ];
-    for core in [
-        "metadata/src/",
-        "broker/replica/src/",
-        "broker/strays/src/",
-        "broker/group/src/",
-        "broker/transaction/src/",
-    ] {
+    let manifests = files().filter(|file| file.ends_with("-state/Cargo.toml"));
+    let state_crates: Vec<String> = manifests.map(|it| it.replace("Cargo.toml", "src/")).collect();
+    assert!(!state_crates.is_empty());
+    for core in
+        state_crates.iter().map(String::as_str).chain(["metadata/src/", "broker/strays/src/"])
+    {
         let named = lines(core).filter(|(_, line)| impure.iter().any(|word| names(line, word)));
         nothing(&format!("{core} is a function of what it is given"), named);
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ::metadata::Uuid;
-use group::request::JOIN_EPOCH;
-use group::{GroupError, Name, Reply, Request, TopicPattern, TopicSearch, wire};
+use group_state::request::JOIN_EPOCH;
+use group_state::{GroupError, Name, Reply, Request, TopicPattern, TopicSearch, wire};
 use kafka::messages::consumer_group_describe::DescribedGroup;
 use kafka::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, ConsumerGroupHeartbeatRequest,

@@ -173,7 +173,7 @@ fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &
             tracing::warn!(
                 "{}: {key}={} had no effect on topic {}: the controller's {in_force} is in force; \
                  set it on the controllers, too",
-                settings.place(key),
+                settings.origin(key),
                 settings.i32(key),
                 command.name
             );

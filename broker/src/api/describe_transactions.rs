@@ -9,7 +9,7 @@ use kafka::messages::{
     ListTransactionsResponse,
 };
 use kafka::{ErrorCode, Str};
-use transaction::{Filter, IdPattern, Listed, Metadata, by_topic};
+use transaction_state::{Filter, IdPattern, Listed, Metadata, by_topic};
 
 use super::Context;
 

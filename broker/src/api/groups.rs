@@ -1,8 +1,8 @@
 //! The APIs of the classic group protocol, and those for the offsets and the administration of all groups.
 
 use ::metadata::{ClusterImage, Uuid};
-use group::reply::FetchedOffset;
-use group::{GroupError, Name, Reply, Request, TopicPartitions, wire};
+use group_state::reply::FetchedOffset;
+use group_state::{GroupError, Name, Reply, Request, TopicPartitions, wire};
 use kafka::ErrorCode;
 use kafka::messages::*;
 
@@ -122,7 +122,7 @@ pub(super) async fn describe_groups(
     let mut groups = Vec::new();
     for (_, ids) in context.broker.groups.by_shard(wire::described_group_ids(&request)) {
         let Some(first) = ids.first().cloned() else { continue };
-        let ask = Request::DescribeGroups(group::request::DescribeGroups {
+        let ask = Request::DescribeGroups(group_state::request::DescribeGroups {
             group_ids: ids,
             api_version: context.version,
         });

@@ -4,7 +4,7 @@ use std::sync::Once;
 
 use kafka::ErrorCode;
 use kafka::messages::{InitProducerIdRequest, InitProducerIdResponse};
-use transaction::{Operation, Producer};
+use transaction_state::{Operation, Producer};
 
 use super::Context;
 use crate::broker::Broker;

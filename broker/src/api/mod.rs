@@ -122,18 +122,18 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
     };
     let meter = Meter::start(&context, frame_bytes).map(Arc::new);
     let _stopwatch = meter.as_deref().and_then(Meter::time);
-    Asked { context, correlation_id, body, meter: meter.clone() }.route(key)
+    UndecodedRequest { context, correlation_id, body, meter: meter.clone() }.route(key)
 }
 
 /// A request whose body has not been read.
-struct Asked {
+struct UndecodedRequest {
     context: Context,
     correlation_id: i32,
     body: Decoder,
     meter: Option<Arc<Meter>>,
 }
 
-impl Asked {
+impl UndecodedRequest {
     /// Which handler answers which request.
     fn route(self, key: ApiKey) -> Reply {
         match key {

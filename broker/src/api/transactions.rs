@@ -7,7 +7,7 @@ use kafka::messages::{
     AddOffsetsToTxnRequest, AddOffsetsToTxnResponse, AddPartitionsToTxnRequest,
     AddPartitionsToTxnResponse, EndTxnRequest, EndTxnResponse,
 };
-use transaction::{Operation, Producer, Protocol};
+use transaction_state::{Operation, Producer, Protocol};
 
 use super::Context;
 use super::topics_on_demand::create_internal_topic;
@@ -77,7 +77,7 @@ async fn add_offsets(
         producer: Producer { id: request.producer_id, epoch: request.producer_epoch },
         partitions: [(
             topic.name.clone(),
-            group::partition_for(&request.group_id, topic.partitions),
+            group_state::partition_for(&request.group_id, topic.partitions),
         )]
         .into(),
         protocol: Protocol::Classic,

@@ -1,8 +1,8 @@
 //! TxnOffsetCommit: offsets that take effect when the producer's transaction commits.
 
 use ::metadata::Uuid;
-use coordinator::Batch;
-use group::{Reply, Request, wire};
+use coordinator_state::Batch;
+use group_state::{Reply, Request, wire};
 use kafka::ErrorCode;
 use kafka::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 

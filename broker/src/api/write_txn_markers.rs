@@ -4,7 +4,7 @@ use kafka::ErrorCode;
 use kafka::messages::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use metadata::ClusterImage;
 use metadata::features::TRANSACTIONS;
-use transaction::Protocol;
+use transaction_state::Protocol;
 
 use super::Context;
 use crate::clock::monotonic_ms;

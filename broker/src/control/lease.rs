@@ -13,7 +13,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// Whose answers renew a lease.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Witness {
+pub enum LeaseSource {
     /// The active controller, by heartbeats.
     Controller,
     /// The ensemble at this connect string, by the session that holds this broker's znode.
@@ -34,7 +34,7 @@ struct Vouched {
 #[derive(Debug, Default)]
 pub struct Lease {
     /// A witness that is not here is not asked.
-    vouched: Mutex<BTreeMap<Witness, Vouched>>,
+    vouched: Mutex<BTreeMap<LeaseSource, Vouched>>,
     valid_until_ms: AtomicI64,
     /// When it ran out, while the broker has not caught up since; 0: it has.
     lapsed_at_ms: AtomicI64,
@@ -48,7 +48,7 @@ impl Lease {
     ///
     /// One that begins to count while it does not vouch is a lease that ran out: the controllers may have
     /// given up this broker for it already.
-    pub fn require(&self, witnesses: impl IntoIterator<Item = (Witness, bool)>, now_ms: i64) {
+    pub fn require(&self, witnesses: impl IntoIterator<Item = (LeaseSource, bool)>, now_ms: i64) {
         let mut vouched = self.vouched();
         let before = std::mem::take(&mut *vouched);
         *vouched = witnesses
@@ -66,13 +66,13 @@ impl Lease {
     }
 
     /// The witness answered a question that was sent at `sent_ms` (monotonic).
-    pub fn renew(&self, witness: &Witness, sent_ms: i64, duration_ms: i64, now_ms: i64) {
+    pub fn renew(&self, witness: &LeaseSource, sent_ms: i64, duration_ms: i64, now_ms: i64) {
         let mut vouched = self.vouched();
         let until = self.valid_until_ms.load(Ordering::Relaxed);
         if until > 0 && now_ms > until {
             self.note_lapse(until);
         }
-        if *witness == Witness::Controller {
+        if *witness == LeaseSource::Controller {
             self.session_ms.store(duration_ms, Ordering::Relaxed);
         }
         if let Some(it) = vouched.get_mut(witness) {
@@ -89,7 +89,7 @@ impl Lease {
     }
 
     /// The witness vouches for somebody else, or for nobody.
-    pub fn lapse(&self, witness: &Witness, now_ms: i64) {
+    pub fn lapse(&self, witness: &LeaseSource, now_ms: i64) {
         let mut vouched = self.vouched();
         if let Some(it) = vouched.get_mut(witness) {
             it.until_ms = it.until_ms.min(now_ms - 1);
@@ -133,13 +133,13 @@ impl Lease {
         }
     }
 
-    fn publish(&self, vouched: &BTreeMap<Witness, Vouched>) {
+    fn publish(&self, vouched: &BTreeMap<LeaseSource, Vouched>) {
         let counting = vouched.values().filter(|it| it.counts);
         let until = counting.map(|it| it.until_ms).min().unwrap_or_default();
         self.valid_until_ms.store(until, Ordering::Relaxed);
     }
 
-    fn vouched(&self) -> MutexGuard<'_, BTreeMap<Witness, Vouched>> {
+    fn vouched(&self) -> MutexGuard<'_, BTreeMap<LeaseSource, Vouched>> {
         self.vouched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -148,14 +148,14 @@ impl Lease {
 mod tests {
     use super::*;
 
-    fn counting(witnesses: &[&Witness]) -> Vec<(Witness, bool)> {
+    fn counting(witnesses: &[&LeaseSource]) -> Vec<(LeaseSource, bool)> {
         witnesses.iter().map(|witness| ((*witness).clone(), true)).collect()
     }
 
     #[test]
     fn everybody_who_counts_must_vouch() {
         let lease = Lease::default();
-        let (controller, ensemble) = (Witness::Controller, Witness::Ensemble("a:1".into()));
+        let (controller, ensemble) = (LeaseSource::Controller, LeaseSource::Ensemble("a:1".into()));
         lease.renew(&controller, 100, 50, 100);
         assert!(!lease.is_valid(100), "nobody said that heartbeats count");
         lease.require(counting(&[&controller]), 100);
@@ -179,7 +179,7 @@ mod tests {
     #[test]
     fn a_witness_is_kept_ahead_of_a_switch_and_counts_after_it() {
         let lease = Lease::default();
-        let (controller, ensemble) = (Witness::Controller, Witness::Ensemble("a:1".into()));
+        let (controller, ensemble) = (LeaseSource::Controller, LeaseSource::Ensemble("a:1".into()));
         lease.require([(controller.clone(), true), (ensemble.clone(), false)], 100);
         lease.renew(&controller, 100, 50, 100);
         assert!(lease.is_valid(150), "the ensemble does not count yet");
@@ -194,7 +194,8 @@ mod tests {
     fn a_witness_that_does_not_vouch_when_it_begins_to_count_ends_the_lease() {
         for vouched_before in [false, true] {
             let lease = Lease::default();
-            let (controller, ensemble) = (Witness::Controller, Witness::Ensemble("a:1".into()));
+            let (controller, ensemble) =
+                (LeaseSource::Controller, LeaseSource::Ensemble("a:1".into()));
             lease.require([(controller.clone(), true), (ensemble.clone(), false)], 100);
             lease.renew(&controller, 100, 50, 100);
             if vouched_before {
@@ -211,9 +212,9 @@ mod tests {
     #[test]
     fn an_answer_after_the_end_counts_only_with_the_news() {
         let lease = Lease::default();
-        lease.require(counting(&[&Witness::Controller]), 100);
-        lease.renew(&Witness::Controller, 100, 50, 101);
-        lease.renew(&Witness::Controller, 160, 50, 161);
+        lease.require(counting(&[&LeaseSource::Controller]), 100);
+        lease.renew(&LeaseSource::Controller, 100, 50, 101);
+        lease.renew(&LeaseSource::Controller, 160, 50, 161);
         assert!(!lease.is_valid(161), "somebody else may lead since 150");
         assert_eq!(lease.valid_until_ms(), 150);
         lease.caught_up();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use metadata::codec::{self, DecodeError};
 use metadata::identity::{self, Conflict, Mark, StoreState};
-use metadata::{ClusterImage, ControllerEpoch, Offset, Position, Record, Tombstone};
+use metadata::{ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record};
 
 use super::{Published, epoch};
 
@@ -22,7 +22,7 @@ pub struct Update {
     /// It follows an update of the same stream, so `records` are what that controller decided in between.
     pub incremental: bool,
     /// Decided by the controller, but not stored in the image.
-    pub tombstones: Vec<Tombstone>,
+    pub deletion_proofs: Vec<DeletionProof>,
 }
 
 /// Why the stream cannot be followed any further.
@@ -123,7 +123,7 @@ impl Received {
         }
         let Chunks { full, records } = std::mem::take(&mut self.chunks);
         let incremental = std::mem::take(&mut self.is_streaming) && !full;
-        let tombstones = decode_tombstones(&batch.tombstones)?;
+        let deletion_proofs = decode_deletion_proofs(&batch.deletion_proofs)?;
         let (epoch, offset) = (epoch::from_wire(batch.epoch), batch.offset);
         if (epoch, offset) < self.newest.position() && self.unchecked.is_none() {
             // From a controller that has been replaced since: what is known is newer.
@@ -149,7 +149,7 @@ impl Received {
         let records = if full { known.delta(&image) } else { records };
         self.newest = Published { image: Arc::new(image), epoch, offset };
         self.is_streaming = true;
-        Ok(Some(Update { published: self.newest.clone(), records, incremental, tombstones }))
+        Ok(Some(Update { published: self.newest.clone(), records, incremental, deletion_proofs }))
     }
 
     /// The image that came about is not the controller's.
@@ -176,13 +176,13 @@ impl Received {
     }
 }
 
-fn decode_tombstones(bytes: &[u8]) -> Result<Vec<Tombstone>, DecodeError> {
+fn decode_deletion_proofs(bytes: &[u8]) -> Result<Vec<DeletionProof>, DecodeError> {
     let records = if bytes.is_empty() { Vec::new() } else { codec::decode_records(bytes)? };
-    let tombstones = records.into_iter().filter_map(|record| match record {
-        Record::Tombstone(tombstone) => Some(tombstone),
+    let deletion_proofs = records.into_iter().filter_map(|record| match record {
+        Record::DeletionProof(deletion_proof) => Some(deletion_proof),
         _ => None,
     });
-    Ok(tombstones.collect())
+    Ok(deletion_proofs.collect())
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 
-use super::lease::Witness;
+use super::lease::LeaseSource;
 use super::offer::Offers;
 use super::received::{Received, StreamError, Update};
 use super::search::{self, Controllers};
@@ -296,7 +296,12 @@ impl Session {
                         return Err(Ended::NotActive);
                     }
                     let duration_ms = i64::from(leases.session_timeout_ms);
-                    self.lease.renew(&Witness::Controller, sent_ms, duration_ms, monotonic_ms());
+                    self.lease.renew(
+                        &LeaseSource::Controller,
+                        sent_ms,
+                        duration_ms,
+                        monotonic_ms(),
+                    );
                     let decided = (epoch::from_wire(reply.epoch), reply.offset);
                     let caught_up = self.images.published().position() >= decided;
                     if caught_up {
@@ -329,11 +334,11 @@ impl Session {
 
     /// Holds exactly these leases.
     fn hold(&self, leases: &grpc::Leases) {
-        let heartbeats = leases.heartbeats_count.then_some((Witness::Controller, true));
+        let heartbeats = leases.heartbeats_count.then_some((LeaseSource::Controller, true));
         let znodes = leases
             .znodes
             .iter()
-            .map(|it| (Witness::Ensemble(it.connect.clone()), it.counts.unwrap_or(true)));
+            .map(|it| (LeaseSource::Ensemble(it.connect.clone()), it.counts.unwrap_or(true)));
         self.lease.require(heartbeats.into_iter().chain(znodes), monotonic_ms());
         self.znodes.hold(&leases.znodes, &self.options.registration, &self.lease);
     }

@@ -10,7 +10,7 @@ use metadata::{ClusterImage, Command, Listener, Uuid};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-use self::support::{CLUSTER, Ensemble, PATIENCE, TestController, create_topic};
+use self::support::{CLUSTER, Ensemble, TestController, WAIT_TIMEOUT, create_topic};
 use super::membership::UPDATES_MAX;
 use super::{
     Controllers, Intent, Membership, Received, Registration, Requester, SessionOptions, Update,
@@ -75,12 +75,12 @@ impl Joined {
                 changes.changed().await.expect("the images are there");
             }
         };
-        timeout(PATIENCE, reached).await.expect("the image comes");
+        timeout(WAIT_TIMEOUT, reached).await.expect("the image comes");
     }
 
     async fn is_answered(&self) -> bool {
         let (controller, requester) = (&self.membership.controller, Requester::broker());
-        let asked = controller.submit_one(Command::Reconcile, &requester, PATIENCE / 3);
+        let asked = controller.submit_one(Command::Reconcile, &requester, WAIT_TIMEOUT / 3);
         asked.await.is_ok()
     }
 }
@@ -127,7 +127,7 @@ async fn metadata_that_waits_to_be_applied_does_not_hold_up_heartbeats() {
         other.until(|image| image.topics.contains_key(&*topic)).await;
     }
     slow.membership.intent.send_replace(Intent::ShutDown);
-    let left = timeout(PATIENCE / 3, slow.membership.may_shutdown.wait_for(|it| *it)).await;
+    let left = timeout(WAIT_TIMEOUT / 3, slow.membership.may_shutdown.wait_for(|it| *it)).await;
     assert!(left.is_ok(), "no heartbeat says that the broker wants to stop");
 }
 
@@ -149,6 +149,6 @@ async fn a_broker_without_a_metadata_stream_does_not_rely_on_its_lease() {
                 tokio::task::yield_now().await;
             }
         };
-        timeout(PATIENCE, noticed).await.expect("the lease follows the stream");
+        timeout(WAIT_TIMEOUT, noticed).await.expect("the lease follows the stream");
     }
 }

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::Lease;
-use super::lease::Witness;
+use super::lease::LeaseSource;
 use super::session::Registration;
 use crate::clock::monotonic_ms;
 
@@ -104,7 +104,7 @@ fn begin(
         rack: registration.rack.clone(),
     })?;
     let mut renewals = held.renewals();
-    let (lease, witness) = (lease.clone(), Witness::Ensemble(wanted.connect.clone()));
+    let (lease, witness) = (lease.clone(), LeaseSource::Ensemble(wanted.connect.clone()));
     let mut renewing = JoinSet::new();
     renewing.spawn(async move {
         while renewals.changed().await.is_ok() {

@@ -1,6 +1,6 @@
 //! The metadata image as shards see it.
 
-use coordinator::{Cluster, Topic};
+use coordinator_state::{Cluster, Topic};
 use metadata::{ClusterImage, ConfigResource, TopicPartition, Uuid};
 
 /// The image, and the partition of the shard that reads it.

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator::{Replayed, Shard};
+use coordinator_state::{Replayed, Shard};
 use metadata::ClusterImage;
 use mutants::Mutant;
 use partition_log::{Read, ReadError};

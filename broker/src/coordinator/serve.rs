@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinator::{Batch, EffectsOf, Moment, ReplyToken, Shard, Write, WriteError, WriteId};
+use coordinator_state::{Batch, EffectsOf, Moment, ReplyToken, Shard, Write, WriteError, WriteId};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, FuturesUnordered};

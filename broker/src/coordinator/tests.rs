@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coordinator::{
+use coordinator_state::{
     Batch, Effects, Moment, Record, Refusal, Replayed, ReplyToken, Shard, Write, WriteError,
     WriteId,
 };

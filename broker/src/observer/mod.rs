@@ -11,8 +11,8 @@ mod transaction_coordinator;
 use std::sync::Arc;
 use std::time::Duration;
 
-use group::request::{FetchOffsets, ListGroups};
-use group::{Name, Reply, Request, State};
+use group_state::request::{FetchOffsets, ListGroups};
+use group_state::{Name, Reply, Request, State};
 use telemetry::{Check, Kind, Observed, Page, Process};
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use metadata::ClusterImage;
 use telemetry::{Kind, Page};
-use transaction::State;
+use transaction_state::State;
 
 use crate::broker::Broker;
 use crate::transactions::{STATE_TOPIC, is_enabled};

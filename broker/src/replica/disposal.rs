@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use metadata::tombstone::{self, Assignments};
-use metadata::{ClusterImage, Record, Tombstone, Uuid};
+use metadata::deletion_proof::{self, Assignments};
+use metadata::{ClusterImage, DeletionProof, Record, Uuid};
 use partition_log::stray::{self, Summary};
 use partition_log::{DeletedLog, PartitionDirectory, StorageError};
-use replica::{Disposal, Proofs, UnassignedLog};
+use replica_state::{Disposal, Proofs, UnassignedLog};
 use strays::Reason;
 
 use super::Replicas;
@@ -18,7 +18,7 @@ pub struct Evidence<'a> {
     /// The previous image, if it came from the same stream. The update then consists of that controller's decisions.
     pub continues: Option<&'a ClusterImage>,
     /// What the active controller decided in its term and could not store.
-    pub tombstones: &'a [Tombstone],
+    pub deletion_proofs: &'a [DeletionProof],
 }
 
 /// The directory of a closed log that must give up its name.
@@ -42,15 +42,17 @@ impl Replicas {
         if evidence.continues.is_none() || proofs.is_full() {
             *proofs = Proofs::of(image, me);
         }
-        let witnessed = evidence
-            .continues
-            .map(|before| tombstone::derive(before, records, Assignments::between(before, image)));
+        let witnessed = evidence.continues.map(|before| {
+            deletion_proof::derive(before, records, Assignments::between(before, image))
+        });
         let stored = records.iter().filter_map(|record| match record {
-            Record::Tombstone(tombstone) => Some(tombstone),
+            Record::DeletionProof(deletion_proof) => Some(deletion_proof),
             _ => None,
         });
-        for tombstone in stored.chain(evidence.tombstones).chain(witnessed.iter().flatten()) {
-            proofs.add(tombstone, me);
+        for deletion_proof in
+            stored.chain(evidence.deletion_proofs).chain(witnessed.iter().flatten())
+        {
+            proofs.add(deletion_proof, me);
         }
     }
 

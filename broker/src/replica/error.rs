@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kafka::ErrorCode;
 use partition_log::AppendError;
-use replica::Refusal;
+use replica_state::Refusal;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReplicaError {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use kafka::Str;
 use metadata::{BrokerId, Uuid};
-use replica::{Look, Moves, Session, SessionCache, Wanted};
+use replica_state::{Look, Moves, Session, SessionCache, Wanted};
 use security::{Acls, Principal};
 
 use super::waiting::Signal;
@@ -29,7 +29,7 @@ pub struct Hosted {
     pub subscription: Option<usize>,
 }
 
-pub type Entry = replica::Entry<SessionKey, Hosted>;
+pub type Entry = replica_state::Entry<SessionKey, Hosted>;
 
 pub struct FetchSession {
     pub id: i32,

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use metadata::{ClusterImage, ConfigResource};
-use replica::Halt;
+use replica_state::Halt;
 use strays::Halted;
 use tokio::sync::Notify;
 

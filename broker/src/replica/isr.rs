@@ -12,7 +12,7 @@ use std::time::Duration;
 use metadata::control::AlterPartition;
 use metadata::{BrokerId, Command, ControlError, ControllerEpoch};
 use mutants::Mutant;
-use replica::{IsrProposal, Peers, Proposed};
+use replica_state::{IsrProposal, Peers, Proposed};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{MissedTickBehavior, interval};
 

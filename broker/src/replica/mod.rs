@@ -43,7 +43,7 @@ mod throttles;
 mod topic_config;
 mod waiting;
 
-pub use ::replica::{Applied, Moves};
+pub use ::replica_state::{Applied, Moves};
 pub use checkpoints::LogDirectory;
 pub use cleaner::Cleaner;
 pub use contacts::Contacts;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use metadata::contract::partition;
-use metadata::{ClusterImage, Record, Tombstone, TombstoneCause, Topic, Uuid};
+use metadata::{ClusterImage, DeletionCause, DeletionProof, Record, Topic, Uuid};
 use partition_log::Shared;
 use records::BatchBuilder;
 use strays::Reason;
@@ -79,7 +79,8 @@ impl Broker {
 
     async fn update(&mut self, image: ClusterImage, incremental: bool) {
         let records = self.image.delta(&image);
-        let evidence = Evidence { continues: incremental.then_some(&self.image), tombstones: &[] };
+        let evidence =
+            Evidence { continues: incremental.then_some(&self.image), deletion_proofs: &[] };
         self.replicas.learn(&image, &records, &evidence);
         self.replicas.apply(&image, &records).await;
         self.image = image;
@@ -142,8 +143,8 @@ fn orders(leader_epoch: i32) -> ClusterImage {
     image(ID, state(&[2, 1], leader_epoch))
 }
 
-fn with(mut image: ClusterImage, cause: TombstoneCause) -> ClusterImage {
-    image.apply(&Record::Tombstone(Tombstone { sequence: 0, topic_id: ID, cause }));
+fn with(mut image: ClusterImage, cause: DeletionCause) -> ClusterImage {
+    image.apply(&Record::DeletionProof(DeletionProof { sequence: 0, topic_id: ID, cause }));
     image
 }
 
@@ -167,9 +168,9 @@ async fn a_log_that_the_metadata_lacks_returns_with_its_topic_id() {
 
 #[tokio::test]
 async fn a_decision_or_a_tombstone_deletes_logs_and_strays() {
-    let moved = TombstoneCause::Reassigned { partition: 0, broker: 1, leader_epoch: 1 };
+    let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 1 };
     for (after, cause) in [
-        (ClusterImage::default(), TombstoneCause::TopicDeleted),
+        (ClusterImage::default(), DeletionCause::TopicDeleted),
         (image(ID, state(&[2, 3], 1)), moved),
     ] {
         for way in ["witnessed", "at startup", "late"] {
@@ -245,7 +246,7 @@ async fn a_follower_halts_after_a_kill_and_its_log_survives_a_reassignment() {
     assert!(matches!(partition.truncate_diverging(1, 0, 9, 0), Err(ReplicaError::Halted)));
     assert!(matches!(partition.fetch_position(1), Err(ReplicaError::Halted)));
     partition.hold_halted().unwrap();
-    let moved = TombstoneCause::Reassigned { partition: 0, broker: 1, leader_epoch: 2 };
+    let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 2 };
     let broker = Broker::start(root.path(), &[1], with(image(ID, state(&[2, 3], 2)), moved)).await;
     assert_eq!(broker.strays(), [(Reason::Unassigned, 0, 10)]);
 }

@@ -55,11 +55,13 @@ impl Applier {
         }
     }
 
-    async fn apply(&self, Update { published, records, incremental, tombstones }: Update) {
+    async fn apply(&self, Update { published, records, incremental, deletion_proofs }: Update) {
         let broker = &self.broker;
         let known = broker.image();
-        let evidence =
-            Evidence { continues: incremental.then_some(&*known), tombstones: &tombstones };
+        let evidence = Evidence {
+            continues: incremental.then_some(&*known),
+            deletion_proofs: &deletion_proofs,
+        };
         broker.replicas.learn(&published.image, &records, &evidence);
         broker.replicas.apply(&published.image, &records).await;
         self.count_isr_changes(&known, &records);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metadata::log_report::{LogReport, LogState};
-use metadata::{ClusterImage, Position, tombstone};
+use metadata::{ClusterImage, Position, deletion_proof};
 use metadata_copy::{ImageCopy, Origin};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -118,7 +118,7 @@ async fn read(
 /// A recovery from an older copy brings deleted topics back. Their new, empty logs must not count as complete, or the
 /// topic would assign its offsets a second time.
 fn mark_deleted_logs(image: &ClusterImage, superseded: &ClusterImage, report: &mut LogReport) {
-    let deleted = tombstone::deleted_topics(superseded);
+    let deleted = deletion_proof::deleted_topics(superseded);
     for (id, partition) in image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id)) {
         if let Some(log) = report.logs.get_mut(&(id, partition.id.partition))
             && matches!(log.state, LogState::Open(open) if open.end.offset == 0)

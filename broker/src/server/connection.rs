@@ -29,7 +29,7 @@ use crate::memory::Claim;
 use crate::metrics::Arrival;
 
 /// A request that is being answered.
-struct Asked {
+struct PendingRequest {
     arrival: Option<Arrival>,
     reply: Reply,
     /// What it has paid for its memory.
@@ -53,8 +53,8 @@ pub(super) struct Connection {
     /// When to look whether the next request goes on coming, and how much of it was there before.
     watched: Option<(Instant, usize)>,
     /// A request that blocks the dispatch of later ones.
-    deferred: Option<Asked>,
-    answering: VecDeque<Asked>,
+    deferred: Option<PendingRequest>,
+    answering: VecDeque<PendingRequest>,
     unsent: VecDeque<Bytes>,
     unsent_bytes: usize,
     /// No more requests are read; the connection ends when all is sent.
@@ -144,17 +144,18 @@ impl Connection {
     }
 
     fn poll_deferred(&mut self, context: &mut Context<'_>) -> bool {
-        let Some(Asked { reply: Reply::Deferred(handler), .. }) = &mut self.deferred else {
+        let Some(PendingRequest { reply: Reply::Deferred(handler), .. }) = &mut self.deferred
+        else {
             return false;
         };
         let Poll::Ready(reply) = handler.as_mut().poll(context) else { return false };
         if let Some(request) = self.deferred.take() {
-            self.enqueue(Asked { reply, ..request });
+            self.enqueue(PendingRequest { reply, ..request });
         }
         true
     }
 
-    fn enqueue(&mut self, request: Asked) {
+    fn enqueue(&mut self, request: PendingRequest) {
         match &request.reply {
             Reply::Close(reason) => {
                 self.warn(reason);
@@ -287,7 +288,7 @@ impl Connection {
                 Some(action) => self.perform(action),
             };
             self.muted_until = self.caller.muted_until();
-            self.enqueue(Asked { arrival, reply, _memory: memory });
+            self.enqueue(PendingRequest { arrival, reply, _memory: memory });
         }
         if self.is_paused() {
             self.watched = None;

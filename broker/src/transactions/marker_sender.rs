@@ -17,7 +17,7 @@ use kafka::messages::write_txn_markers::{
 use metadata::{BrokerId, TopicPartition};
 use mutants::Mutant;
 use telemetry::Counter;
-use transaction::{Markers, Outcome};
+use transaction_state::{Markers, Outcome};
 
 use super::channel::{Batched, Channel, leader_changed};
 use crate::control::Images;
@@ -175,7 +175,10 @@ impl MarkerSender {
     }
 }
 
-fn writable(marker: &coordinator::Marker, partitions: &[TopicPartition]) -> WritableTxnMarker {
+fn writable(
+    marker: &coordinator_state::Marker,
+    partitions: &[TopicPartition],
+) -> WritableTxnMarker {
     let topics = partitions.chunk_by(|a, b| a.topic == b.topic).map(|ids| WritableTxnMarkerTopic {
         name: (&*ids[0].topic).into(),
         partition_indexes: ids.iter().map(|id| id.partition).collect(),

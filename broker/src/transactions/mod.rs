@@ -23,7 +23,7 @@ use futures::FutureExt;
 use kafka::ErrorCode;
 use metadata::TopicPartition;
 use tokio::sync::mpsc;
-use transaction::{Call, Config, Coordinator, Outcome};
+use transaction_state::{Call, Config, Coordinator, Outcome};
 
 pub use self::marker_fence::MarkerFence;
 pub use self::marker_sender::MarkerSender;

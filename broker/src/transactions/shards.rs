@@ -8,7 +8,7 @@ use kafka::messages::add_partitions_to_txn::{
     AddPartitionsToTxnTopicResult, AddPartitionsToTxnTransaction,
 };
 use tokio::sync::mpsc;
-use transaction::{
+use transaction_state::{
     Config, Coordinator, Filter, Gauges, Listed, Metadata, Name, Operation, Partitions, Producer,
     Protocol, Reply, Request, Response,
 };

@@ -16,7 +16,7 @@ pub fn is_enabled(image: &ClusterImage) -> bool {
 /// The partition whose leader coordinates a transactional id; `None` before the topic exists.
 pub fn state_partition<'a>(image: &'a ClusterImage, id: &str) -> Option<&'a Partition> {
     let topic = image.topics.get(STATE_TOPIC)?;
-    image.partition(&topic.name, group::partition_for(id, topic.partitions)).map(|it| &**it)
+    image.partition(&topic.name, group_state::partition_for(id, topic.partitions)).map(|it| &**it)
 }
 
 /// The partition count, replication factor and configuration to create the topic with.

@@ -13,7 +13,7 @@ use kafka::{ErrorCode, Str};
 use metadata::{BrokerId, ClusterImage, TopicPartition};
 use partition_log::TransactionalWrite;
 use telemetry::Counter;
-use transaction::Protocol;
+use transaction_state::Protocol;
 
 use super::channel::{Batched, Channel};
 use super::shards::Shards;
@@ -113,7 +113,7 @@ impl Verifier {
         }
         let topic = image.topics.get(OFFSETS_TOPIC).ok_or(ErrorCode::NotCoordinator)?;
         let partition =
-            self.replicas.find(topic.id, group::partition_for(group_id, topic.partitions));
+            self.replicas.find(topic.id, group_state::partition_for(group_id, topic.partitions));
         let partition = partition.map_err(|_| ErrorCode::NotCoordinator)?;
         let write = TransactionalWrite {
             producer_id: who.producer_id,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::patience::{Patience, Wait};
+use crate::wait::{Wait, WaitPolicy};
 use crate::words::plural;
 use crate::{Client, PartitionName};
 
@@ -25,8 +25,8 @@ pub struct Copies {
 
 impl Copies {
     /// Begins to wait.
-    pub fn new(patience: &Patience) -> Self {
-        Self { wait: patience.wait(), fewest: usize::MAX, bytes: 0 }
+    pub fn new(wait_policy: &WaitPolicy) -> Self {
+        Self { wait: wait_policy.wait(), fewest: usize::MAX, bytes: 0 }
     }
 
     /// The size of the replicas that are behind, as last measured.
@@ -46,7 +46,7 @@ impl Copies {
                 self.wait.moved();
             }
         }
-        self.wait.goes_on(&describe(behind))
+        self.wait.still_waiting(&describe(behind))
     }
 }
 

@@ -12,9 +12,9 @@ impl Client {
             if cordoned { Change::Set(KEY.into(), "*".into()) } else { Change::Unset(KEY.into()) };
         self.metadata(Some(&[])).await?;
         self.alter_configs(&Resource::broker(broker), &[change]).await?;
-        let mut wait = self.patience.wait();
+        let mut wait = self.wait_policy.wait();
         while cordoned && !self.is_cordoned(broker).await? {
-            wait.goes_on(&format!("broker {broker} does not report {KEY}"))?;
+            wait.still_waiting(&format!("broker {broker} does not report {KEY}"))?;
             tokio::time::sleep(crate::RETRY_INTERVAL).await;
         }
         Ok(())

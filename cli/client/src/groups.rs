@@ -102,7 +102,7 @@ pub struct Reset {
 impl Client {
     /// The groups that a broker coordinates. Waits while it still reads what they have committed.
     pub async fn list_groups(&mut self, broker: i32) -> Result<Vec<ListedGroup>> {
-        let mut wait = self.patience.wait();
+        let mut wait = self.wait_policy.wait();
         loop {
             let response = self.call_broker(broker, &ListGroupsRequest::default()).await?;
             let error = ErrorCode::from(response.error_code);
@@ -114,7 +114,9 @@ impl Client {
                 )?;
                 return Ok(response.groups);
             }
-            wait.goes_on(&format!("broker {broker} is still loading group metadata: {error}"))?;
+            wait.still_waiting(&format!(
+                "broker {broker} is still loading group metadata: {error}"
+            ))?;
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
     }

@@ -21,12 +21,12 @@ mod connection;
 mod copies;
 mod cordon;
 mod credentials;
+mod diagnosis;
 mod disks;
 pub mod groups;
 mod keys;
 pub mod lag;
 mod offsets;
-mod patience;
 pub mod placement;
 mod position;
 mod propagation;
@@ -35,7 +35,7 @@ mod strays;
 mod throttle;
 mod topics;
 pub mod transactions;
-mod trouble;
+mod wait;
 pub mod words;
 
 pub use acls::acl_creation;
@@ -43,14 +43,14 @@ pub use configs::{Change, Resource, nearest_key};
 pub use connection::{ClientError, Connection};
 pub use copies::{Behind, Copies};
 pub use credentials::{Credentials, CredentialsError};
+pub use diagnosis::Work;
 pub use disks::Disks;
 pub use keys::partition_of_key;
 pub use offsets::{EARLIEST, Isolation, LATEST, Offsets, PartitionName};
-pub use patience::{Patience, Wait};
 pub use position::Position;
 pub use reassignment::{Elections, Layout, MoveProgress};
 pub use topics::NewTopic;
-pub use trouble::Work;
+pub use wait::{Wait, WaitPolicy};
 
 /// For one request and its answer.
 pub const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -76,7 +76,7 @@ pub struct Client {
     pub cluster_id: Option<String>,
     controller: Option<i32>,
     /// For whatever it has to wait for.
-    pub patience: Patience,
+    pub wait_policy: WaitPolicy,
 }
 
 impl Client {
@@ -96,7 +96,7 @@ impl Client {
             connections: BTreeMap::new(),
             cluster_id: None,
             controller: None,
-            patience: Patience::default(),
+            wait_policy: WaitPolicy::default(),
         };
         let metadata = client.cached_metadata(Some(&[])).await;
         match Credentials::current().login {
@@ -206,7 +206,7 @@ impl Client {
         request: &R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<(R::Response, bool)> {
-        let mut wait = self.patience.wait();
+        let mut wait = self.wait_policy.wait();
         let mut again = false;
         loop {
             let response = self.call_controller(request).await?;
@@ -214,7 +214,7 @@ impl Client {
                 return Ok((response, again));
             }
             again = true;
-            wait.goes_on("no broker can reach an active controller")?;
+            wait.still_waiting("no broker can reach an active controller")?;
             tokio::time::sleep(RETRY_INTERVAL).await;
             self.metadata(Some(&[])).await?;
         }
@@ -223,7 +223,7 @@ impl Client {
     /// The broker that coordinates a consumer group. Waits while there is none yet, or while it
     /// still reads what the group has committed.
     pub async fn coordinator(&mut self, group: &str) -> Result<i32> {
-        let mut wait = self.patience.wait();
+        let mut wait = self.wait_policy.wait();
         loop {
             match self.try_coordinator(group).await? {
                 Ok(id) => return Ok(id),
@@ -246,10 +246,10 @@ impl Client {
     ) -> Result<()> {
         let mut reason = format!("group '{group}' has no coordinator: {error}");
         let is_long = wait.waited() >= LONG_WAIT;
-        if is_long && let Some(trouble) = self.trouble_with_group(group).await {
+        if is_long && let Some(trouble) = self.diagnose_group(group).await {
             reason = trouble;
         }
-        wait.goes_on(&reason)?;
+        wait.still_waiting(&reason)?;
         let pause = if is_long { LONG_RETRY_INTERVAL } else { RETRY_INTERVAL };
         tokio::time::sleep(pause).await;
         Ok(())
@@ -263,7 +263,7 @@ impl Client {
         request: &R,
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<R::Response> {
-        let mut wait = self.patience.wait();
+        let mut wait = self.wait_policy.wait();
         loop {
             let coordinator = self.coordinator(group).await?;
             let response = self.call_broker(coordinator, request).await?;

@@ -157,7 +157,7 @@ impl Client {
             let mut names: Vec<PartitionName> = some.iter().map(Placement::name).collect();
             self.reassign(some.iter().map(|it| (it.name(), Some(it.replicas.clone())))).await?;
             left -= some.len();
-            let mut copies = Copies::new(&self.patience);
+            let mut copies = Copies::new(&self.wait_policy);
             loop {
                 let ongoing = self.moving(some).await?;
                 let partitions_left = left + ongoing.len();
@@ -294,7 +294,7 @@ impl Client {
         mut progress: impl FnMut(MoveProgress),
     ) -> Result<usize> {
         let mut moved = BTreeSet::new();
-        let mut wait = self.patience.wait();
+        let mut wait = self.wait_policy.wait();
         loop {
             let mut layout = self.layout(None).await?;
             let is_left = layout.partitions.iter().all(|it| !it.replicas.contains(&id));
@@ -308,7 +308,7 @@ impl Client {
             // An earlier command was cut off: to ask again for the same changes nothing, and tells when it is done.
             moves.extend(layout.leave(id).cloned());
             if moves.is_empty() {
-                wait.goes_on("the reassignment has not propagated to all brokers yet")?;
+                wait.still_waiting("the reassignment has not propagated to all brokers yet")?;
                 tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }

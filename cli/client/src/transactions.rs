@@ -86,13 +86,12 @@ impl Client {
             producer_id_filters: producer_ids,
             ..Default::default()
         };
-        let mut wait = self.patience.wait();
+        let mut wait = self.wait_policy.wait();
         loop {
             match self.try_list_transactions(&request).await? {
                 Ok(transactions) => return Ok(transactions),
-                Err(error) => {
-                    wait.goes_on(&format!("a transaction coordinator is unavailable: {error}"))?
-                }
+                Err(error) => wait
+                    .still_waiting(&format!("a transaction coordinator is unavailable: {error}"))?,
             }
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -187,7 +186,7 @@ impl Client {
             coordinator_keys: vec![id.into()],
             ..Default::default()
         };
-        let (id, mut wait) = (id.escape_debug().to_string(), self.patience.wait());
+        let (id, mut wait) = (id.escape_debug().to_string(), self.wait_policy.wait());
         loop {
             let found = self.call(&find).await?.coordinators.pop();
             let found = found.context("the response does not include a coordinator")?;
@@ -200,7 +199,7 @@ impl Client {
                     return Ok((found.node_id, response));
                 }
             }
-            wait.goes_on(&format!("the coordinator of '{id}' is not ready: {error}"))?;
+            wait.still_waiting(&format!("the coordinator of '{id}' is not ready: {error}"))?;
             tokio::time::sleep(RETRY_INTERVAL).await;
             self.metadata(Some(&[])).await?;
         }

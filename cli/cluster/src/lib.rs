@@ -59,7 +59,7 @@ pub use controllers::{Quorum, describe_quorum, tool_credentials};
 pub use disk::{BadDisk, find_disk_faults};
 pub use features::{Features, ServerBuild};
 pub use health::{Contact, Health, Probe, Reason, StopCheck, Subject, Unchecked};
-pub use network::{Network, Weather};
+pub use network::{LinkFaults, Network};
 pub use ports::BASE_MAX;
 pub use process::{Process, ProcessState, cpu_ticks};
 pub use properties::set_in_text;

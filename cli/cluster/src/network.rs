@@ -33,7 +33,7 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(5);
 
 /// What happens to bytes on their way.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Weather {
+pub struct LinkFaults {
     /// Nothing gets through.
     pub cut: bool,
     /// Everything arrives so much later.
@@ -47,7 +47,7 @@ pub struct Weather {
 /// One direction between two peers.
 #[derive(Debug)]
 struct Link {
-    weather: watch::Sender<Weather>,
+    link_faults: watch::Sender<LinkFaults>,
     /// Bytes that met a cut.
     held: AtomicU64,
     /// Bytes that arrived.
@@ -57,7 +57,7 @@ struct Link {
 impl Default for Link {
     fn default() -> Self {
         Self {
-            weather: watch::Sender::default(),
+            link_faults: watch::Sender::default(),
             held: AtomicU64::new(0),
             passed: AtomicU64::new(0),
         }
@@ -94,14 +94,14 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
     }
 
     /// Changes the weather of one direction.
-    pub fn set(&self, from: &Peer, to: &Peer, weather: Weather) {
-        self.link(from, to).weather.send_replace(weather);
+    pub fn set(&self, from: &Peer, to: &Peer, link_faults: LinkFaults) {
+        self.link(from, to).link_faults.send_replace(link_faults);
     }
 
     /// Fair weather everywhere.
     pub fn heal(&self) {
         for link in lock(&self.links).values() {
-            link.weather.send_replace(Weather::default());
+            link.link_faults.send_replace(LinkFaults::default());
         }
     }
 
@@ -109,7 +109,7 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
     pub fn isolate(&self, peer: &Peer) {
         for ((from, to), link) in lock(&self.links).iter() {
             if from == peer || to == peer {
-                link.weather.send_replace(Weather { cut: true, ..Weather::default() });
+                link.link_faults.send_replace(LinkFaults { cut: true, ..LinkFaults::default() });
             }
         }
     }
@@ -118,7 +118,7 @@ impl<Peer: Clone + Ord + Send + Sync + 'static> Network<Peer> {
     pub fn is_isolated(&self, peer: &Peer) -> bool {
         let links = lock(&self.links);
         let mut ways = links.iter().filter(|((_, to), _)| to == peer).peekable();
-        ways.peek().is_some() && ways.all(|(_, link)| link.weather.borrow().cut)
+        ways.peek().is_some() && ways.all(|(_, link)| link.link_faults.borrow().cut)
     }
 
     /// Bytes that met a cut so far, in one direction.
@@ -201,9 +201,9 @@ async fn connect(
 
 /// Returns when the link is not cut.
 async fn fair(link: &Link) {
-    let mut weather = link.weather.subscribe();
+    let mut link_faults = link.link_faults.subscribe();
     // The link holds its sender, so there is always somebody to say so.
-    let _ = weather.wait_for(|weather| !weather.cut).await;
+    let _ = link_faults.wait_for(|link_faults| !link_faults.cut).await;
 }
 
 async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
@@ -215,7 +215,7 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
                 Ok(1..) => {}
                 Ok(0) | Err(_) => return,
             }
-            let Weather { delay, jitter, bytes_per_s, .. } = *link.weather.borrow();
+            let LinkFaults { delay, jitter, bytes_per_s, .. } = *link.link_faults.borrow();
             let later = delay + jitter.mul_f64(rand::random());
             let length = chunk.len() as f64;
             if sender.send((Instant::now() + later, chunk)).await.is_err() {
@@ -230,7 +230,7 @@ async fn pass(mut from: OwnedReadHalf, mut to: OwnedWriteHalf, link: &Link) {
         while let Some((due, chunk)) = underway.recv().await {
             tokio::time::sleep_until(due).await;
             let length = chunk.len() as u64;
-            if link.weather.borrow().cut {
+            if link.link_faults.borrow().cut {
                 link.held.fetch_add(length, Ordering::Relaxed);
                 fair(link).await;
             }
@@ -288,7 +288,7 @@ mod tests {
         let Pair { network, mut near, mut far, server, port } = pair().await;
         assert!(arrives(&mut near, &mut far).await && arrives(&mut far, &mut near).await);
 
-        network.set(&1, &2, Weather { cut: true, ..Weather::default() });
+        network.set(&1, &2, LinkFaults { cut: true, ..LinkFaults::default() });
         assert!(!arrives_within(SOON, &mut near, &mut far).await, "the link is cut");
         while network.held(&1, &2) < 1 {
             tokio::time::sleep(REFUSED_PAUSE).await;
@@ -308,14 +308,14 @@ mod tests {
     async fn a_slow_link_delivers_late_and_whole() {
         let Pair { network, mut near, mut far, .. } = pair().await;
         let delay = Duration::from_millis(100);
-        network.set(&1, &2, Weather { delay, ..Weather::default() });
+        network.set(&1, &2, LinkFaults { delay, ..LinkFaults::default() });
         let begin = Instant::now();
         near.write_all(b"late").await.unwrap();
         let mut text = [0; 4];
         far.read_exact(&mut text).await.unwrap();
         assert!(begin.elapsed() >= delay && &text == b"late");
 
-        network.set(&1, &2, Weather { bytes_per_s: Some(1_000_000), ..Weather::default() });
+        network.set(&1, &2, LinkFaults { bytes_per_s: Some(1_000_000), ..LinkFaults::default() });
         let (begin, sent) = (Instant::now(), vec![7; 300_000]);
         let (written, mut received) = (near.write_all(&sent), vec![0; sent.len()]);
         let (written, read) = tokio::join!(written, far.read_exact(&mut received));

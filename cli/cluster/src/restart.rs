@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 use super::state::{ClusterState, Role, ServerId};
 use super::view::{PartitionView, View};
 use super::{LocalCluster, POLL_INTERVAL, zookeeper};
-use client::{Client, Copies, Patience};
+use client::{Client, Copies, WaitPolicy};
 
 impl LocalCluster {
     /// Controlled stop and start of one server; returns when it serves. False: it did not stop in
@@ -38,7 +38,7 @@ impl LocalCluster {
     /// way, if it is the cluster's own and in use.
     pub async fn restart_all(
         &self,
-        patience: &Patience,
+        wait_policy: &WaitPolicy,
         mut restarted: impl FnMut(ServerId),
     ) -> Result<()> {
         let state = self.state()?;
@@ -51,11 +51,11 @@ impl LocalCluster {
         }
         state.needed().try_for_each(|server| self.check_configuration(server.id))?;
         for broker in state.of_role(Role::Broker) {
-            self.wait_until_in_sync(patience).await?;
+            self.wait_until_in_sync(wait_policy).await?;
             self.restart(broker.id).await?;
             restarted(broker.id);
         }
-        self.wait_until_in_sync(patience).await?;
+        self.wait_until_in_sync(wait_policy).await?;
         let active = ServerId::controller(self.active_controller().await?);
         for id in last(active, &state) {
             self.restart(id).await?;
@@ -71,15 +71,15 @@ impl LocalCluster {
     }
 
     /// Returns once every replica of every partition is in sync.
-    pub async fn wait_until_in_sync(&self, patience: &Patience) -> Result<()> {
-        wait_until_in_sync(&self.bootstrap()?, patience).await
+    pub async fn wait_until_in_sync(&self, wait_policy: &WaitPolicy) -> Result<()> {
+        wait_until_in_sync(&self.bootstrap()?, wait_policy).await
     }
 }
 
 /// Waits until every replica of any cluster is in sync, for as long as replicas grow.
-pub async fn wait_until_in_sync(bootstrap: &str, patience: &Patience) -> Result<()> {
+pub async fn wait_until_in_sync(bootstrap: &str, wait_policy: &WaitPolicy) -> Result<()> {
     let mut client = Client::connect(bootstrap).await?;
-    let mut copies = Copies::new(patience);
+    let mut copies = Copies::new(wait_policy);
     loop {
         let view = View::fetch(&mut client).await?;
         let behind = view.partitions.iter().filter(|it| it.misses_replicas());

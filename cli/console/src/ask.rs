@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json, to_value};
 
 use crate::headline::Headline;
-use crate::layout::{Layout, Place};
+use crate::layout::{Layout, TopicPartition};
 use crate::links::Links;
 use crate::observe::{Observer, ends, now_ms};
 use crate::read::read_one;
@@ -177,7 +177,7 @@ impl Observer {
         links.follow(&layout);
         let partitions = topic.partitions.iter();
         let led = partitions.filter_map(|it| Some((it.leader?, (key.clone(), it.index))));
-        let led: Vec<(i32, Place)> = led.collect();
+        let led: Vec<(i32, TopicPartition)> = led.collect();
         let first = ends(&mut links, led.iter().cloned(), EARLIEST).await;
         let end = ends(&mut links, led.into_iter(), client::LATEST).await;
         let behind = match topic.partitions.iter().any(|it| it.is_short()) {

@@ -8,7 +8,7 @@ use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic
 use uuid::Uuid;
 
 /// A topic and the number of a partition.
-pub(crate) type Place = (Arc<str>, i32);
+pub(crate) type TopicPartition = (Arc<str>, i32);
 
 /// The cluster at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -65,7 +65,7 @@ impl Layout {
         topics.flat_map(|(name, topic)| topic.partitions.iter().map(move |it| (name, it)))
     }
 
-    pub(crate) fn partition(&self, place: &Place) -> Option<&Partition> {
+    pub(crate) fn partition(&self, place: &TopicPartition) -> Option<&Partition> {
         let partitions = &self.topics.get(&place.0)?.partitions;
         partitions.iter().find(|it| it.index == place.1)
     }

@@ -20,11 +20,11 @@ use tokio::net::TcpStream;
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-use crate::layout::{Layout, Place};
+use crate::layout::{Layout, TopicPartition};
 use crate::links::{AnyLink, Link, Links};
 use crate::markers::Markers;
 use crate::view::View;
-use crate::watch::{Committed, Ends, News, Switching, Watch};
+use crate::watch::{Committed, Ends, Observation, Switching, Watch};
 
 /// For one answer. A paused broker gives none.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -119,12 +119,17 @@ impl Observer {
         self.watch.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn hear(&self, news: News) {
-        if matches!(news, News::Gone(_)) {
+    fn hear(&self, news: Observation) {
+        if matches!(news, Observation::Gone(_)) {
             self.alarm.notify_one();
         }
-        let is_about_brokers =
-            matches!(news, News::Layout(_) | News::Silence(_) | News::Gone(_) | News::Reached(_));
+        let is_about_brokers = matches!(
+            news,
+            Observation::Layout(_)
+                | Observation::Silence(_)
+                | Observation::Gone(_)
+                | Observation::Reached(_)
+        );
         if self.known().hear(now_ms(), news) {
             if is_about_brokers {
                 self.changed.notify_one();
@@ -163,9 +168,9 @@ impl Observer {
                     let layout = Layout::of(&response);
                     links.follow(&layout);
                     links.avoid_stale_broker(&response);
-                    self.hear(News::Layout(layout));
+                    self.hear(Observation::Layout(layout));
                 }
-                Err(error) => self.hear(News::Silence(error.to_string())),
+                Err(error) => self.hear(Observation::Silence(error.to_string())),
             }
             let took = asked.elapsed();
             let rest = match self.known().is_urgent(now_ms()) {
@@ -215,7 +220,7 @@ impl Observer {
                     .partitions()
                     .filter_map(|(topic, it)| Some((it.leader?, (topic.clone(), it.index))));
                 let ends = ends(&mut links, all, LATEST).await;
-                self.hear(News::Ends(ends));
+                self.hear(Observation::Ends(ends));
             }
             let next = asked + rest(asked.elapsed(), SECOND);
             while let Some(left) = next.checked_duration_since(Instant::now()) {
@@ -226,9 +231,10 @@ impl Observer {
                 }
                 let layout = self.known().layout.clone();
                 links.follow(&layout);
-                let leader = |place: Place| Some((layout.partition(&place)?.leader?, place));
+                let leader =
+                    |place: TopicPartition| Some((layout.partition(&place)?.leader?, place));
                 let ends = ends(&mut links, urgent.into_iter().filter_map(leader), LATEST).await;
-                self.hear(News::SomeEnds(ends));
+                self.hear(Observation::SomeEnds(ends));
                 tokio::time::sleep(CLOSE_LOOK).await;
             }
         }
@@ -247,7 +253,7 @@ impl Observer {
                 Some((*id, disks))
             });
             for (id, disks) in join_all(all).await.into_iter().flatten() {
-                self.hear(News::Disks(id, disks));
+                self.hear(Observation::Disks(id, disks));
             }
             tokio::time::sleep(rest(asked.elapsed(), 2 * SECOND)).await;
         }
@@ -267,7 +273,7 @@ impl Observer {
             if !found.is_empty() && found.iter().all(Result::is_ok) {
                 let mut groups = found.into_iter().flatten().flatten().collect();
                 let unknown = markers.skip(&mut groups, &self.known());
-                self.hear(News::Groups(groups));
+                self.hear(Observation::Groups(groups));
                 markers.count(&mut links, unknown).await;
             }
             tokio::time::sleep(rest(asked.elapsed(), SECOND)).await;
@@ -280,7 +286,7 @@ impl Observer {
         loop {
             let status = probe.status().await.map(Arc::new).map_err(|error| format!("{error:#}"));
             let partitions = status.as_ref().ok().and_then(|it| it.partitions).unwrap_or(0);
-            self.hear(News::Status(status));
+            self.hear(Observation::Status(status));
             let rest =
                 HEALTH_REST_PER_PARTITION.saturating_mul(partitions.try_into().unwrap_or(u32::MAX));
             let rest = rest.clamp(SECOND, REST_MAX);
@@ -305,7 +311,7 @@ async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
         let opened = Instant::now();
         match tokio::time::timeout(ANSWER_TIMEOUT, TcpStream::connect(&address)).await {
             Ok(Ok(mut stream)) => {
-                observer.hear(News::Reached(id));
+                observer.hear(Observation::Reached(id));
                 // The read returns only when the broker closes the connection.
                 tokio::select! {
                     _ = stream.read_u8() => {}
@@ -321,7 +327,7 @@ async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
                 }
             }
             Ok(Err(_)) => {
-                observer.hear(News::Gone(id));
+                observer.hear(Observation::Gone(id));
                 tokio::time::sleep(KNOCK_INTERVAL).await;
             }
             // A machine that is away, or a full queue: not for us to say.
@@ -333,7 +339,7 @@ async fn feel_one(observer: Arc<Observer>, id: i32, address: String) {
 /// Asks all leaders at once where partitions end, or begin. Who does not answer is left out.
 pub(crate) async fn ends(
     links: &mut Links,
-    partitions: impl Iterator<Item = (i32, Place)>,
+    partitions: impl Iterator<Item = (i32, TopicPartition)>,
     timestamp: i64,
 ) -> Ends {
     visible_ends(links, partitions, timestamp, Isolation::Uncommitted).await
@@ -342,7 +348,7 @@ pub(crate) async fn ends(
 /// Like [`ends`], for a reader with this isolation level.
 pub(crate) async fn visible_ends(
     links: &mut Links,
-    partitions: impl Iterator<Item = (i32, Place)>,
+    partitions: impl Iterator<Item = (i32, TopicPartition)>,
     timestamp: i64,
     isolation: Isolation,
 ) -> Ends {

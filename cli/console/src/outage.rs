@@ -10,7 +10,7 @@ use client::words::{count, duration};
 use serde::Serialize;
 
 use crate::flow::Flow;
-use crate::layout::{Layout, Place};
+use crate::layout::{Layout, TopicPartition};
 
 /// Only partitions that were busy this recently show when writes resume.
 const BUSY_MS: u64 = 3_000;
@@ -23,9 +23,9 @@ pub(crate) struct Outage {
     pub broker: i32,
     pub at_ms: u64,
     /// The partitions that it led.
-    pub led: BTreeSet<Place>,
+    pub led: BTreeSet<TopicPartition>,
     /// Those that were busy and have got nothing since, with their ends under the new leaders.
-    waiting: BTreeMap<Place, Option<i64>>,
+    waiting: BTreeMap<TopicPartition, Option<i64>>,
     pub new_leaders_ms: Option<u64>,
     pub written_ms: Option<u64>,
     pub back_ms: Option<u64>,
@@ -47,7 +47,7 @@ impl Outage {
     pub(crate) fn new(
         broker: i32,
         now_ms: u64,
-        led: BTreeSet<Place>,
+        led: BTreeSet<TopicPartition>,
         flows: &BTreeMap<Arc<str>, Flow>,
     ) -> Self {
         let busy = led.iter().filter(|(topic, partition)| {
@@ -71,7 +71,7 @@ impl Outage {
     pub(crate) fn see_layout(&mut self, now_ms: u64, layout: &Layout, serves: bool) {
         self.led.retain(|place| layout.partition(place).is_some());
         self.waiting.retain(|place, _| self.led.contains(place));
-        let has_leader = |place: &Place| {
+        let has_leader = |place: &TopicPartition| {
             let leader = layout.partition(place).and_then(|it| it.leader);
             leader.is_some_and(|it| it != self.broker || serves)
         };
@@ -111,7 +111,7 @@ impl Outage {
     }
 
     /// Partitions that are worth a closer look right now.
-    pub(crate) fn urgent(&self, now_ms: u64) -> impl Iterator<Item = &Place> {
+    pub(crate) fn urgent(&self, now_ms: u64) -> impl Iterator<Item = &TopicPartition> {
         let is_young = now_ms.saturating_sub(self.at_ms) < URGENT_MS;
         self.waiting.keys().filter(move |_| is_young)
     }

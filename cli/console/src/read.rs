@@ -35,7 +35,7 @@ const VALUE_BYTES_MAX: usize = 4_000;
 const FOLLOW_INTERVAL: Duration = Duration::from_millis(300);
 const FOLLOWED_MAX: i64 = 100;
 /// A partition may be without a leader for so long.
-const PATIENCE: Duration = Duration::from_secs(30);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Which records, as a page asks for them.
@@ -322,7 +322,7 @@ impl<'a> Reader<'a> {
             if found.len() == partitions.len() {
                 return Ok(found.into_iter().collect());
             }
-            if begun.elapsed() >= PATIENCE {
+            if begun.elapsed() >= WAIT_TIMEOUT {
                 let missing = partitions.iter().map(|(_, place)| place.1);
                 let missing: Vec<i32> =
                     missing.filter(|it| found.iter().all(|(id, _)| id != it)).collect();
@@ -491,7 +491,7 @@ impl<'a> Reader<'a> {
             if left.is_empty() {
                 break;
             }
-            if moved.elapsed() >= PATIENCE {
+            if moved.elapsed() >= WAIT_TIMEOUT {
                 bail!("cannot read {name}-{}: {reason}", left.keys().next().unwrap_or(&0));
             }
             tokio::time::sleep(RETRY_INTERVAL).await;

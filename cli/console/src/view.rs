@@ -11,7 +11,7 @@ use crate::flow::Progress;
 use crate::headline::{Headline, headlines};
 use crate::layout::Partition;
 use crate::outage::{Outage, Step};
-use crate::watch::{BrokerState, Coordination, Event, Group, Watch};
+use crate::watch::{BrokerState, ControllerState, Event, Group, Watch};
 
 /// More do not fit on a page; the others are counted.
 const MAP_PARTITIONS_MAX: usize = 240;
@@ -38,7 +38,7 @@ pub struct View {
     /// No broker answers.
     pub silent: bool,
     /// Who decides.
-    pub coordination: Coordination,
+    pub coordination: ControllerState,
     /// By id.
     pub brokers: Vec<BrokerRow>,
     /// Of all topics.

@@ -10,7 +10,7 @@ use serde::Serialize;
 use serde_json::Value;
 
 use crate::flow::{Flow, Progress, STEPS_MAX};
-use crate::layout::{Layout, Place};
+use crate::layout::{Layout, TopicPartition};
 use crate::outage::Outage;
 
 const EVENTS_MAX: usize = 200;
@@ -25,7 +25,7 @@ pub(crate) type Ends = BTreeMap<Arc<str>, Vec<(i32, i64)>>;
 
 /// Something that was heard of the cluster.
 #[derive(Debug)]
-pub(crate) enum News {
+pub(crate) enum Observation {
     /// The brokers describe it.
     Layout(Layout),
     /// No broker answers, for this reason.
@@ -56,7 +56,7 @@ pub(crate) struct Committed {
 
 /// Who decides in the cluster. What it does not tell is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
-pub struct Coordination {
+pub struct ControllerState {
     /// `raft` or `zookeeper`.
     pub mode: Option<String>,
     /// Rises with every switch of the mode.
@@ -143,45 +143,45 @@ pub(crate) struct Watch {
     pub status: Option<Arc<Status>>,
     /// Why the last health check has no result.
     pub status_error: Option<String>,
-    pub coordination: Coordination,
+    pub coordination: ControllerState,
     pub outages: BTreeMap<i32, Outage>,
     /// Who led a partition before its present leader, and until when.
-    led_before: BTreeMap<Place, (i32, u64)>,
+    led_before: BTreeMap<TopicPartition, (i32, u64)>,
     pub events: VecDeque<Event>,
 }
 
 impl Watch {
     /// Takes something in. True: people want to see it at once.
-    pub(crate) fn hear(&mut self, now_ms: u64, news: News) -> bool {
+    pub(crate) fn hear(&mut self, now_ms: u64, news: Observation) -> bool {
         match news {
-            News::Layout(layout) => self.hear_layout(now_ms, layout),
-            News::Silence(reason) => {
+            Observation::Layout(layout) => self.hear_layout(now_ms, layout),
+            Observation::Silence(reason) => {
                 let is_new = self.silence.is_none();
                 self.silence.get_or_insert((now_ms, reason));
                 is_new
             }
-            News::Reached(broker) => self.reached.insert(broker, true) != Some(true),
-            News::Gone(broker) => {
+            Observation::Reached(broker) => self.reached.insert(broker, true) != Some(true),
+            Observation::Gone(broker) => {
                 let is_new = self.reached.insert(broker, false) != Some(false);
                 if is_new && self.layout.brokers.contains_key(&broker) {
                     self.lose(now_ms, broker);
                 }
                 is_new
             }
-            News::Ends(ends) => {
+            Observation::Ends(ends) => {
                 self.measure(now_ms, &ends);
                 self.look_for_writes(now_ms, &ends)
             }
-            News::SomeEnds(ends) => self.look_for_writes(now_ms, &ends),
-            News::Disks(broker, disks) => {
+            Observation::SomeEnds(ends) => self.look_for_writes(now_ms, &ends),
+            Observation::Disks(broker, disks) => {
                 self.hear_disks(now_ms, broker, disks);
                 false
             }
-            News::Groups(groups) => {
+            Observation::Groups(groups) => {
                 self.hear_groups(now_ms, groups);
                 false
             }
-            News::Status(status) => self.hear_status(now_ms, status),
+            Observation::Status(status) => self.hear_status(now_ms, status),
         }
     }
 
@@ -212,7 +212,7 @@ impl Watch {
     }
 
     /// Partitions that are waited for.
-    pub(crate) fn urgent(&self, now_ms: u64) -> Vec<Place> {
+    pub(crate) fn urgent(&self, now_ms: u64) -> Vec<TopicPartition> {
         self.outages.values().flat_map(|it| it.urgent(now_ms)).cloned().collect()
     }
 
@@ -235,7 +235,7 @@ impl Watch {
     }
 
     /// What a broker leads, or led until a moment ago.
-    fn led_by(&self, now_ms: u64, broker: i32) -> BTreeSet<Place> {
+    fn led_by(&self, now_ms: u64, broker: i32) -> BTreeSet<TopicPartition> {
         let leads = self.layout.partitions().filter(|(_, it)| it.leader == Some(broker));
         let leads = leads.map(|(topic, it)| (topic.clone(), it.index));
         let lately = |at: u64| now_ms.saturating_sub(at) < SAME_REASON_MS;
@@ -422,7 +422,7 @@ impl Watch {
         let before = std::mem::replace(&mut self.status, result.as_ref().ok().cloned());
         self.status_error = result.err();
         let Some(status) = self.status.clone() else { return true };
-        let coordination = Coordination {
+        let coordination = ControllerState {
             mode: status.mode.clone(),
             generation: status.generation,
             controller: status.controller.map(|it| it.id),
@@ -433,7 +433,7 @@ impl Watch {
             || before.is_none_or(|it| it.reasons != status.reasons)
     }
 
-    fn hear_coordination(&mut self, now_ms: u64, new: Coordination) -> bool {
+    fn hear_coordination(&mut self, now_ms: u64, new: ControllerState) -> bool {
         if self.coordination == new {
             return false;
         }
@@ -465,12 +465,12 @@ mod tests {
     use crate::layout::{Broker, Partition, Topic};
 
     /// Two brokers; the first one leads nothing but what is said.
-    fn layout(leader: i32) -> News {
+    fn layout(leader: i32) -> Observation {
         let broker = |id: i32| (id, Broker { address: format!("broker{id}:9092"), rack: None });
         let partition =
             Partition { index: 0, leader: Some(leader), replicas: vec![1, 2], isr: vec![2] };
         let topic = Topic { partitions: vec![partition], ..Default::default() };
-        News::Layout(Layout {
+        Observation::Layout(Layout {
             cluster_id: Some("a".into()),
             brokers: [1, 2].map(broker).into(),
             topics: [("orders".into(), topic)].into(),
@@ -480,7 +480,7 @@ mod tests {
     #[test]
     fn what_a_lost_broker_led_is_known_also_when_others_lead_it_already() {
         let mut watch = Watch::default();
-        for (now_ms, news) in [(0, layout(1)), (1000, layout(2)), (1200, News::Gone(1))] {
+        for (now_ms, news) in [(0, layout(1)), (1000, layout(2)), (1200, Observation::Gone(1))] {
             watch.hear(now_ms, news);
         }
         watch.hear(1400, layout(2));

@@ -36,7 +36,7 @@ pub(crate) struct FaultOutcome {
 
 /// News of the faults of a run.
 #[derive(Debug, Clone)]
-pub(crate) enum FaultNews {
+pub(crate) enum FaultEvent {
     Begins { name: String, at_second: f64 },
     Ends(FaultOutcome),
 }
@@ -53,7 +53,7 @@ pub(crate) async fn run_faults(
     opened_us: u64,
     gaps: SharedGaps,
     stop: Arc<AtomicBool>,
-    news: mpsc::Sender<FaultNews>,
+    news: mpsc::Sender<FaultEvent>,
 ) -> Vec<FaultOutcome> {
     faults.sort_by(|a, b| a.at_second.total_cmp(&b.at_second));
     let mut outcomes = Vec::new();
@@ -77,10 +77,10 @@ pub(crate) async fn run_faults(
         let at_second = (now_us - opened_us) as f64 / 1e6;
         lock(&gaps).mark(&fault.name, now_us);
         // The receiver may be gone; the fault happens all the same.
-        let _ = news.send(FaultNews::Begins { name: fault.name.clone(), at_second }).await;
+        let _ = news.send(FaultEvent::Begins { name: fault.name.clone(), at_second }).await;
         let result = (fault.run)().await.map_err(|error| format!("{error:#}"));
         let outcome = FaultOutcome { name: fault.name, at_second, begun: true, result };
-        let _ = news.send(FaultNews::Ends(outcome.clone())).await;
+        let _ = news.send(FaultEvent::Ends(outcome.clone())).await;
         outcomes.push(outcome);
     }
     outcomes

@@ -19,13 +19,13 @@ use lab::client::{self, Settings};
 use lab::publisher::RunClock;
 
 use crate::event::{Published, Topic};
-use crate::ledger::{Ledger, Place};
+use crate::ledger::{Ledger, RecordPosition};
 
 /// Members of each group.
 const MEMBERS: usize = 2;
 
 /// Takes in one event, from this place, that arrived in this second of the run.
-type Observe<C> = fn(&mut C, &Published, Place, u64);
+type Observe<C> = fn(&mut C, &Published, RecordPosition, u64);
 
 /// How the three groups connect.
 #[derive(Clone)]
@@ -204,7 +204,7 @@ impl<C> Member<C> {
             Some(published) if published.run == self.setting.run => {
                 state.consumed += 1;
                 let (partition, offset) = (message.partition(), message.offset());
-                let place = Place { topic, partition, offset };
+                let place = RecordPosition { topic, partition, offset };
                 (self.observe)(&mut state.core, &published, place, second);
             }
             // What an earlier run left behind.

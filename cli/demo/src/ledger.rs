@@ -14,7 +14,7 @@ const EXAMPLES_MAX: usize = 5;
 
 /// Where a record is: a topic's index, a partition, an offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct RecordPosition {
     pub topic: Topic,
     pub partition: i32,
     pub offset: i64,
@@ -88,13 +88,17 @@ impl Ledger {
     }
 
     /// `offset`: where it is said to be. Returns that place.
-    pub(crate) fn acknowledge(&mut self, sequence: u64, offset: Option<i64>) -> Option<Place> {
+    pub(crate) fn acknowledge(
+        &mut self,
+        sequence: u64,
+        offset: Option<i64>,
+    ) -> Option<RecordPosition> {
         let entry = &mut self.entries[sequence as usize];
         entry.fate = Fate::Acknowledged;
         entry.acknowledged_offset = offset.unwrap_or(-1);
         self.acknowledged += 1;
         let (topic, partition) = (entry.topic, i32::from(entry.partition));
-        offset.map(|offset| Place { topic, partition, offset })
+        offset.map(|offset| RecordPosition { topic, partition, offset })
     }
 
     pub(crate) fn leave_unknown(&mut self, sequence: u64) {
@@ -142,7 +146,7 @@ impl Ledger {
     }
 
     /// The verifying read found an event of this run.
-    pub(crate) fn found(&mut self, sequence: Option<u64>, place: Place) {
+    pub(crate) fn found(&mut self, sequence: Option<u64>, place: RecordPosition) {
         let entry =
             sequence.and_then(|sequence| self.entries.get_mut(sequence as usize)).filter(|entry| {
                 entry.topic == place.topic && i32::from(entry.partition) == place.partition
@@ -213,8 +217,8 @@ impl Ledger {
 mod tests {
     use super::*;
 
-    fn place(partition: i32, offset: i64) -> Place {
-        Place { topic: Topic::Clicks, partition, offset }
+    fn place(partition: i32, offset: i64) -> RecordPosition {
+        RecordPosition { topic: Topic::Clicks, partition, offset }
     }
 
     /// Three events acknowledged at offsets 0, 1 and 2 of one partition, one of unknown fate.

@@ -6,7 +6,7 @@
 use std::collections::{BTreeSet, HashMap};
 
 use crate::event::Topic;
-use crate::ledger::Place;
+use crate::ledger::RecordPosition;
 
 /// What came back so far.
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ struct Partition {
 }
 
 impl Readback {
-    pub(crate) fn acknowledge(&mut self, place: Place) {
+    pub(crate) fn acknowledge(&mut self, place: RecordPosition) {
         let partition = self.partitions.entry((place.topic, place.partition)).or_default();
         if partition.early.remove(&place.offset) {
             self.read += 1;
@@ -45,7 +45,7 @@ impl Readback {
     }
 
     /// A reader gets the events of a partition in order, each once.
-    pub(crate) fn read(&mut self, sequence: u64, place: Place) {
+    pub(crate) fn read(&mut self, sequence: u64, place: RecordPosition) {
         if self.was_seen(sequence) {
             self.doubled += 1;
         }
@@ -75,8 +75,8 @@ impl Readback {
 mod tests {
     use super::*;
 
-    fn place(offset: i64) -> Place {
-        Place { topic: Topic::Clicks, partition: 1, offset }
+    fn place(offset: i64) -> RecordPosition {
+        RecordPosition { topic: Topic::Clicks, partition: 1, offset }
     }
 
     #[test]

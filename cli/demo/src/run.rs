@@ -19,12 +19,12 @@ use lab::gap::{Gaps, PhaseGap};
 use lab::publisher::{RunClock, Schedule, SharedGaps, lock};
 
 use crate::event::{Published, Topic};
-use crate::fault::{FaultAction, FaultNews, FaultOutcome, run_faults};
+use crate::fault::{FaultAction, FaultEvent, FaultOutcome, run_faults};
 use crate::fraud::Times;
 use crate::group::{GroupReport, GroupSetting};
 use crate::groups::{FraudDesk, Groups};
 use crate::input;
-use crate::ledger::{Ledger, Place};
+use crate::ledger::{Ledger, RecordPosition};
 use crate::picture::{self, Picture};
 use crate::publish::{Partitions, Publishing, Source, producer_settings};
 use crate::readback::Readback;
@@ -340,8 +340,11 @@ impl Shop {
                     if published.as_ref().is_some_and(|published| published.run != run) {
                         return;
                     }
-                    let place =
-                        Place { topic, partition: message.partition(), offset: message.offset() };
+                    let place = RecordPosition {
+                        topic,
+                        partition: message.partition(),
+                        offset: message.offset(),
+                    };
                     lock(&ledger).found(published.map(|published| published.sequence), place);
                 })
             })
@@ -426,10 +429,10 @@ fn input_remarks(plan: &input::Plan) -> Vec<String> {
     remarks
 }
 
-fn moment_of(news: FaultNews) -> Moment {
+fn moment_of(news: FaultEvent) -> Moment {
     match news {
-        FaultNews::Begins { name, at_second } => Moment::FaultBegins { name, at_second },
-        FaultNews::Ends(outcome) => {
+        FaultEvent::Begins { name, at_second } => Moment::FaultBegins { name, at_second },
+        FaultEvent::Ends(outcome) => {
             Moment::FaultEnds { name: outcome.name, outcome: outcome.result }
         }
     }

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use crate::analytics::Analytics;
 use crate::event::{Action, Event, Published};
-use crate::ledger::Place;
+use crate::ledger::RecordPosition;
 use crate::readback::Readback;
 
 /// Events that are shown one by one.
@@ -40,7 +40,7 @@ impl SalesDesk {
         Self { analytics: Analytics::new(), readback, last: VecDeque::new(), buyer: None }
     }
 
-    pub(crate) fn observe(&mut self, published: &Published, place: Place, second: u64) {
+    pub(crate) fn observe(&mut self, published: &Published, place: RecordPosition, second: u64) {
         self.analytics.observe(&published.event, second);
         lock(&self.readback).read(published.sequence, place);
         if let Action::Transaction { items, .. } = &published.event.action

@@ -11,7 +11,7 @@ use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset, TopicPartitionList};
 
 /// How long an end that lies before an acknowledged record may take to move past it.
-const SHORT_END_PATIENCE: Duration = Duration::from_secs(10);
+const SHORT_END_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How far to read one partition.
 #[derive(Debug, Clone, Copy)]
@@ -46,7 +46,7 @@ struct Reading {
 impl Reading {
     fn done(&self) -> bool {
         self.ended.is_some_and(|ended| {
-            self.position >= self.extent.expected_end || ended.elapsed() >= SHORT_END_PATIENCE
+            self.position >= self.extent.expected_end || ended.elapsed() >= SHORT_END_TIMEOUT
         })
     }
 }

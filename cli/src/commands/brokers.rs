@@ -141,7 +141,7 @@ impl Drain {
         let output = common.output();
         let mut client = common.client().await?;
         let progress = output.progress(format!("draining broker {}", self.id));
-        client.patience = common.patience(&progress);
+        client.wait_policy = common.wait_policy(&progress);
         let show = |it| show_progress(&progress, it);
         let moved = client.drain_broker(self.id, self.throttle.throttle, show).await?;
         progress.finish_and_clear();

@@ -2,7 +2,7 @@
 
 use anyhow::{Result, bail};
 use clap::{Args, ValueEnum};
-use client::Patience;
+use client::WaitPolicy;
 use cluster::{Probe, Role, ServerId, StopCheck};
 use indicatif::ProgressBar;
 use serde_json::json;
@@ -47,9 +47,9 @@ impl CanStop {
             ServerRole::Zookeeper => Role::ZooKeeper,
         };
         let (server, mut probe) = (ServerId { role, id: self.id }, probe(common)?);
-        let patience = common.patience(&ProgressBar::hidden());
+        let wait_policy = common.wait_policy(&ProgressBar::hidden());
         let check = match self.wait {
-            true => wait(&mut probe, server, self.allow_downtime, &patience).await?,
+            true => wait(&mut probe, server, self.allow_downtime, &wait_policy).await?,
             false => probe.can_stop(server, self.allow_downtime).await?,
         };
         let document = json!({
@@ -74,12 +74,13 @@ pub(super) async fn wait(
     probe: &mut Probe,
     server: ServerId,
     allow_downtime: bool,
-    patience: &Patience,
+    wait_policy: &WaitPolicy,
 ) -> Result<StopCheck> {
-    let mut wait = patience.wait();
+    let mut wait = wait_policy.wait();
     loop {
         let check = probe.can_stop(server, allow_downtime).await?;
-        if check.is_safe() || check.lacks_redundancy || wait.goes_on(&check.reason()).is_err() {
+        if check.is_safe() || check.lacks_redundancy || wait.still_waiting(&check.reason()).is_err()
+        {
             return Ok(check);
         }
         tokio::time::sleep(POLL_INTERVAL).await;

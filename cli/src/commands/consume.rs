@@ -269,7 +269,7 @@ impl Consume {
         client: &mut Client,
         isolation: Isolation,
     ) -> Result<BTreeMap<i32, RangeInclusive<i64>>> {
-        let mut wait = client.patience.wait();
+        let mut wait = client.wait_policy.wait();
         loop {
             let metadata = self.metadata(client).await?;
             let first = client.offsets(&metadata, EARLIEST).await?;
@@ -283,7 +283,7 @@ impl Consume {
             match first.into_iter().map(range).collect::<Result<_, _>>() {
                 Ok(ranges) => return Ok(ranges),
                 Err((partition, error)) if error.retriable() => {
-                    wait.goes_on(&format!(
+                    wait.still_waiting(&format!(
                         "offsets of partition {partition} are unavailable: {error}"
                     ))?;
                     tokio::time::sleep(RETRY_INTERVAL).await;

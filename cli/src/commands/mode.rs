@@ -9,7 +9,7 @@ use client::words::plural;
 use futures::future::join_all;
 use grpc::client::ControllerClient;
 use grpc::{ChangeModeReply, ChangeModeRequest, DescribeModeReply, DescribeModeRequest};
-use metadata::Coordination;
+use metadata::Mode;
 use metadata::switch::Hint;
 use serde::Serialize;
 
@@ -31,7 +31,7 @@ const FIRST_ANSWER_WITHIN: Duration = Duration::from_secs(5);
 
 /// Show or switch the coordination mode of a running cluster
 #[derive(Debug, Subcommand)]
-pub(crate) enum Mode {
+pub(crate) enum ModeCommand {
     Status(ModeStatusCommand),
     Plan(ModePlanCommand),
     Switch(ModeSwitchCommand),
@@ -99,7 +99,7 @@ struct Target {
 
 #[derive(Debug, Serialize)]
 struct Status {
-    mode: Coordination,
+    mode: Mode,
     generation: u32,
     active: Option<i32>,
     /// Connect string of the ensemble.
@@ -115,7 +115,7 @@ struct Status {
 
 #[derive(Debug, Serialize)]
 struct Switch {
-    to: Coordination,
+    to: Mode,
     decided_offset: u64,
     copied_offset: u64,
     records_copied: u64,
@@ -125,7 +125,7 @@ struct Switch {
 #[derive(Debug, Serialize)]
 struct Follower {
     id: i32,
-    mode: Coordination,
+    mode: Mode,
     generation: u32,
 }
 
@@ -146,8 +146,8 @@ struct Precondition {
 /// A switch that has happened.
 #[derive(Debug, Serialize)]
 pub(super) struct Switched {
-    from: Coordination,
-    to: Coordination,
+    from: Mode,
+    to: Mode,
     generation: u32,
     result: &'static str,
     /// From the last command that the old side decided to the first that the new side answered.
@@ -159,7 +159,7 @@ pub(super) struct Switched {
     image_hash: String,
 }
 
-impl Mode {
+impl ModeCommand {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         match self {
             Self::Status(command) => command.run(common).await,
@@ -450,7 +450,7 @@ impl Seen {
         }
     }
 
-    fn report(&self, from: Coordination) -> Switched {
+    fn report(&self, from: Mode) -> Switched {
         let active = self.active.as_ref();
         Switched {
             from,

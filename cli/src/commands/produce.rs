@@ -132,7 +132,7 @@ impl Produce {
         let deliveries = Deliveries::default();
         let counts = deliveries.0.clone();
         let topic = self.topic.clone();
-        let limit = client.patience.limit();
+        let limit = client.wait_policy.limit();
         let mut interrupts = transaction.as_ref().map(|_| Interrupts::new()).transpose()?;
         let (shared, output) = (transaction.clone(), common.output());
         let (ended, end) = tokio::sync::oneshot::channel();

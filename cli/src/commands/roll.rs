@@ -4,7 +4,7 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Args, ValueEnum};
-use client::Patience;
+use client::WaitPolicy;
 use cluster::{BrokerState, ControllerRole, Probe, Role, ServerId, Status, wait_until_in_sync};
 use serde::Serialize;
 use serde_json::json;
@@ -55,7 +55,7 @@ impl Roll {
         let (output, mut probe) = (common.output(), probe(common)?);
         let mut steps = self.plan(&probe.status().await?)?;
         let progress = output.progress("checking the cluster");
-        let patience = common.patience(&progress);
+        let wait_policy = common.wait_policy(&progress);
         // Fail before the first restart, not halfway.
         for Step { server, .. } in &steps {
             let check = probe.can_stop(*server, self.allow_downtime).await?;
@@ -69,11 +69,11 @@ impl Roll {
             for step in &mut steps {
                 let server = step.server;
                 progress.set_message(format!("restarting {server}"));
-                let restarted = self.restart(common, &mut probe, step, &patience).await;
+                let restarted = self.restart(common, &mut probe, step, &wait_policy).await;
                 restarted.with_context(|| format!("the rolling restart stopped at {server}"))?;
                 progress.suspend(|| output.note(format!("{server} restarted")));
             }
-            wait_until_in_sync(&bootstrap, &patience).await?;
+            wait_until_in_sync(&bootstrap, &wait_policy).await?;
             let elections =
                 common.client_of(&bootstrap).await?.elect_preferred_leaders(None).await?;
             elections.refused.first().inspect(|it| output.warn(it));
@@ -128,20 +128,20 @@ impl Roll {
         common: &Common,
         probe: &mut Probe,
         step: &mut Step,
-        patience: &Patience,
+        wait_policy: &WaitPolicy,
     ) -> Result<()> {
         let server = step.server;
         if server.role == Role::Broker {
-            wait_until_in_sync(&common.bootstrap()?, patience).await?;
+            wait_until_in_sync(&common.bootstrap()?, wait_policy).await?;
         }
-        let check = wait(probe, server, self.allow_downtime, patience).await?;
+        let check = wait(probe, server, self.allow_downtime, wait_policy).await?;
         require_safe(server, &check)?;
         let before = incarnation(&check.status, server);
         match &step.command {
             Some(command) => run_shell(command).await?,
             None => drop(common.cluster_to_start()?.restart(server).await?),
         }
-        let mut wait = patience.wait();
+        let mut wait = wait_policy.wait();
         loop {
             let status = probe.status().await?;
             let now = incarnation(&status, server);
@@ -150,7 +150,7 @@ impl Roll {
                 step.confirmed = before.is_some();
                 return Ok(());
             }
-            wait.goes_on(&match is_up(&status, server) {
+            wait.still_waiting(&match is_up(&status, server) {
                 true => format!("{server} still runs its old process"),
                 false => format!("{server} is not running yet"),
             })?;

@@ -35,10 +35,10 @@ impl StatusCommand {
     pub(crate) async fn run(self, common: &Common) -> Result<()> {
         let output = common.output();
         let (mut probe, mut wait) =
-            (probe(common)?, common.patience(&ProgressBar::hidden()).wait());
+            (probe(common)?, common.wait_policy(&ProgressBar::hidden()).wait());
         let mut status = probe.status().await?;
         while self.wait && status.health != Health::Healthy {
-            if wait.goes_on(status.problems.first().map_or("", String::as_str)).is_err() {
+            if wait.still_waiting(status.problems.first().map_or("", String::as_str)).is_err() {
                 output.note(format!(
                     "not healthy after {} s (--timeout)",
                     common.timeout().as_secs()

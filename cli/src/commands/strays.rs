@@ -375,7 +375,7 @@ impl Restore {
 }
 
 async fn wait_for_leaders(client: &mut Client, plan: &Plan) -> Result<()> {
-    let mut wait = client.patience.wait();
+    let mut wait = client.wait_policy.wait();
     loop {
         let metadata = client.metadata(Some(std::slice::from_ref(&plan.topic))).await?;
         let partitions = metadata.topics.iter().flat_map(|it| &it.partitions);
@@ -384,7 +384,7 @@ async fn wait_for_leaders(client: &mut Client, plan: &Plan) -> Result<()> {
         if plan.created.iter().all(|it| leaders.get(&it.partition).is_some_and(|id| *id >= 0)) {
             return Ok(());
         }
-        wait.goes_on("the restored partitions have no leader yet")?;
+        wait.still_waiting("the restored partitions have no leader yet")?;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

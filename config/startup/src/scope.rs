@@ -116,9 +116,9 @@ impl<'a> Scope<'a> {
         reason: impl Display,
         suggestion: impl Into<String>,
     ) -> ConfigError {
-        let (name, place) = self.settings.listener_place(self.listener, self.mechanism, key);
+        let (name, origin) = self.settings.listener_place(self.listener, self.mechanism, key);
         ConfigError {
-            place,
+            origin,
             reason: format!("{name}: {reason} (listener {})", self.listener),
             suggestion: suggestion.into(),
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use grpc::DescribeQuorumRequest;
 use metadata::can_stop::Redundancy;
-use metadata::{ControllerId, Coordination};
+use metadata::{ControllerId, Mode};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -14,7 +14,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), String> {
     let state = peers.quorum.state();
-    let is_raft = state.mode == Some(Coordination::Raft);
+    let is_raft = state.mode == Some(Mode::Raft);
     let others = peers.others();
     let voters = others.len() + 1;
     let asked: JoinSet<_> = others

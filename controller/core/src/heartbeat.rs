@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use metadata::{BrokerId, ClusterImage, Offset};
 
-use crate::liveness::{Beat, Sessions, Wish};
+use crate::liveness::{Beat, HeartbeatAction, Sessions};
 
 /// Sessions behind one lock that is never held for long, and the clock that they lack.
 #[derive(Debug)]
@@ -104,7 +104,12 @@ impl Heartbeats {
         self.lock().is_caught_up(id)
     }
 
-    pub fn wish(&self, beat: &Beat, image: &ClusterImage, live: &BTreeSet<BrokerId>) -> Wish {
+    pub fn wish(
+        &self,
+        beat: &Beat,
+        image: &ClusterImage,
+        live: &BTreeSet<BrokerId>,
+    ) -> HeartbeatAction {
         self.lock().wish(beat, image, live)
     }
 

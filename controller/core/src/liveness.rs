@@ -33,7 +33,7 @@ pub struct Beat {
 
 /// What must happen before a heartbeat is answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wish {
+pub enum HeartbeatAction {
     Nothing,
     Unfence,
     Fence,
@@ -196,28 +196,33 @@ impl Sessions {
     }
 
     /// What a heartbeat asks for, given the image and the live set.
-    pub fn wish(&self, beat: &Beat, image: &ClusterImage, live: &BTreeSet<BrokerId>) -> Wish {
-        let Some(broker) = image.brokers.get(&beat.id) else { return Wish::Nothing };
+    pub fn wish(
+        &self,
+        beat: &Beat,
+        image: &ClusterImage,
+        live: &BTreeSet<BrokerId>,
+    ) -> HeartbeatAction {
+        let Some(broker) = image.brokers.get(&beat.id) else { return HeartbeatAction::Nothing };
         // Where something else counts as well, the broker must hold that, too: it would be fenced again at once.
         let is_ready = || self.is_caught_up(beat.id) && live.contains(&beat.id);
         match beat {
-            Beat { want_shutdown: true, .. } if broker.fenced => Wish::Leave,
+            Beat { want_shutdown: true, .. } if broker.fenced => HeartbeatAction::Leave,
             Beat { want_shutdown: true, .. } => self.wish_to_shut_down(broker, image),
             Beat { read_only: true, .. } => wish_to_read(broker, image, is_ready()),
-            Beat { want_fence: true, .. } if !broker.fenced => Wish::Fence,
+            Beat { want_fence: true, .. } if !broker.fenced => HeartbeatAction::Fence,
             Beat { want_fence: false, .. } if !image.is_active(beat.id) && is_ready() => {
-                Wish::Unfence
+                HeartbeatAction::Unfence
             }
-            _ => Wish::Nothing,
+            _ => HeartbeatAction::Nothing,
         }
     }
 
-    fn wish_to_shut_down(&self, broker: &Broker, image: &ClusterImage) -> Wish {
+    fn wish_to_shut_down(&self, broker: &Broker, image: &ClusterImage) -> HeartbeatAction {
         if !broker.in_controlled_shutdown || leads_movable(broker.id, image) {
-            return Wish::BeginControlledShutdown;
+            return HeartbeatAction::BeginControlledShutdown;
         }
         let Some(shutdown_at) = self.sessions.get(&broker.id).and_then(|it| it.shutdown_at) else {
-            return Wish::BeginControlledShutdown;
+            return HeartbeatAction::BeginControlledShutdown;
         };
         // Bounded: a broker that does not report is not alive for long.
         let known_to_all = self
@@ -225,13 +230,13 @@ impl Sessions {
             .iter()
             .filter(|(id, session)| session.alive && image.is_active(**id))
             .all(|(_, session)| session.applied >= Some(shutdown_at));
-        if known_to_all { Wish::Leave } else { Wish::Nothing }
+        if known_to_all { HeartbeatAction::Leave } else { HeartbeatAction::Nothing }
     }
 }
 
 /// The controller fences a broker with a full disk, unless a partition has no other possible leader. It then keeps the
 /// broker in controlled shutdown, where it leads only such partitions, joins no ISR and gets no new replicas.
-fn wish_to_read(broker: &Broker, image: &ClusterImage, is_ready: bool) -> Wish {
+fn wish_to_read(broker: &Broker, image: &ClusterImage, is_ready: bool) -> HeartbeatAction {
     let id = broker.id;
     if broker.fenced {
         let is_needed = image.partitions_on(id).any(|it| {
@@ -239,15 +244,19 @@ fn wish_to_read(broker: &Broker, image: &ClusterImage, is_ready: bool) -> Wish {
                 it.isr.is_empty() && it.elr.contains(&id) && it.unverified_replica().is_none();
             it.leader.is_none() && (it.isr.contains(&id) || is_eligible)
         });
-        return if is_needed && is_ready { Wish::Unfence } else { Wish::Nothing };
+        return if is_needed && is_ready {
+            HeartbeatAction::Unfence
+        } else {
+            HeartbeatAction::Nothing
+        };
     }
     if !broker.in_controlled_shutdown || leads_movable(id, image) {
-        return Wish::BeginControlledShutdown;
+        return HeartbeatAction::BeginControlledShutdown;
     }
     if image.partitions_on(id).any(|it| it.leader == Some(id)) {
-        Wish::Nothing
+        HeartbeatAction::Nothing
     } else {
-        Wish::Fence
+        HeartbeatAction::Fence
     }
 }
 

@@ -9,7 +9,7 @@ use imbl::ordmap::DiffItem;
 use tokio::sync::watch;
 
 use metadata::features::{Build, TABLE};
-use metadata::{ClusterImage, ControllerId, Coordination, Leadership, Partition};
+use metadata::{ClusterImage, ControllerId, Leadership, Mode, Partition};
 use telemetry::{Check, Counter, Histogram, Kind, Observed, Page, Process};
 
 use crate::identity::StoreGuard;
@@ -248,7 +248,7 @@ impl Observer {
             "Controllers that are eligible for election",
             quorum.members.iter().filter(|member| member.voter).count(),
         );
-        if quorum.mode != Some(Coordination::Raft) {
+        if quorum.mode != Some(Mode::Raft) {
             return;
         }
         let mut gauge = |name: &str, help: &str, value: f64| {

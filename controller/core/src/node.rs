@@ -27,7 +27,7 @@ use crate::quorum::Quorum;
 use crate::server;
 use crate::service::{Collection, ControllerService, Sought};
 use crate::standby::Standby;
-use crate::switch::Coordination;
+use crate::switch::StoreMultiplexer;
 use crate::watch::{Connections, Publication};
 
 /// Requests that wait for a decision. More are refused.
@@ -58,8 +58,8 @@ impl Node {
         quorum: Arc<dyn Quorum>,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> BoxFuture<'static, anyhow::Result<()>> {
-        let coordination = Coordination::fixed(self.options.me.id, quorum);
-        self.run_in(listener, coordination, stop)
+        let multiplexer = StoreMultiplexer::fixed(self.options.me.id, quorum);
+        self.run_in(listener, multiplexer, stop)
     }
 
     /// Serves on the listener until `stop` resolves, then hands leadership over and ends. It is
@@ -70,38 +70,38 @@ impl Node {
     pub fn run_in(
         self,
         listener: TcpListener,
-        coordination: Coordination,
+        multiplexer: StoreMultiplexer,
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> BoxFuture<'static, anyhow::Result<()>> {
-        self.run_until(listener, coordination, stop.boxed())
+        self.run_until(listener, multiplexer, stop.boxed())
     }
 
     fn run_until(
         self,
         listener: TcpListener,
-        coordination: Coordination,
+        multiplexer: StoreMultiplexer,
         stop: BoxFuture<'static, ()>,
     ) -> BoxFuture<'static, anyhow::Result<()>> {
-        self.serve(listener, coordination, stop).boxed()
+        self.serve(listener, multiplexer, stop).boxed()
     }
 
     async fn serve(
         self,
         listener: TcpListener,
-        coordination: Coordination,
+        multiplexer: StoreMultiplexer,
         stop: BoxFuture<'static, ()>,
     ) -> anyhow::Result<()> {
-        let quorum: Arc<dyn Quorum> = Arc::new(coordination.clone());
+        let quorum: Arc<dyn Quorum> = Arc::new(multiplexer.clone());
         let Node { options, heartbeat_interval, session_timeout, secret, tls, watched, checkpoint } =
             self;
         let me = options.me.clone();
         let cluster_id: Arc<str> = options.cluster_id.as_str().into();
         let heartbeats =
-            Heartbeats::new(session_timeout, heartbeat_interval, coordination.witnesses());
+            Heartbeats::new(session_timeout, heartbeat_interval, multiplexer.witnesses());
         let heartbeats = Arc::new(heartbeats);
         let (connections, publication) = (Connections::default(), Arc::new(Publication::default()));
         let store_guard = Arc::new(StoreGuard::new(publication.clone(), connections.clone()));
-        let monitor = Monitor::open(store_guard.clone(), coordination.clone(), checkpoint);
+        let monitor = Monitor::open(store_guard.clone(), multiplexer.clone(), checkpoint);
         let ports =
             BrokerPorts::new(options.inter_broker_listener.clone(), options.addresses.clone());
         let ports = Arc::new(ports);
@@ -132,7 +132,7 @@ impl Node {
             requests: sender,
             urgent: urgent_sender,
             leadership: leadership.clone(),
-            coordination: coordination.clone(),
+            multiplexer: multiplexer.clone(),
             peers: peers.clone(),
             publication: publication.clone(),
             heartbeats: heartbeats.clone(),
@@ -164,7 +164,7 @@ impl Node {
             metrics: metrics.clone(),
             store_guard: store_guard.clone(),
             process: Process::default(),
-            switch: coordination.progress().clone(),
+            switch: multiplexer.progress().clone(),
             peers: peers.clone(),
         });
         let mut watching = JoinSet::new();
@@ -184,7 +184,7 @@ impl Node {
             store_guard: store_guard.clone(),
             ports: ports.clone(),
             metrics,
-            switch: coordination.progress().clone(),
+            switch: multiplexer.progress().clone(),
         };
         let stopping = async {
             stop.await;
@@ -199,9 +199,9 @@ impl Node {
                 Err(foreign) => Err(foreign.into()),
             },
             served = server::serve(listener, tls, routes, stopping) => served.context("serve gRPC"),
-            () = coordination.show() => Err(anyhow!("the metadata store has stopped")),
-            never = coordination.show_prepared() => never,
-            never = coordination.follow(&peers, &publication) => never,
+            () = multiplexer.show() => Err(anyhow!("the metadata store has stopped")),
+            never = multiplexer.show_prepared() => never,
+            never = multiplexer.follow(&peers, &publication) => never,
             never = monitor.maintain() => never,
             never = monitor.follow_leader(&peers, &ports) => never,
             never = ports.run(), if probes => never,

@@ -15,7 +15,7 @@ use uuid::Uuid;
 use grpc::{QuorumMember, ZnodeLease};
 use metadata::target::TargetError;
 use metadata::{
-    BrokerId, ClusterImage, CommitError, ControllerId, Coordination, MetadataStore, Mode, Offset,
+    BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, Mode, ModeRecord, Offset,
     Position,
 };
 
@@ -86,7 +86,7 @@ pub trait Quorum: Send + Sync + 'static {
     async fn change(&self, change: QuorumChange) -> Result<(), StoreError>;
 
     /// The record that says which store serves, as far as this controller has seen it.
-    fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         watch::channel(None).1
     }
 
@@ -113,7 +113,7 @@ pub trait Quorum: Send + Sync + 'static {
 #[derive(Clone, Debug, Default)]
 pub struct QuorumState {
     /// `None`: a store in memory, in tests.
-    pub mode: Option<Coordination>,
+    pub mode: Option<Mode>,
     pub committed_offset: Offset,
     pub members: Vec<QuorumMember>,
     pub zookeeper_connect: String,

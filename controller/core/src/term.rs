@@ -21,7 +21,7 @@ use tracing::{debug, info};
 use metadata::features::DATA_SAFETY;
 use metadata::identity::Conflict;
 use metadata::{
-    Broker, BrokerId, ClusterImage, Command, CommitError, Leadership, Lineage, Mode, Offset,
+    Broker, BrokerId, ClusterImage, Command, CommitError, Leadership, Lineage, ModeRecord, Offset,
     Record, TermStart,
 };
 
@@ -80,7 +80,7 @@ struct Probing {
 pub(crate) enum StepDown {
     Lost,
     /// The store names its successor.
-    Left(Mode),
+    Left(ModeRecord),
     Store(CommitError),
     Foreign(ForeignStore),
     /// The store does not continue the history of the cluster.
@@ -274,7 +274,7 @@ impl<'a> Term<'a> {
     }
 
     /// The record with which this controller must leave its store now.
-    fn successor(&mut self, switch: &mut watch::Receiver<State>) -> Option<Mode> {
+    fn successor(&mut self, switch: &mut watch::Receiver<State>) -> Option<ModeRecord> {
         let idle = self.in_flight.is_none();
         let state = switch.borrow_and_update();
         self.freeze.next(&self.committed, idle, &state, Instant::now(), unix_ms())
@@ -282,7 +282,7 @@ impl<'a> Term<'a> {
 
     /// Leaves the store to its successor. Until the outcome is known this controller neither decides nor
     /// vouches for anybody: the successor may serve already.
-    async fn leave(self, mode: Mode) -> StepDown {
+    async fn leave(self, mode: ModeRecord) -> StepDown {
         let Driver { switch, publication, store, requests, .. } = &*self.driver;
         switch.set_leaving(Leaving::Unknown);
         publication.withdraw();

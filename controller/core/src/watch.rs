@@ -16,10 +16,10 @@ use tonic::Status;
 
 use grpc::{Leases, MetadataBatch};
 use imbl::OrdMap;
+use metadata::deletion_proof::{self, Assignments, DELETION_PROOFS_MAX};
 use metadata::features::DATA_SAFETY;
-use metadata::tombstone::{self, Assignments, TOMBSTONES_MAX};
 use metadata::{
-    BrokerId, ClusterImage, ControllerEpoch, Offset, Position, Record, Tombstone, codec,
+    BrokerId, ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, Record, codec,
 };
 use mutants::Mutant;
 
@@ -63,7 +63,7 @@ pub struct Published {
     snapshot: Snapshot,
     change: Option<Change>,
     /// Decided in this term, at a feature level that cannot store them. By offset and sequence.
-    tombstones: OrdMap<(Offset, u64), Tombstone>,
+    deletion_proofs: OrdMap<(Offset, u64), DeletionProof>,
     full: OnceLock<Arc<[Bytes]>>,
     /// The difference from the image of this [`Snapshot::state`].
     difference: OnceLock<(StateId, Arc<[Bytes]>)>,
@@ -79,27 +79,30 @@ impl Deref for Published {
 
 impl Published {
     /// The unstored tombstones once `change` has led from this image to `next`.
-    fn tombstones_after(
+    fn deletion_proofs_after(
         &self,
         change: &Change,
         next: &Snapshot,
-    ) -> OrdMap<(Offset, u64), Tombstone> {
-        let mut tombstones = self.tombstones.clone();
+    ) -> OrdMap<(Offset, u64), DeletionProof> {
+        let mut deletion_proofs = self.deletion_proofs.clone();
         if self.image.level() < DATA_SAFETY {
             let assignments = Assignments::between(&self.image, &next.image);
-            for new in tombstone::derive(&self.image, &change.records, assignments) {
-                tombstones.insert((next.offset, new.sequence), new);
-                if tombstones.len() > TOMBSTONES_MAX {
-                    tombstones = tombstones.without_min().1;
+            for new in deletion_proof::derive(&self.image, &change.records, assignments) {
+                deletion_proofs.insert((next.offset, new.sequence), new);
+                if deletion_proofs.len() > DELETION_PROOFS_MAX {
+                    deletion_proofs = deletion_proofs.without_min().1;
                 }
             }
         }
-        tombstones
+        deletion_proofs
     }
 
-    fn encode_tombstones(&self, from: Offset) -> Bytes {
-        let records: Vec<Record> =
-            self.tombstones.range((from, 0)..).map(|(_, it)| Record::Tombstone(*it)).collect();
+    fn encode_deletion_proofs(&self, from: Offset) -> Bytes {
+        let records: Vec<Record> = self
+            .deletion_proofs
+            .range((from, 0)..)
+            .map(|(_, it)| Record::DeletionProof(*it))
+            .collect();
         if records.is_empty() { Bytes::new() } else { codec::encode_records(&records).into() }
     }
 
@@ -141,15 +144,15 @@ impl Publication {
     pub fn publish(&self, snapshot: Snapshot, change: Option<Change>) {
         self.remember(snapshot.clone());
         let (full, difference) = (OnceLock::new(), OnceLock::new());
-        let tombstones = match (self.current(), &change) {
+        let deletion_proofs = match (self.current(), &change) {
             (Some(before), Some(change))
                 if (before.epoch, before.offset) == (snapshot.epoch, change.after) =>
             {
-                before.tombstones_after(change, &snapshot)
+                before.deletion_proofs_after(change, &snapshot)
             }
             _ => OrdMap::new(),
         };
-        let published = Published { snapshot, change, tombstones, full, difference };
+        let published = Published { snapshot, change, deletion_proofs, full, difference };
         self.current.send_replace(Some(Arc::new(published)));
     }
 
@@ -211,7 +214,7 @@ impl Publication {
             epoch,
             sent,
             queue,
-            tombstones_from: 0,
+            deletion_proofs_from: 0,
             leases,
             _connection: connection,
         };
@@ -228,7 +231,7 @@ struct Sending {
     epoch: Option<ControllerEpoch>,
     sent: Option<Snapshot>,
     /// The tombstones of earlier offsets were sent on this stream.
-    tombstones_from: Offset,
+    deletion_proofs_from: Offset,
     queue: VecDeque<MetadataBatch>,
     /// What a broker with an image is to hold.
     leases: Box<dyn Fn(&ClusterImage) -> Leases + Send + Sync>,
@@ -248,7 +251,7 @@ impl Sending {
                 return None;
             }
             self.queue = self.update(&newest);
-            self.tombstones_from = newest.offset + 1;
+            self.deletion_proofs_from = newest.offset + 1;
             self.sent = Some(newest.snapshot.clone());
         }
     }
@@ -270,8 +273,8 @@ impl Sending {
             leases: (index == last).then(|| (self.leases)(&newest.image)),
             fingerprint: (index == last).then(|| newest.image.fingerprint.value()),
             left: String::new(),
-            tombstones: match index == last {
-                true => newest.encode_tombstones(self.tombstones_from),
+            deletion_proofs: match index == last {
+                true => newest.encode_deletion_proofs(self.deletion_proofs_from),
                 false => Bytes::new(),
             },
         };

@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use metadata::log_report::{self, LogReport, LogReports, Verdict};
 use metadata::recovery::{RestoreTopic, Step, first_epoch};
-use metadata::{BrokerId, ControllerId, Coordination, Uuid};
+use metadata::{BrokerId, ControllerId, Mode, Uuid};
 use serde::Serialize;
 use tokio::time::Instant;
 
@@ -48,7 +48,7 @@ impl Operator for Unattended {
 pub struct Report {
     /// `recovered`, or `waiting` if nothing was changed and partitions wait for replicas.
     pub result: &'static str,
-    pub mode: Coordination,
+    pub mode: Mode,
     pub generation: u32,
     pub store_replaced: bool,
     /// Where the recovered copy was found, and its offset.
@@ -278,7 +278,7 @@ impl<O: Operator> Recovery<'_, O> {
         let active = quorum.active();
         Report {
             result: "recovered",
-            mode: hint.map_or(Coordination::Raft, |hint| hint.home.mode()),
+            mode: hint.map_or(Mode::Raft, |hint| hint.home.mode()),
             generation: quorum.generation(),
             store_replaced: plan.replaces_store,
             from: export.map_or_else(|| source.owner(), |it| it.name.clone()),

@@ -10,8 +10,9 @@ use metadata::log_report::{
 };
 use metadata::recovery::{RestoreTopic, Step};
 use metadata::{
-    Broker, ClusterImage, Command, Config, ConfigResource, ControllerEpoch, Defaults, Partition,
-    Position, ProducerIds, Record, ResourceAcls, Tombstone, TombstoneCause, Topic, Uuid, decide,
+    Broker, ClusterImage, Command, Config, ConfigResource, ControllerEpoch, Defaults,
+    DeletionCause, DeletionProof, Partition, Position, ProducerIds, Record, ResourceAcls, Topic,
+    Uuid, decide,
 };
 use security::{
     AclEntry, Operation, PatternType, Permission, Principal, ResourcePattern, ResourceType,
@@ -171,10 +172,10 @@ fn a_deleted_topic_is_not_restored() {
 
     let mut deleted = image(&[ORDERS]);
     let topic_id = Uuid::from_u128(LATER.1);
-    deleted.apply(&Record::Tombstone(Tombstone {
+    deleted.apply(&Record::DeletionProof(DeletionProof {
         sequence: 1,
         topic_id,
-        cause: TombstoneCause::TopicDeleted,
+        cause: DeletionCause::TopicDeleted,
     }));
     let export = copy(Origin::Export, -1, 5, image(&[ORDERS, LATER]));
     let plan = plan([stale(), export, copy(Origin::Store, 101, 9, deleted)]);

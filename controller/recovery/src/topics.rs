@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use metadata::deletion_proof::deleted_topics;
 use metadata::log_report::{LogReports, LogState};
 use metadata::recovery::RestoreTopic;
-use metadata::tombstone::deleted_topics;
 use metadata::{BrokerId, ClusterImage, ConfigResource, Uuid};
 use serde::Serialize;
 

@@ -12,7 +12,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// How long a broker may wait for the leave to stop, which nobody gives when most controllers are gone. Docker
 /// kills a container after ten seconds.
-const PATIENCE: Duration = Duration::from_secs(7);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Runs both until they have ended, and returns the status to exit with. A broker leaves its cluster
 /// in order only while there are controllers, so it is stopped first.
@@ -31,7 +31,7 @@ pub async fn run(mut controller: Command, mut broker: Command) -> Result<u8> {
         status = controller.wait() => Some(status?),
         status = broker.wait() => Some(status?),
     };
-    let broker = match tokio::time::timeout(PATIENCE, stop(&mut broker)).await {
+    let broker = match tokio::time::timeout(SHUTDOWN_TIMEOUT, stop(&mut broker)).await {
         Ok(status) => code(status?),
         Err(_) => {
             eprintln!(

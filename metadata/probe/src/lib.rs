@@ -17,17 +17,17 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 /// How long one attempt goes on, and what it takes for a sign of life.
-struct Patience {
+struct Timeouts {
     deadline: Duration,
     /// A connection that is still open after this time has a process behind it.
     open_for: Duration,
 }
 
 /// While an election waits for the answer.
-const SHORT: Patience =
-    Patience { deadline: Duration::from_millis(100), open_for: Duration::from_millis(10) };
-const LONG: Patience =
-    Patience { deadline: Duration::from_secs(1), open_for: Duration::from_millis(100) };
+const SHORT: Timeouts =
+    Timeouts { deadline: Duration::from_millis(100), open_for: Duration::from_millis(10) };
+const LONG: Timeouts =
+    Timeouts { deadline: Duration::from_secs(1), open_for: Duration::from_millis(100) };
 
 /// A dying process closes its sockets one after the other.
 const PAUSE: Duration = Duration::from_millis(5);
@@ -83,8 +83,8 @@ pub async fn until_ended(address: &str) {
     }
 }
 
-async fn refuses(address: &str, patience: &Patience) -> bool {
-    timeout(patience.deadline, refused(address, patience.open_for)).await.unwrap_or(false)
+async fn refuses(address: &str, timeouts: &Timeouts) -> bool {
+    timeout(timeouts.deadline, refused(address, timeouts.open_for)).await.unwrap_or(false)
 }
 
 async fn refused(address: &str, open_for: Duration) -> bool {
@@ -136,10 +136,10 @@ mod tests {
 
     #[tokio::test]
     async fn a_process_that_is_just_dying_is_found_dead() {
-        for patience in [SHORT, LONG] {
+        for timeouts in [SHORT, LONG] {
             let (listener, address) = listen().await;
-            let patience = Patience { deadline: Duration::from_secs(60), ..patience };
-            let probe = tokio::spawn(async move { refuses(&address, &patience).await });
+            let timeouts = Timeouts { deadline: Duration::from_secs(60), ..timeouts };
+            let probe = tokio::spawn(async move { refuses(&address, &timeouts).await });
             drop(listener.accept().await.unwrap());
             drop(listener);
             assert!(probe.await.unwrap());

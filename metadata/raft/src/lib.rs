@@ -12,19 +12,19 @@
 //! Begin with `store`. How the log and its snapshots are stored: `types`, `format`, `machine`,
 //! `log`, `database`, `storage`, `snapshot`. How controllers talk to each other: `messages`, `wire`,
 //! `peer`, `sender`, `service`, `groups`. How a quorum begins, elects leaders and changes its
-//! members: `founding`, `leadership`, `ticking`, `failover`, `quorum`, `half_done`. All of it runs
+//! members: `bootstrap`, `leadership`, `ticking`, `failover`, `quorum`, `joint_consensus`. All of it runs
 //! on the thread of `thread`. `checkpoint` and `wal` detect a log that has lost synced writes.
 //!
 //! What this does not do: decide anything. Records come decided and are applied as they are.
 
+mod bootstrap;
 mod checkpoint;
 mod config;
 mod database;
 mod failover;
 mod format;
-mod founding;
 mod groups;
-mod half_done;
+mod joint_consensus;
 mod leadership;
 mod log;
 mod machine;

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use futures::{Stream, TryStreamExt};
 use metadata::codec::decode_records;
-use metadata::{ClusterImage, CommitError, ControllerEpoch, Mode, Offset, Record, switch};
+use metadata::{ClusterImage, CommitError, ControllerEpoch, ModeRecord, Offset, Record, switch};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
 use tokio::sync::watch;
@@ -85,7 +85,7 @@ pub(crate) struct SharedState {
     /// The images of the last batches, for brokers that missed some when the leader changes.
     recent: Arc<Mutex<VecDeque<(Offset, ClusterImage)>>>,
     /// Says which store serves.
-    mode: watch::Sender<Option<Arc<Mode>>>,
+    mode: watch::Sender<Option<Arc<ModeRecord>>>,
 }
 
 impl SharedState {
@@ -93,7 +93,7 @@ impl SharedState {
         self.state.lock().expect("nothing panics while holding it")
     }
 
-    pub(crate) fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    pub(crate) fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.mode.subscribe()
     }
 

@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use crate::config::Voter;
 use crate::groups::is_not_open;
-use crate::half_done::CHANGE_TIMEOUT;
+use crate::joint_consensus::CHANGE_TIMEOUT;
 use crate::store::RaftStore;
 use crate::types::{Member as Node, Metrics, NodeKey, TypeConfig};
 

@@ -11,8 +11,8 @@ use grpc::auth::{Credentials, Guard, Role};
 use grpc::raft_server::RaftServer;
 use metadata::codec::encode_records;
 use metadata::{
-    BATCH_BYTES_MAX, ClusterImage, CommitError, ControllerEpoch, Leadership, MetadataStore, Mode,
-    Offset, Position, Record, Uuid,
+    BATCH_BYTES_MAX, ClusterImage, CommitError, ControllerEpoch, Leadership, MetadataStore,
+    ModeRecord, Offset, Position, Record, Uuid,
 };
 use openraft::error::ClientWriteError;
 use openraft::impls::{ProgressResponder, leader_id_std::LeaderId};
@@ -21,12 +21,12 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
 use tonic::service::interceptor::InterceptedService;
 
+use crate::bootstrap;
 use crate::config::{OpenError, RaftConfig};
 use crate::database::{Database, IDENTITY, corrupt, unreadable};
 use crate::failover::Failover;
-use crate::founding;
 use crate::groups::Groups;
-use crate::half_done;
+use crate::joint_consensus;
 use crate::leadership;
 use crate::log::{LogStore, READ_BYTES_MAX};
 use crate::machine::{SharedState, State, StateMachine};
@@ -139,12 +139,12 @@ impl RaftStore {
         tasks.spawn(leadership::publish(raft.clone(), key, generation, timing, publish));
         let heard = Arc::new(Heard::default());
         tasks.spawn(ticking::run(raft.clone(), heard.clone(), timing));
-        tasks.spawn(half_done::finish_changes(raft.clone(), key));
+        tasks.spawn(joint_consensus::finish_changes(raft.clone(), key));
         let starting = failover.clone();
         tasks.spawn(async move { starting.campaign_at_start().await });
-        if founding::is_founder(key, &config.initial_controllers) {
+        if bootstrap::is_founder(key, &config.initial_controllers) {
             let initial = config.initial_controllers.clone();
-            tasks.spawn(founding::found(raft.clone(), links.clone(), initial));
+            tasks.spawn(bootstrap::found(raft.clone(), links.clone(), initial));
         }
         let service = Arc::new(RaftService {
             raft: raft.clone(),
@@ -179,7 +179,7 @@ impl RaftStore {
     }
 
     /// The record that says which store serves, as far as this controller has applied it.
-    pub fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.state.mode()
     }
 

@@ -32,10 +32,10 @@ pub use self::features::{Report, Server, UpdateFeatures, admit, confine};
 pub use self::state::Defaults;
 use self::state::State;
 pub use self::topic::check_name as check_topic_name;
+use crate::deletion_proof::{self, Assignments};
 use crate::features::DATA_SAFETY;
-use crate::tombstone::{self, Assignments};
 use crate::{
-    BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, Mode, Record,
+    BrokerId, ClusterImage, ConfigResource, Controller, ControllerId, Listener, ModeRecord, Record,
     TopicPartition, UserCredential,
 };
 
@@ -105,7 +105,7 @@ pub enum Command {
         replicas: Option<Vec<BrokerId>>,
     },
     /// Plans a live switch, or takes that back: the store's record with another `next`.
-    ChangeMode(Mode),
+    ChangeMode(ModeRecord),
     /// Forgets a controller that is gone for good. One that runs registers again with the next active controller.
     RemoveController {
         id: ControllerId,
@@ -211,7 +211,7 @@ pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> O
             Command::FenceBroker { .. } => Assignments::Unchanged,
             _ => Assignments::MayHaveChanged,
         };
-        tombstone::append(image, &mut records, assignments);
+        deletion_proof::append(image, &mut records, assignments);
     }
     Ok(records)
 }

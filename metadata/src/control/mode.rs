@@ -2,12 +2,12 @@
 
 use super::Outcome;
 use super::state::State;
-use crate::switch::{FIRST_GENERATION, Place};
-use crate::{ControlError, Mode, Record};
+use crate::switch::{FIRST_GENERATION, StoreId};
+use crate::{ControlError, ModeRecord, Record};
 
 /// Names the store to prepare, or none any more. Everything else must be as it is: a request that knows an older
 /// state of affairs is refused.
-pub(super) fn change(state: State<'_>, wanted: &Mode) -> Outcome {
+pub(super) fn change(state: State<'_>, wanted: &ModeRecord) -> Outcome {
     let refused = |reason: &str| Err(ControlError::InvalidRequest(reason.into()));
     let current = state.image.mode.as_deref();
     if wanted.generation != current.map_or(FIRST_GENERATION, |mode| mode.generation)
@@ -23,7 +23,7 @@ pub(super) fn change(state: State<'_>, wanted: &Mode) -> Outcome {
         (None, None) => Ok(Vec::new()),
         _ => {
             let left_at_ms = current.map_or(0, |mode| mode.left_at_ms);
-            Ok(vec![Record::Mode(Mode { left_at_ms, ..wanted.clone() })])
+            Ok(vec![Record::Mode(ModeRecord { left_at_ms, ..wanted.clone() })])
         }
     }
 }

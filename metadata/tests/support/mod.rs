@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use metadata::{
-    Broker, Cluster, Config, ConfigResource, Controller, ControllerEpoch, Feature, FeatureLevels,
-    Lineage, Listener, Mode, Partition, Position, ProducerIds, Record, Store, TermStart, Tombstone,
-    TombstoneCause, Topic, TopicPartition, Uuid, switch::Founder,
+    Broker, Cluster, Config, ConfigResource, Controller, ControllerEpoch, DeletionCause,
+    DeletionProof, Feature, FeatureLevels, Lineage, Listener, ModeRecord, Partition, Position,
+    ProducerIds, Record, Store, TermStart, Topic, TopicPartition, Uuid, switch::InitialVoter,
 };
 use proptest::collection::{btree_map, vec};
 use proptest::option;
@@ -30,14 +30,14 @@ pub(crate) fn record() -> impl Strategy<Value = Record> {
             .prop_map(|(name, level)| Record::Feature(Feature { name, level })),
         1 => (any::<u32>(), store(), option::of(store()), any::<i64>()).prop_map(
             |(generation, serves, next, left_at_ms)| {
-                Record::Mode(Mode { generation, serves, next, left_at_ms })
+                Record::Mode(ModeRecord { generation, serves, next, left_at_ms })
             }
         ),
         1 => any::<i64>()
             .prop_map(|epoch| Record::FeatureLevels(FeatureLevels { epoch, ..FeatureLevels::at(2) })),
         1 => lineage().prop_map(Record::Lineage),
-        2 => tombstone().prop_map(Record::Tombstone),
-        1 => (0..3u64).prop_map(Record::TombstoneRemoved),
+        2 => deletion_proof().prop_map(Record::DeletionProof),
+        1 => (0..3u64).prop_map(Record::DeletionProofRemoved),
         1 => any::<i64>().prop_map(Record::LastBrokerEpoch),
         1 => (any::<u32>(), any::<u64>(), any::<u64>()).prop_map(|(generation, term, offset)| {
             Record::Copied(Position { epoch: ControllerEpoch { generation, term }, offset })
@@ -54,14 +54,14 @@ fn lineage() -> impl Strategy<Value = Lineage> {
     })
 }
 
-fn tombstone() -> impl Strategy<Value = Tombstone> {
+fn deletion_proof() -> impl Strategy<Value = DeletionProof> {
     let cause =
         (0..3, id(), id(), id()).prop_map(|(kind, partition, broker, leader_epoch)| match kind {
-            0 => TombstoneCause::TopicDeleted,
-            1 => TombstoneCause::Reassigned { partition, broker, leader_epoch },
-            _ => TombstoneCause::UncleanElection { partition, leader_epoch },
+            0 => DeletionCause::TopicDeleted,
+            1 => DeletionCause::Reassigned { partition, broker, leader_epoch },
+            _ => DeletionCause::UncleanElection { partition, leader_epoch },
         });
-    (0..3u64, uuid(), cause).prop_map(|(sequence, topic_id, cause)| Tombstone {
+    (0..3u64, uuid(), cause).prop_map(|(sequence, topic_id, cause)| DeletionProof {
         sequence,
         topic_id,
         cause,
@@ -69,7 +69,7 @@ fn tombstone() -> impl Strategy<Value = Tombstone> {
 }
 
 fn store() -> impl Strategy<Value = Store> {
-    let founder = (id(), "[a-z:0-9]{0,9}").prop_map(|(id, endpoint)| Founder { id, endpoint });
+    let founder = (id(), "[a-z:0-9]{0,9}").prop_map(|(id, endpoint)| InitialVoter { id, endpoint });
     prop_oneof![
         (uuid(), vec(founder, 0..3)).prop_map(|(group, voters)| Store::Raft { group, voters }),
         "[a-z:0-9,/]{0,12}".prop_map(|connect| Store::ZooKeeper { connect }),

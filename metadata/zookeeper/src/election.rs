@@ -28,7 +28,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use metadata::identity::ConflictKind;
-use metadata::{BrokerId, ControllerEpoch, ControllerId, Mode, Store};
+use metadata::{BrokerId, ControllerEpoch, ControllerId, ModeRecord, Store};
 use mutants::Mutant;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -416,7 +416,7 @@ impl Election {
         let mode = self.standing.mode().borrow().clone();
         // While the cluster prepares to come back, a controller that only stops must not depose the leader of the
         // copy. When the switch is cancelled, that leader closes its store, too.
-        let speaks = |mode: &Mode| mode.next.is_none() || self.standing.term().is_some();
+        let speaks = |mode: &ModeRecord| mode.next.is_none() || self.standing.term().is_some();
         let left = mode.filter(|mode| matches!(mode.serves, Store::Raft { .. }) && speaks(mode));
         Ok(left.map(|mode| mode.generation))
     }

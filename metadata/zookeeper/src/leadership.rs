@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use metadata::identity::Conflict;
-use metadata::{BrokerId, ControllerEpoch, ControllerId, Leadership, Mode};
+use metadata::{BrokerId, ControllerEpoch, ControllerId, Leadership, ModeRecord};
 use tokio::sync::watch;
 use zookeeper_client::Client;
 
@@ -27,7 +27,7 @@ pub(crate) struct Standing {
     state: Mutex<State>,
     leadership: watch::Sender<Leadership>,
     live: watch::Sender<BTreeSet<BrokerId>>,
-    mode: watch::Sender<Option<Arc<Mode>>>,
+    mode: watch::Sender<Option<Arc<ModeRecord>>>,
 }
 
 struct State {
@@ -70,7 +70,7 @@ impl Standing {
     }
 
     /// The record that says which store serves, as it was read last.
-    pub(crate) fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    pub(crate) fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.mode.subscribe()
     }
 
@@ -83,7 +83,7 @@ impl Standing {
         self.lock().conflict = conflict;
     }
 
-    pub(crate) fn set_mode(&self, mode: Option<Mode>) {
+    pub(crate) fn set_mode(&self, mode: Option<ModeRecord>) {
         let mode = mode.map(Arc::new);
         self.mode.send_if_modified(|known| std::mem::replace(known, mode.clone()) != mode);
     }

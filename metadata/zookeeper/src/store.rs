@@ -14,7 +14,7 @@ use metadata::features::{DATA_SAFETY, FeatureLevels, JANUS_VERSION, SECURITY};
 use metadata::identity::{Conflict, ConflictKind, digest};
 use metadata::{
     BATCH_BYTES_MAX, BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId,
-    Leadership, MetadataStore, Mode, Offset, Position, Record, Uuid, switch,
+    Leadership, MetadataStore, ModeRecord, Offset, Position, Record, Uuid, switch,
 };
 use tokio::sync::{Mutex, mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -190,7 +190,7 @@ impl ZooKeeperStore {
     }
 
     /// The record that says which store serves, as far as this controller has seen it.
-    pub fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.standing.mode()
     }
 

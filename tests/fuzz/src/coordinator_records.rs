@@ -1,6 +1,6 @@
 //! Logs of `__consumer_offsets` and `__transaction_state`: a coordinator that loads one must be able to run on it.
 
-use coordinator::Record;
+use coordinator_state::Record;
 use kafka::Data;
 use kafka::messages::transaction_log::PartitionsSchema;
 use kafka::messages::{TransactionLogKey, TransactionLogValue};
@@ -44,14 +44,14 @@ pub(crate) fn parse(input: &[u8]) -> Option<()> {
         value: pair.get(1).filter(|it| !it.is_empty()).cloned(),
     });
     let log: Vec<Record> = log.collect();
-    let config = transaction::Config {
+    let config = transaction_state::Config {
         max_timeout_ms: 900_000,
         id_expiration_ms: 86_400_000,
         expiration_interval_ms: 600_000,
         queue_timeout_ms: 100,
         state_bytes_max: 1 << 20,
     };
-    let transactions =
-        Running::<transaction::Coordinator>::load(config, &log, |_| None).map(Running::finish);
+    let transactions = Running::<transaction_state::Coordinator>::load(config, &log, |_| None)
+        .map(Running::finish);
     groups::load(&log).map(Running::finish).or(transactions).map(drop)
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coordinator::{Cluster, Record, ReplyToken, Shard};
-use group::{Config, Coordinator, Request, TopicSearch, wire};
+use coordinator_state::{Cluster, Record, ReplyToken, Shard};
+use group_state::{Config, Coordinator, Request, TopicSearch, wire};
 use kafka::messages::*;
 use kafka::{ApiKey, Data, Decoder, ErrorCode, Message, RequestHeader, Str};
 use uuid::Uuid;

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use coordinator::{EffectsOf, FixedCluster, Moment, Record, Replayed, Shard, Topic};
+use coordinator_state::{EffectsOf, FixedCluster, Moment, Record, Replayed, Shard, Topic};
 use uuid::Uuid;
 
 pub(crate) const TOPIC: &str = "orders";

@@ -11,9 +11,9 @@ use futures::future::join_all;
 use crate::client::Client;
 use crate::cluster::{Backup, Cluster, Leaver, Mode, has_slow_ensemble};
 use crate::faults::Faults;
-use crate::history::{History, Kind, Operation, Partition, Place, Producer, Step, Trouble};
+use crate::history::{History, Kind, Machine, Operation, Partition, Producer, Step, Trouble};
 use crate::judge::{
-    self, Event, Evidence, LAST_READER, OPERATOR, PATIENCE, Violation, check_compacted,
+    self, Event, Evidence, LAST_READER, OPERATOR, Violation, WAIT_TIMEOUT, check_compacted,
     check_deletions, check_evidence, check_last_copies, check_replicas, check_transactions,
     check_users, now,
 };
@@ -265,15 +265,15 @@ impl Play {
         let was_well = self.faults.was_well_until(since);
         let controllers = self.history.controllers;
         match fault {
-            Trouble::Isolate { of: Place::Broker(number), from: Kind::Brokers } if was_well => {
+            Trouble::Isolate { of: Machine::Broker(number), from: Kind::Brokers } if was_well => {
                 self.check_isolated_broker(*number as i32, since);
             }
-            Trouble::Isolate { of: Place::Controller(_), from: Kind::Brokers }
+            Trouble::Isolate { of: Machine::Controller(_), from: Kind::Brokers }
                 if was_well && controllers > 1 =>
             {
                 self.check_isolated_controller();
             }
-            Trouble::Cut { from: Place::Controller(_), to: Place::Broker(number) }
+            Trouble::Cut { from: Machine::Controller(_), to: Machine::Broker(number) }
                 if controllers == 1 =>
             {
                 self.check_unanswered_broker(*number as i32);
@@ -371,7 +371,7 @@ impl Play {
             client.take(&steps).await;
             tell_finished.set(true);
         });
-        if !self.cluster.world.run_until(4 * PATIENCE, || finished.get()) {
+        if !self.cluster.world.run_until(4 * WAIT_TIMEOUT, || finished.get()) {
             self.object("stuck", "the final consumer did not finish");
         }
     }

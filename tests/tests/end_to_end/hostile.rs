@@ -27,7 +27,7 @@ use tests::{Cluster, eventually, report, sized, with_any_cluster, with_cluster};
 use crate::load::{assert_nothing_broken, under_load, wait_until_it_flows};
 use crate::wire::{self, ask};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Names topics by their names.
 const PRODUCE_VERSION: i16 = 9;
 const FETCH_VERSION: i16 = 11;
@@ -100,7 +100,7 @@ fn assert_memory_is_bounded(cluster: &Cluster, after: &str) {
 
 fn connect(port: u16) -> TcpStream {
     let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    stream.set_read_timeout(Some(PATIENCE)).unwrap();
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     stream
 }
 
@@ -177,7 +177,7 @@ fn produce_with(acks: i16, stream: &mut TcpStream, topic: &str, batch: Bytes) ->
     };
     let request = ProduceRequest {
         acks,
-        timeout_ms: PATIENCE.as_millis() as i32,
+        timeout_ms: WAIT_TIMEOUT.as_millis() as i32,
         topic_data: vec![topic],
         transactional_id: None,
     };

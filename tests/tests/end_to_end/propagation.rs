@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use cluster::{Network, Weather};
+use cluster::{LinkFaults, Network};
 use serde_json::{Value, json};
 use tests::{Cluster, with_any_cluster};
 
@@ -31,7 +31,7 @@ fn changes_to_topics_return_once_a_lagging_broker_has_them() {
     with_any_cluster(&[], |cluster| {
         runtime.block_on(connect_through(&network, cluster));
         cluster.json(&format!("restart broker {LAGGING}"));
-        let delay = Weather { delay: Duration::from_millis(400), ..Weather::default() };
+        let delay = LinkFaults { delay: Duration::from_millis(400), ..LinkFaults::default() };
         (101..=103).for_each(|controller| network.set(&controller, &LAGGING, delay));
 
         let brokers: Vec<&str> = cluster.bootstrap.split(',').collect();

@@ -23,7 +23,7 @@ use crate::wire;
 
 /// Names the topic by its name.
 const PRODUCE_VERSION: i16 = 9;
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request to partition 0 that asks for the weakest promise: the leader's own word.
 pub(crate) fn one_record(topic: &str, value: &[u8]) -> Bytes {
@@ -58,7 +58,7 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
             (0..8).map(|_| TcpStream::connect(("127.0.0.1", port)).unwrap()).collect();
 
         // Alive, it acknowledges: the request is as it should be.
-        connections[0].set_read_timeout(Some(PATIENCE)).unwrap();
+        connections[0].set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         connections[0].write_all(&one_record("orders", b"before")).unwrap();
         assert_eq!(answer_of(&mut connections[0]), ErrorCode::None);
 
@@ -67,7 +67,7 @@ fn a_leader_that_was_replaced_acknowledges_nothing_when_it_resumes() {
             status["brokers"][leader as usize - 1]["leaders"] == 0 && status["offline"] == 0
         });
         for connection in &mut connections {
-            connection.set_read_timeout(Some(PATIENCE)).unwrap();
+            connection.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
             connection.write_all(&one_record("orders", b"zombie")).unwrap();
         }
         cluster.json(&format!("resume broker {leader}"));
@@ -99,7 +99,7 @@ fn a_controller_that_was_replaced_decides_nothing_when_it_resumes() {
             principal: "test".into(),
             ..Default::default()
         });
-        request.set_timeout(PATIENCE);
+        request.set_timeout(WAIT_TIMEOUT);
         let submitted = runtime.spawn(async move { client.submit(request).await });
         cluster.json(&format!("resume controller {active}"));
         let answer = runtime.block_on(submitted).unwrap();
@@ -119,5 +119,5 @@ fn connect_to(cluster: &Cluster, controller: i64, runtime: &Runtime) -> Controll
     let cluster_id = status["cluster_id"].as_str().unwrap();
     let credentials = Credentials::new(Some(&secret), cluster_id, Role::Tool, -1);
     let endpoint = it["endpoint"].as_str().unwrap();
-    runtime.block_on(grpc::client::connect(endpoint, PATIENCE, credentials)).unwrap()
+    runtime.block_on(grpc::client::connect(endpoint, WAIT_TIMEOUT, credentials)).unwrap()
 }

@@ -1,14 +1,14 @@
 //! What a replica does as a follower: it appends what its leader sends, and truncates what its leader does
 //! not have. Each call names the leader epoch under which it fetched, and fails when that is over.
 //!
-//! Where the leader lacks records that may be committed, the follower halts instead ([`replica::TruncationGuard`]).
+//! Where the leader lacks records that may be committed, the follower halts instead ([`replica_state::TruncationGuard`]).
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use mutants::Mutant;
 use partition_log::{Log, Reason, StorageError};
-use replica::{FollowerLog, Halt};
+use replica_state::{FollowerLog, Halt};
 use strays::Halted;
 
 use super::Partition;
@@ -108,7 +108,7 @@ impl Partition {
         let mut state = self.lock();
         let log = state.following(leader_epoch)?;
         let local = state.log.as_ref().ok_or_else(gone)?.end_offset_for_epoch(common_epoch);
-        let to = replica::common_end(common_epoch, end_offset, local, log.start_offset);
+        let to = replica_state::common_end(common_epoch, end_offset, local, log.start_offset);
         if let Some(offset) = state.guard.diverged(&log, to) {
             let by_compaction = log.may_differ_by_compaction(end_offset);
             state.halt = Some(Halt { leader_epoch, offset, by_compaction });

@@ -20,7 +20,7 @@ use mutants::Mutant;
 use partition_log::{
     Appended, CleanError, Cleaned, HighWatermarkSlot, Log, LogConfig, Reason, Removed, StorageError,
 };
-use replica::{Applied, IsrProposal, Moves, Peers, Proposed, Role};
+use replica_state::{Applied, IsrProposal, Moves, Peers, Proposed, Role};
 use tokio::sync::Notify;
 
 pub use self::appending::Acknowledge;

@@ -3,7 +3,7 @@
 use metadata::BrokerId;
 use mutants::Mutant;
 use partition_log::{AbortLookup, Log, Read, ReadError};
-use replica::Acknowledgement;
+use replica_state::Acknowledgement;
 
 use super::Partition;
 use super::state::{State, gone, perform, unreadable};
@@ -133,7 +133,7 @@ impl Partition {
         Ok(fetched)
     }
 
-    /// See [`replica::Replica::read_replica`].
+    /// See [`replica_state::Replica::read_replica`].
     pub fn read_replica(
         &self,
         consumer: u64,

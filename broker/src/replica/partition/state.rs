@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use partition_log::{AppendError, Appended, HighWatermarkSlot, Log, LogError, ReadError};
-use replica::{Damage, Effect, FollowerLog, Halt, Replica, TruncationGuard};
+use replica_state::{Damage, Effect, FollowerLog, Halt, Replica, TruncationGuard};
 
 use super::{Acknowledge, LeaderAppended, Offsets, Partition};
 use crate::replica::waiting::{Completion, Signal};

@@ -91,13 +91,13 @@ pub(crate) fn assigned(bootstrap: &str, topic: &str, partitions: i32) -> Result<
     Ok(consumer)
 }
 
-/// Reads until everything expected has come, or nothing comes for `patience` once it is known how
+/// Reads until everything expected has come, or nothing comes for `time_limit` once it is known how
 /// much that is.
 pub(crate) fn consume(
     consumer: &BaseConsumer,
     mut guard: Guard,
     shared: &Shared,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<Received> {
     let mut latency_us = latency_histogram();
     let mut quiet_since = None;
@@ -121,7 +121,7 @@ pub(crate) fn consume(
         }
         let known = shared.expected.load(Ordering::Relaxed) != u64::MAX;
         let since = quiet_since.get_or_insert_with(Instant::now);
-        if known && since.elapsed() > patience {
+        if known && since.elapsed() > time_limit {
             break;
         }
     }

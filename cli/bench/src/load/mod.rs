@@ -39,7 +39,7 @@ pub(crate) const PARTITIONS: i32 = 16;
 pub(crate) const DELIVERY_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// How long a consumer waits for the next record when it knows that there are more.
-const CONSUMER_PATIENCE: Duration = Duration::from_secs(30);
+const CONSUMER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// How long the records before the meter may take, until all of them are through.
 const OPENING_TIMEOUT: Duration = Duration::from_secs(60);
@@ -240,7 +240,7 @@ impl Reader {
             .name("consumer".into())
             .spawn(move || {
                 let guard = Guard::new(run, partitions);
-                let received = consumer::consume(&consumer, guard, &shared, CONSUMER_PATIENCE);
+                let received = consumer::consume(&consumer, guard, &shared, CONSUMER_TIMEOUT);
                 // Whoever asked may have given up.
                 let _ = sender.send(received);
             })

@@ -96,7 +96,7 @@ impl ZooKeeper {
 }
 
 /// One place of a search: its name in the error message, and the directories that it stands for.
-type Place = (String, Vec<PathBuf>);
+type Location = (String, Vec<PathBuf>);
 
 /// The environment and the file system that are searched.
 pub(crate) struct Search {
@@ -112,7 +112,7 @@ impl Search {
     /// The `java` program.
     pub(crate) fn java(&self) -> Result<PathBuf, NotFound> {
         let in_home =
-            |(name, homes): Place| (name, homes.iter().map(|it| it.join("bin")).collect());
+            |(name, homes): Location| (name, homes.iter().map(|it| it.join("bin")).collect());
         let mut places = vec![in_home(self.named_by("JAVA_HOME")), ("PATH".into(), self.path())];
         places.extend(JAVA_HOMES.map(|it| in_home(self.usual(it))));
         first(places, |bin| Some(bin.join("java")).filter(|it| is_executable(it)))
@@ -149,7 +149,7 @@ impl Search {
         self.variable("PATH").into_iter().flat_map(env::split_paths).collect()
     }
 
-    fn named_by(&self, variable: &str) -> Place {
+    fn named_by(&self, variable: &str) -> Location {
         match self.variable(variable).map(PathBuf::from) {
             Some(home) => (format!("{variable} ({})", home.display()), vec![home]),
             None => (format!("{variable} (not set)"), Vec::new()),
@@ -157,13 +157,13 @@ impl Search {
     }
 
     /// The release whose `bin` directory has a script that is on the `PATH`, possibly as a link.
-    fn home_of(&self, script: &str) -> Place {
+    fn home_of(&self, script: &str) -> Location {
         let found = self.path().into_iter().map(|it| it.join(script)).find(|it| is_executable(it));
         let home = found.and_then(|it| Some(it.canonicalize().ok()?.ancestors().nth(2)?.into()));
         (format!("PATH ({script})"), Vec::from_iter(home))
     }
 
-    fn usual(&self, pattern: &str) -> Place {
+    fn usual(&self, pattern: &str) -> Location {
         let path = self.root.join(pattern);
         let name = path.display().to_string();
         let homes = match (name.strip_suffix('*'), path.parent()) {
@@ -179,7 +179,7 @@ impl Search {
 }
 
 /// The first match, or the names of all places.
-fn first<T>(places: Vec<Place>, find: impl Fn(&Path) -> Option<T>) -> Result<T, Vec<String>> {
+fn first<T>(places: Vec<Location>, find: impl Fn(&Path) -> Option<T>) -> Result<T, Vec<String>> {
     let found = places.iter().flat_map(|(_, directories)| directories).find_map(|it| find(it));
     found.ok_or_else(|| places.into_iter().map(|(name, _)| name).collect())
 }

@@ -55,7 +55,7 @@ static DISK: LazyLock<Option<Disk>> = LazyLock::new(|| {
 
 /// What a process wants of the disk.
 #[derive(Clone, Copy, PartialEq)]
-enum Wish {
+enum Operation {
     Write,
     Sync,
 }
@@ -73,15 +73,15 @@ impl Disk {
     }
 
     /// Waits as long as this disk takes; the error with which it refuses, if it does.
-    fn meet(&self, wish: Wish) -> Result<(), c_int> {
+    fn meet(&self, operation: Operation) -> Result<(), c_int> {
         let trouble = std::fs::read_to_string(&self.trouble).unwrap_or_default();
         let mut words = trouble.split_whitespace();
-        let error = match (words.next(), wish) {
+        let error = match (words.next(), operation) {
             (None, _)
-            | (Some("full" | "read-only"), Wish::Sync)
-            | (Some("slow-sync"), Wish::Write) => return Ok(()),
-            (Some("full"), Wish::Write) => libc::ENOSPC,
-            (Some("read-only"), Wish::Write) => libc::EROFS,
+            | (Some("full" | "read-only"), Operation::Sync)
+            | (Some("slow-sync"), Operation::Write) => return Ok(()),
+            (Some("full"), Operation::Write) => libc::ENOSPC,
+            (Some("read-only"), Operation::Write) => libc::EROFS,
             (Some("failing"), _) => libc::EIO,
             (Some("slow" | "slow-sync"), _) => {
                 let milliseconds = words.next().and_then(|number| number.parse().ok());
@@ -138,7 +138,7 @@ fn refused(error: c_int) -> c_long {
 
 fn write_to(descriptor: c_int, write: impl FnOnce() -> c_long) -> c_long {
     if let Some(disk) = Disk::of(descriptor) {
-        if let Err(error) = disk.meet(Wish::Write) {
+        if let Err(error) = disk.meet(Operation::Write) {
             return refused(error);
         }
         // What is there before the first write counts as old, and safe.
@@ -153,7 +153,7 @@ fn write_to(descriptor: c_int, write: impl FnOnce() -> c_long) -> c_long {
 
 fn sync(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
     let Some(disk) = Disk::of(descriptor) else { return sync() };
-    if let Err(error) = disk.meet(Wish::Sync) {
+    if let Err(error) = disk.meet(Operation::Sync) {
         return refused(error);
     }
     // What is written meanwhile may not be part of it.
@@ -167,7 +167,7 @@ fn sync(descriptor: c_int, sync: impl FnOnce() -> c_long) -> c_long {
 
 fn cut(descriptor: c_int, at: off_t, cut: impl FnOnce() -> c_long) -> c_long {
     let Some(disk) = Disk::of(descriptor) else { return cut() };
-    if let Err(error) = disk.meet(Wish::Write)
+    if let Err(error) = disk.meet(Operation::Write)
         // A full disk gives room back.
         && error != libc::ENOSPC
     {

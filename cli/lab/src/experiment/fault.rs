@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::Deserialize;
 
-use super::whom::{Servers, Whom};
+use super::fault_target::{FaultTarget, Servers};
 
 /// Something breaks.
 #[derive(Debug, Clone, PartialEq, Deserialize)]
@@ -17,9 +17,9 @@ pub struct Fault {
     /// What is done.
     pub act: Act,
     /// To whom; nobody, where it is done to the cluster.
-    pub whom: Vec<Whom>,
+    pub whom: Vec<FaultTarget>,
     /// Faults of the network: towards these servers; towards all others if it is empty.
-    pub from: Vec<Whom>,
+    pub from: Vec<FaultTarget>,
     /// When it is undone.
     pub lasts: Lasting,
     /// It waits until the switch of the mode that goes on has reached this.
@@ -229,7 +229,7 @@ impl Form {
     }
 
     /// The one thing that is done, and to whom.
-    fn act(&mut self) -> Result<(Vec<Whom>, Act), String> {
+    fn act(&mut self) -> Result<(Vec<FaultTarget>, Act), String> {
         let disk = self.disk.as_ref().map(|_| self.disk_is()).transpose()?.unwrap_or(Disk::Full);
         let delay = Act::Delay {
             delay_ms: self.delay_ms.unwrap_or(0),
@@ -311,7 +311,7 @@ impl TryFrom<Form> for Fault {
                           `during` to be set to a mode switch step";
             return Err(reason.into());
         }
-        if whom.contains(&Whom::Command) && act != Act::Kill {
+        if whom.contains(&FaultTarget::Command) && act != Act::Kill {
             return Err("the target 'command' only supports kill".into());
         }
         let lasts = match (act.ends_by_itself(), form.for_s, form.for_sessions) {

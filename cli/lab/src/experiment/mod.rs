@@ -5,21 +5,21 @@
 
 mod builtin;
 mod fault;
+mod fault_target;
 mod file;
 mod properties;
 mod sweep;
 #[cfg(test)]
 mod tests;
-mod whom;
 mod workload;
 
 pub use builtin::{BuiltIn, CAMPAIGNS, SUITE, TEMPLATE, all as built_in};
 pub use fault::{Act, Disk, Fault, Lasting, SwitchStep, Way};
+pub use fault_target::FaultTarget;
 pub(crate) use file::toml_error;
 pub use file::{FileError, line_of};
 pub use properties::{Acks, Properties};
 pub use sweep::{Metric, Sweep};
-pub use whom::Whom;
 pub use workload::Load;
 
 use serde::{Deserialize, Serialize};

@@ -267,16 +267,16 @@ pub struct Acks {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Judge {
     /// The record, if there was any.
-    pub removed: Option<Place>,
+    pub removed: Option<RecordPosition>,
     /// What was reported beyond what is really missing.
-    pub reported: Vec<Place>,
+    pub reported: Vec<RecordPosition>,
     /// Exactly that record was.
     pub noticed: bool,
 }
 
 /// A place in a topic.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct RecordPosition {
     /// The partition.
     pub partition: i32,
     /// Its offset there.

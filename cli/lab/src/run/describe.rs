@@ -2,7 +2,7 @@
 
 use cluster::ServerId;
 
-use crate::experiment::{Act, Disk, Fault, Way, Whom};
+use crate::experiment::{Act, Disk, Fault, FaultTarget, Way};
 
 /// `killed broker 2 (the leader of partition 0)`
 pub(super) fn describe(fault: &Fault, servers: &[ServerId]) -> String {
@@ -25,18 +25,26 @@ pub(super) fn describe(fault: &Fault, servers: &[ServerId]) -> String {
         Act::Replace => "replaced",
         Act::Switch => return "started a mode switch".into(),
     };
-    let roles =
-        |whom: &[Whom]| whom.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ");
+    let roles = |whom: &[FaultTarget]| {
+        whom.iter().map(ToString::to_string).collect::<Vec<_>>().join(" and ")
+    };
     let from = match fault.from.as_slice() {
         [] => String::new(),
         from => format!(" from {}", roles(from)),
     };
     let what = match fault.whom.as_slice() {
-        [all @ (Whom::All | Whom::Brokers | Whom::Controllers | Whom::ZooKeepers)] => {
+        [
+            all @ (FaultTarget::All
+            | FaultTarget::Brokers
+            | FaultTarget::Controllers
+            | FaultTarget::ZooKeepers),
+        ] => {
             format!("{verb} {all}{from}")
         }
-        [Whom::Broker(_)] if !servers.is_empty() => format!("{verb} {}{from}", names(servers)),
-        [Whom::Command] => format!("{verb} {}", Whom::Command),
+        [FaultTarget::Broker(_)] if !servers.is_empty() => {
+            format!("{verb} {}{from}", names(servers))
+        }
+        [FaultTarget::Command] => format!("{verb} {}", FaultTarget::Command),
         whom => format!("{verb} {} ({}){from}", names(servers), roles(whom)),
     };
     match fault.during {

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use client::words::plural;
-use cluster::{BadDisk, ServerId, Weather};
+use cluster::{BadDisk, LinkFaults, ServerId};
 use futures::future::try_join_all;
 use rand::RngExt;
 use rand::rngs::StdRng;
@@ -22,7 +22,7 @@ use super::describe::{describe, names};
 use super::switch::Switch;
 use super::targets::Targets;
 use crate::disk;
-use crate::experiment::{Act, Disk, Experiment, Fault, Lasting, Way, Whom};
+use crate::experiment::{Act, Disk, Experiment, Fault, FaultTarget, Lasting, Way};
 use crate::publisher::RunClock;
 use crate::system::{Signal, System, first_signal};
 
@@ -60,7 +60,7 @@ pub(super) struct Injected {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(super) struct Disturbance {
     ways: Vec<(ServerId, ServerId)>,
-    weather: Weather,
+    link_faults: LinkFaults,
 }
 
 /// What the injector is doing.
@@ -211,7 +211,7 @@ impl Injector<'_> {
         let mut disturbance = Disturbance::default();
         if fault.act.is_of_the_network() {
             let ways = self.ways(fault.act, &servers, Some(&from).filter(|from| !from.is_empty()));
-            disturbance = Disturbance { ways, weather: weather(fault.act) };
+            disturbance = Disturbance { ways, link_faults: link_faults(fault.act) };
         }
         let mut idle = (servers.is_empty() && !meant.is_empty())
             .then(|| format!("the target was not running ({})", names(&Vec::from_iter(meant))));
@@ -223,7 +223,7 @@ impl Injector<'_> {
         }
         let (led, mut servers) = (targets.led_by(&servers).await?, servers);
         if fault.act == Act::Switch {
-            let active = targets.all(&[Whom::ActiveController], &mut self.random).await?;
+            let active = targets.all(&[FaultTarget::ActiveController], &mut self.random).await?;
             let old = active.first().context("no controller is active")?;
             self.switch = Some(Switch::begin(self.system.as_ref(), *old)?);
         }
@@ -254,7 +254,8 @@ impl Injector<'_> {
         if let Some(signal) = first_signal(fault.act) {
             self.send(&injected.servers, signal).await?;
         }
-        if let (true, Some(switch)) = (fault.whom.contains(&Whom::Command), &mut self.switch) {
+        if let (true, Some(switch)) = (fault.whom.contains(&FaultTarget::Command), &mut self.switch)
+        {
             let killed = switch.kill_command.take().is_some_and(|command| command.send(()).is_ok());
             injected.without_effect =
                 (!killed).then(|| "the switch command had already exited".into());
@@ -262,7 +263,7 @@ impl Injector<'_> {
         match fault.act {
             act if act.is_of_the_network() => {
                 self.disturbances.push(injected.disturbance.clone());
-                self.change_weather(&injected.disturbance.ways);
+                self.change_link_faults(&injected.disturbance.ways);
             }
             Act::Disk(trouble) => self.set_disks(&injected.servers, Some(trouble))?,
             Act::Unplug | Act::Flip => self.damage(fault, &mut injected)?,
@@ -302,7 +303,7 @@ impl Injector<'_> {
                 if let Some(at) = self.disturbances.iter().position(|it| it == disturbance) {
                     self.disturbances.swap_remove(at);
                 }
-                self.change_weather(&disturbance.ways);
+                self.change_link_faults(&disturbance.ways);
                 if self.felt(disturbance) == injected.felt_before {
                     injected
                         .without_effect
@@ -340,7 +341,7 @@ impl Injector<'_> {
     /// Does to the files of dead servers what a power failure or a flipped bit does.
     fn damage(&mut self, fault: &Fault, injected: &mut Injected) -> Result<()> {
         let partition = fault.whom.iter().find_map(|whom| match whom {
-            Whom::Leader(partition) | Whom::Follower(partition) => Some(*partition),
+            FaultTarget::Leader(partition) | FaultTarget::Follower(partition) => Some(*partition),
             _ => None,
         });
         let partition = format!("{}-{}", self.topic, partition.unwrap_or(0));
@@ -390,19 +391,19 @@ impl Injector<'_> {
     }
 
     /// Applies the combined effect of all active network faults to these links.
-    fn change_weather(&self, ways: &[(ServerId, ServerId)]) {
+    fn change_link_faults(&self, ways: &[(ServerId, ServerId)]) {
         let Some(network) = self.system.network() else { return };
         for way in ways {
             let there = self.disturbances.iter().filter(|it| it.ways.contains(way));
-            let weather = there.map(|it| it.weather).fold(Weather::default(), worse);
-            network.set(&way.0, &way.1, weather);
+            let link_faults = there.map(|it| it.link_faults).fold(LinkFaults::default(), worse);
+            network.set(&way.0, &way.1, link_faults);
         }
     }
 
     /// Bytes that a disturbance has met so far on its ways.
     fn felt(&self, disturbance: &Disturbance) -> u64 {
         let Some(network) = self.system.network() else { return 0 };
-        let felt = |(from, to): &(ServerId, ServerId)| match disturbance.weather.cut {
+        let felt = |(from, to): &(ServerId, ServerId)| match disturbance.link_faults.cut {
             true => network.held(from, to),
             false => network.passed(from, to),
         };
@@ -411,8 +412,8 @@ impl Injector<'_> {
 }
 
 /// The weather of a way on which two disturbances meet.
-fn worse(one: Weather, other: Weather) -> Weather {
-    Weather {
+fn worse(one: LinkFaults, other: LinkFaults) -> LinkFaults {
+    LinkFaults {
         cut: one.cut || other.cut,
         delay: one.delay.max(other.delay),
         jitter: one.jitter.max(other.jitter),
@@ -465,17 +466,17 @@ async fn go_through(
     Ok((format!("{} restored", names(servers)), unconfirmed))
 }
 
-fn weather(act: Act) -> Weather {
-    let fair = Weather::default();
+fn link_faults(act: Act) -> LinkFaults {
+    let fair = LinkFaults::default();
     match act {
-        Act::Cut(_) => Weather { cut: true, ..fair },
-        Act::Delay { delay_ms, jitter_ms } => Weather {
+        Act::Cut(_) => LinkFaults { cut: true, ..fair },
+        Act::Delay { delay_ms, jitter_ms } => LinkFaults {
             delay: Duration::from_millis(delay_ms.into()),
             jitter: Duration::from_millis(jitter_ms.into()),
             ..fair
         },
         Act::Throttle { kb_per_s } => {
-            Weather { bytes_per_s: Some(kb_per_s.saturating_mul(1000)), ..fair }
+            LinkFaults { bytes_per_s: Some(kb_per_s.saturating_mul(1000)), ..fair }
         }
         _ => fair,
     }
@@ -509,10 +510,10 @@ mod tests {
 
     #[test]
     fn faults_that_meet_do_not_undo_each_other() {
-        let cut = weather(Act::Cut(Way::Both));
-        let slow = weather(Act::Delay { delay_ms: 100, jitter_ms: 0 });
+        let cut = link_faults(Act::Cut(Way::Both));
+        let slow = link_faults(Act::Delay { delay_ms: 100, jitter_ms: 0 });
         let both = worse(cut, slow);
         assert!(both.cut && both.delay == Duration::from_millis(100));
-        assert_eq!(worse(Weather::default(), slow), slow);
+        assert_eq!(worse(LinkFaults::default(), slow), slow);
     }
 }

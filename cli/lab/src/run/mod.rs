@@ -20,6 +20,7 @@ mod host;
 mod inject;
 mod invocation;
 mod measures;
+mod metadata_watcher;
 mod proof;
 mod repeat;
 mod replicas;
@@ -28,7 +29,6 @@ mod switch;
 mod targets;
 mod topics;
 mod verdict;
-mod witness;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Does the judge notice? One acknowledged record is taken out of a copy of the history; the judge has
 //! to report that record and nothing else.
 
-use super::cycle::{Judge, Place};
+use super::cycle::{Judge, RecordPosition};
 use history::{Action, FinalRead, History, Missing, Outcome, Send, Verdict, check};
 
 /// Removes a record that was acknowledged and read, and compares both verdicts.
@@ -44,7 +44,7 @@ pub(super) fn prove(
             verdict.violations().filter(|(name, _)| !["lost", "skipped"].contains(name));
         violations.map(|(_, finding)| finding.count).collect()
     };
-    let place = |key: &str, offset| Place { partition: partition_of(key), offset };
+    let place = |key: &str, offset| RecordPosition { partition: partition_of(key), offset };
     Judge {
         removed: Some(place(history.name(removed.key), removed.offset)),
         reported: new.iter().map(|missing| place(&missing.key, missing.offset)).collect(),
@@ -77,7 +77,7 @@ mod tests {
         let verdict = check(&history, FinalRead::Complete);
         for chance in [0, 17, 49] {
             let judge = prove(&history, &verdict, FinalRead::Complete, chance);
-            let place = Place { partition: 3, offset: Some(chance as i64) };
+            let place = RecordPosition { partition: 3, offset: Some(chance as i64) };
             assert_eq!((judge.removed, judge.reported), (Some(place.clone()), vec![place]));
             assert!(judge.noticed);
         }

@@ -17,10 +17,10 @@ use super::cost::Meter;
 use super::cycle::{Broken, Checks, Cost, Cycle, Event, Gaps, Judge, Offending, Unobserved};
 use super::inject::{Injected, Injector, Notice, wait_until_healthy};
 use super::measures::Progress;
+use super::metadata_watcher::{Hit, MetadataWatcher, Said};
 use super::setup::Setup;
 use super::topics::{self, Topics};
 use super::verdict::Weighing;
-use super::witness::{Hit, Said, Witness};
 use super::{measures, proof, replicas};
 use crate::client::prompt_settings;
 use crate::experiment::{Experiment, Limits, Measure};
@@ -123,7 +123,7 @@ impl Repeat<'_> {
         let bootstrap = system.bootstrap()?;
         let group = format!("{topic}-load");
         let admin = Requests::begin(bootstrap.clone(), topic.to_owned(), clock);
-        let witness = Witness::begin(&bootstrap, topic, &group, clock);
+        let metadata_watcher = MetadataWatcher::begin(&bootstrap, topic, &group, clock);
         let meter = Meter::begin(self.system);
         let injector = Injector {
             system: self.system,
@@ -181,7 +181,8 @@ impl Repeat<'_> {
         }
         let outages = lock(&measured).outages(clock.now_us());
         let mut unobserved = Unobserved::default();
-        let (admin, said, cost) = (admin.end().await, witness.end(), meter.end(&mut unobserved));
+        let (admin, said, cost) =
+            (admin.end().await, metadata_watcher.end(), meter.end(&mut unobserved));
         unobserved.add_if(admin.changes_lost.is_none(), "changes_lost");
         unobserved.add_if(!said.saw_offsets(), "committed_back");
         unobserved.add_if(said.leaders.is_empty(), "two_leaders");

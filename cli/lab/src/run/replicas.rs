@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// How long followers may take to write the last batch.
-const PATIENCE: Duration = Duration::from_secs(5);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Base offset and length of a batch; the length counts from behind itself.
@@ -20,7 +20,7 @@ pub(super) fn different(
     topic: &str,
     replicas: &BTreeMap<i32, Vec<i32>>,
 ) -> Vec<String> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + WAIT_TIMEOUT;
     let differs = |partition: i32, brokers: &[i32]| {
         let folder = format!("{topic}-{partition}");
         let mut digests = brokers.iter().map(|broker| {

@@ -12,7 +12,7 @@ use cluster::{Role, ServerId};
 use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
-use crate::experiment::{SwitchStep, Whom};
+use crate::experiment::{FaultTarget, SwitchStep};
 use crate::system::System;
 
 /// Between two looks at the logs.
@@ -86,13 +86,13 @@ impl Switch {
     }
 
     /// The controller that is meant, if one is.
-    pub(super) fn controller(&self, whom: Whom) -> Option<ServerId> {
+    pub(super) fn controller(&self, whom: FaultTarget) -> Option<ServerId> {
         let copying = self.reached.iter().rev().find(|(step, _)| step == "copying");
         // Before one is elected it may be any of the others.
         let other = self.logs.iter().map(|log| log.server).find(|server| *server != self.old);
         match whom {
-            Whom::OldController => Some(self.old),
-            Whom::NewController => copying.map(|(_, server)| *server).or(other),
+            FaultTarget::OldController => Some(self.old),
+            FaultTarget::NewController => copying.map(|(_, server)| *server).or(other),
             _ => None,
         }
     }

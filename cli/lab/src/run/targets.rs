@@ -11,7 +11,7 @@ use kafka::messages::MetadataResponse;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 
-use crate::experiment::Whom;
+use crate::experiment::FaultTarget;
 use crate::system::System;
 
 /// How long there may be no leader or no active controller to break.
@@ -28,7 +28,7 @@ impl Targets<'_> {
     /// All servers that are meant, in order; without those that are known only while a switch goes on.
     pub(super) async fn all(
         &self,
-        whom: &[Whom],
+        whom: &[FaultTarget],
         random: &mut StdRng,
     ) -> Result<BTreeSet<ServerId>> {
         let mut servers = BTreeSet::new();
@@ -40,7 +40,7 @@ impl Targets<'_> {
     }
 
     /// The servers that are meant. If another fault has just ended them, waits until there are new ones.
-    async fn look_for(&self, whom: Whom, random: &mut StdRng) -> Result<Vec<ServerId>> {
+    async fn look_for(&self, whom: FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
         let deadline = Instant::now() + FIND_TIMEOUT;
         loop {
             let found = self.find(whom, random).await;
@@ -53,24 +53,28 @@ impl Targets<'_> {
         }
     }
 
-    async fn find(&self, whom: Whom, random: &mut StdRng) -> Result<Vec<ServerId>> {
+    async fn find(&self, whom: FaultTarget, random: &mut StdRng) -> Result<Vec<ServerId>> {
         let of_role = |role| -> Result<Vec<ServerId>> {
             let servers = self.system.servers()?.into_iter().map(|(id, _)| id);
             Ok(servers.filter(|id| id.role == role).collect())
         };
         let (one_of, except) = match whom {
-            Whom::All => return Ok(self.system.servers()?.into_iter().map(|(id, _)| id).collect()),
-            Whom::Brokers => return of_role(Role::Broker),
-            Whom::Controllers => return of_role(Role::Controller),
-            Whom::ZooKeepers => return of_role(Role::ZooKeeper),
-            Whom::Broker(id) => return Ok(vec![ServerId::broker(id)]),
-            Whom::ActiveController => return Ok(vec![self.system.active_controller().await?]),
-            Whom::ZooKeeperLeader => return Ok(vec![self.ensemble_leader().await?]),
-            Whom::Leader(partition) => {
+            FaultTarget::All => {
+                return Ok(self.system.servers()?.into_iter().map(|(id, _)| id).collect());
+            }
+            FaultTarget::Brokers => return of_role(Role::Broker),
+            FaultTarget::Controllers => return of_role(Role::Controller),
+            FaultTarget::ZooKeepers => return of_role(Role::ZooKeeper),
+            FaultTarget::Broker(id) => return Ok(vec![ServerId::broker(id)]),
+            FaultTarget::ActiveController => {
+                return Ok(vec![self.system.active_controller().await?]);
+            }
+            FaultTarget::ZooKeeperLeader => return Ok(vec![self.ensemble_leader().await?]),
+            FaultTarget::Leader(partition) => {
                 let (leader, _) = self.replicas(partition).await?;
                 return Ok(vec![ServerId::broker(leader)]);
             }
-            Whom::Majority => {
+            FaultTarget::Majority => {
                 // An ensemble that the cluster has left decides nothing.
                 let ensemble = match self.system.needs_ensemble() {
                     true => self.system.ensemble_leader().await?,
@@ -84,15 +88,17 @@ impl Targets<'_> {
                 all.truncate(all.len() / 2 + 1);
                 return Ok(all);
             }
-            Whom::Follower(partition) => {
+            FaultTarget::Follower(partition) => {
                 let (leader, replicas) = self.replicas(partition).await?;
                 (replicas.into_iter().map(ServerId::broker).collect(), ServerId::broker(leader))
             }
-            Whom::StandbyController => {
+            FaultTarget::StandbyController => {
                 (of_role(Role::Controller)?, self.system.active_controller().await?)
             }
-            Whom::ZooKeeperFollower => (of_role(Role::ZooKeeper)?, self.ensemble_leader().await?),
-            Whom::OldController | Whom::NewController | Whom::Command => {
+            FaultTarget::ZooKeeperFollower => {
+                (of_role(Role::ZooKeeper)?, self.ensemble_leader().await?)
+            }
+            FaultTarget::OldController | FaultTarget::NewController | FaultTarget::Command => {
                 bail!("this target is only defined during a mode switch")
             }
         };

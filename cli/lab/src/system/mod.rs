@@ -16,7 +16,7 @@ use async_trait::async_trait;
 use cluster::{BadDisk, BrokerState, Health, Mode, Network, Role, ServerId, Status};
 use serde::Deserialize;
 
-use crate::experiment::{Act, Experiment, Timeouts, Whom};
+use crate::experiment::{Act, Experiment, FaultTarget, Timeouts};
 
 pub use described::{Described, Description};
 pub use janus::Janus;
@@ -189,8 +189,8 @@ pub fn cannot(system: &dyn System, experiment: &Experiment) -> Option<String> {
                     .into(),
             );
         }
-        let is_of_the_ensemble = |whom: &Whom| {
-            whom.is_of_the_ensemble() || *whom == Whom::Majority && system.needs_ensemble()
+        let is_of_the_ensemble = |whom: &FaultTarget| {
+            whom.is_of_the_ensemble() || *whom == FaultTarget::Majority && system.needs_ensemble()
         };
         let hits_the_ensemble = has_ensemble && fault.whom.iter().any(is_of_the_ensemble);
         if fault.act.is_of_the_network() && hits_the_ensemble {

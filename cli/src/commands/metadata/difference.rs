@@ -125,8 +125,8 @@ fn subject(record: &Record) -> (&'static str, String) {
         Record::Feature(it) => ("feature", it.name.clone()),
         Record::FeatureLevels(_) => ("feature levels", String::new()),
         Record::Lineage(_) => ("lineage", String::new()),
-        Record::Tombstone(it) => ("tombstone", it.sequence.to_string()),
-        Record::TombstoneRemoved(sequence) => ("tombstone", sequence.to_string()),
+        Record::DeletionProof(it) => ("tombstone", it.sequence.to_string()),
+        Record::DeletionProofRemoved(sequence) => ("tombstone", sequence.to_string()),
         Record::Mode(_) => ("mode", String::new()),
         Record::LastBrokerEpoch(_) => ("last broker epoch", String::new()),
         Record::Copied(_) => ("copied", String::new()),
@@ -142,7 +142,7 @@ fn value(record: &Record) -> Value {
         Record::BrokerRemoved(_)
         | Record::ControllerRemoved(_)
         | Record::TopicRemoved(_)
-        | Record::TombstoneRemoved(_) => Value::Null,
+        | Record::DeletionProofRemoved(_) => Value::Null,
         Record::Config(it) if it.values.is_empty() => Value::Null,
         Record::Config(it) => json!(it.values),
         Record::Acls(it) if it.entries.is_empty() => Value::Null,
@@ -195,9 +195,9 @@ fn known(image: &ClusterImage, record: &Record) -> Option<Record> {
             image.feature_levels.as_deref().cloned().map(Record::FeatureLevels)
         }
         Record::Lineage(_) => image.lineage.as_deref().cloned().map(Record::Lineage),
-        Record::Tombstone(metadata::Tombstone { sequence, .. })
-        | Record::TombstoneRemoved(sequence) => {
-            image.tombstones.get(sequence).map(|it| Record::Tombstone(**it))
+        Record::DeletionProof(metadata::DeletionProof { sequence, .. })
+        | Record::DeletionProofRemoved(sequence) => {
+            image.deletion_proofs.get(sequence).map(|it| Record::DeletionProof(**it))
         }
         Record::Acls(ResourceAcls { pattern, .. }) => {
             let entries = image.acls.get(pattern).to_vec();

@@ -80,7 +80,7 @@ impl Restart {
             let tell = |id: ServerId| {
                 progress.suspend(|| output.note(format!("{id} restarted")));
             };
-            cluster.restart_all(&common.patience(&progress), tell).await?;
+            cluster.restart_all(&common.wait_policy(&progress), tell).await?;
         } else {
             for id in &ids {
                 if !cluster.restart(*id).await? {

@@ -124,7 +124,7 @@ impl Move {
         moves.splice(..0, in_progress(&layout).filter(|it| !planned.contains(&it.name())).cloned());
         if !self.dry_run {
             let progress = output.progress("reassigning");
-            client.patience = common.patience(&progress);
+            client.wait_policy = common.wait_policy(&progress);
             client
                 .move_partitions(&moves, self.throttle.throttle, |it| show_progress(&progress, it))
                 .await?;

@@ -16,14 +16,14 @@ use super::checkpoint::{Checkpoint, CheckpointFile};
 use super::guard::StoreGuard;
 use crate::broker_ports::BrokerPorts;
 use crate::peers::Peers;
-use crate::switch::Coordination;
+use crate::switch::StoreMultiplexer;
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Monitor {
     guard: Arc<StoreGuard>,
-    coordination: Coordination,
+    multiplexer: StoreMultiplexer,
     file: Option<CheckpointFile>,
     /// What the file holds; `None` after a failed write.
     written: Mutex<Option<Checkpoint>>,
@@ -33,21 +33,21 @@ impl Monitor {
     /// Loads the checkpoint into the guard.
     pub(crate) fn open(
         guard: Arc<StoreGuard>,
-        coordination: Coordination,
+        multiplexer: StoreMultiplexer,
         file: Option<CheckpointFile>,
     ) -> Self {
         let checkpoint = file.as_ref().map(CheckpointFile::read).unwrap_or_default();
         guard.set_checkpoint(checkpoint.clone());
-        Self { guard, coordination, file, written: Mutex::new(Some(checkpoint)) }
+        Self { guard, multiplexer, file, written: Mutex::new(Some(checkpoint)) }
     }
 
     /// Runs on a timer, so that no commit waits for the checkpoint.
     pub(crate) async fn maintain(&self) -> ! {
-        let leadership = self.coordination.leadership();
-        let mut generation = self.coordination.hint().generation;
+        let leadership = self.multiplexer.leadership();
+        let mut generation = self.multiplexer.hint().generation;
         loop {
             sleep(INTERVAL).await;
-            let hint = self.coordination.hint();
+            let hint = self.multiplexer.hint();
             if std::mem::replace(&mut generation, hint.generation) != hint.generation {
                 self.guard.set_conflict(None);
             }
@@ -57,8 +57,7 @@ impl Monitor {
                 self.guard.set_checkpoint(Checkpoint::default());
             }
             // A store that cannot be opened elects no leader to report it. Edits are the leader's to report.
-            let unopened =
-                self.coordination.conflict().filter(|it| it.kind != ConflictKind::Edited);
+            let unopened = self.multiplexer.conflict().filter(|it| it.kind != ConflictKind::Edited);
             if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
                 self.guard.halt(&conflict);
             }
@@ -87,7 +86,7 @@ impl Monitor {
 
     /// Polls whichever other controller leads.
     pub(crate) async fn follow_leader(&self, peers: &Peers, ports: &BrokerPorts) -> ! {
-        let mut leadership = self.coordination.leadership();
+        let mut leadership = self.multiplexer.leadership();
         loop {
             let leader = leadership.borrow_and_update().leader.filter(|it| *it != peers.me);
             let polling = async {

@@ -37,10 +37,10 @@ use crate::epoch;
 use crate::features::{self, Builds};
 use crate::heartbeat::Heartbeats;
 use crate::identity::StoreGuard;
-use crate::liveness::{Beat, Wish};
+use crate::liveness::{Beat, HeartbeatAction};
 use crate::peers::Peers;
 use crate::quorum::{Quorum, QuorumChange, QuorumState};
-use crate::switch::Coordination;
+use crate::switch::StoreMultiplexer;
 use crate::watch::{Connections, Publication};
 
 /// Serves the controller's service. Every field is shared with the driver or fixed.
@@ -53,7 +53,7 @@ pub struct ControllerService {
     /// For what heartbeats wait for.
     pub urgent: mpsc::Sender<Queued>,
     pub leadership: watch::Receiver<Leadership>,
-    pub coordination: Coordination,
+    pub multiplexer: StoreMultiplexer,
     pub(crate) peers: Peers,
     pub publication: Arc<Publication>,
     pub heartbeats: Arc<Heartbeats>,
@@ -139,7 +139,7 @@ impl ControllerService {
     }
 
     pub(crate) fn not_active(&self) -> NotActive {
-        not_active(&self.leadership, &self.coordination)
+        not_active(&self.leadership, &self.multiplexer)
     }
 }
 
@@ -156,12 +156,15 @@ async fn enqueue(
     answer.await.map_err(|_| Unanswered::NotActive)
 }
 
-fn not_active(leadership: &watch::Receiver<Leadership>, coordination: &Coordination) -> NotActive {
+fn not_active(
+    leadership: &watch::Receiver<Leadership>,
+    multiplexer: &StoreMultiplexer,
+) -> NotActive {
     let leader = leadership.borrow().leader;
     NotActive {
         active_id: leader.unwrap_or(-1),
         active_endpoint: leader
-            .and_then(|id| coordination.state().endpoint(id).map(str::to_owned))
+            .and_then(|id| multiplexer.state().endpoint(id).map(str::to_owned))
             .unwrap_or_default(),
     }
 }
@@ -219,20 +222,20 @@ impl grpc::controller_server::Controller for ControllerService {
         let connection =
             registered.then(|| self.connections.open(request.broker_id, request.broker_epoch));
         let has = epoch::from_wire(request.image_epoch).map(|epoch| (epoch, request.image_offset));
-        let (base, coordination) = (self.leases.clone(), self.coordination.clone());
-        let leases = move |image: &ClusterImage| coordination.leases(&base, image);
+        let (base, multiplexer) = (self.leases.clone(), self.multiplexer.clone());
+        let leases = move |image: &ClusterImage| multiplexer.leases(&base, image);
         let changes = self.publication.stream(has, leases, connection);
-        let (leadership, coordination) = (self.leadership.clone(), self.coordination.clone());
+        let (leadership, multiplexer) = (self.leadership.clone(), self.multiplexer.clone());
         let publication = self.publication.clone();
         let is_broker = request.broker_id >= 0;
         let end = stream::once(async move {
             // Brokers look for the next controller at once. The leader of a copy waits for the last record.
-            let left = if is_broker { None } else { coordination.progress().left().await };
+            let left = if is_broker { None } else { multiplexer.progress().left().await };
             // The leader of the copy compares its image with the last one that was published.
             let last = left.as_ref().and_then(|_| publication.newest());
             let fingerprint = last.map(|last| last.image.fingerprint.value());
             let left = left.map(|mode| serde_json::to_string(&mode).expect("a record is JSON"));
-            let not_active = Some(not_active(&leadership, &coordination));
+            let not_active = Some(not_active(&leadership, &multiplexer));
             let left = left.unwrap_or_default();
             Ok(MetadataBatch { not_active, left, fingerprint, ..Default::default() })
         });
@@ -256,7 +259,7 @@ impl grpc::controller_server::Controller for ControllerService {
         // A controller that is elected and still loads cannot serve brokers yet.
         let serves = leader != Some(self.id) || self.publication.current().is_some();
         let QuorumState { mode, committed_offset, members, zookeeper_connect } =
-            self.coordination.state();
+            self.multiplexer.state();
         let described = self.publication.current().filter(|_| !seeks_active);
         let mut reply = DescribeQuorumReply {
             build: Some(features::to_wire(&self.builds.own)),
@@ -296,7 +299,7 @@ impl grpc::controller_server::Controller for ControllerService {
             "Received a request to transfer leadership to {}",
             to.map_or("any controller".into(), |it| it.to_string())
         );
-        self.coordination.transfer_leadership(to).await?;
+        self.multiplexer.transfer_leadership(to).await?;
         Ok(Response::new(TransferLeadershipReply { not_active: None }))
     }
 
@@ -327,7 +330,7 @@ impl grpc::controller_server::Controller for ControllerService {
             None => return Err(Status::invalid_argument("the request specifies no change")),
         };
         info!("Received a request to change the quorum: {wanted:?}");
-        self.coordination.change(wanted).await?;
+        self.multiplexer.change(wanted).await?;
         Ok(Response::new(ChangeQuorumReply { not_active: None }))
     }
 
@@ -455,17 +458,21 @@ impl ControllerService {
         }
         let wish = self.heartbeats.wish(&beat, &published.image, &self.live.borrow());
         match wish {
-            Wish::Nothing => {}
-            Wish::Unfence => drop(self.apply(Command::UnfenceBroker { id, epoch }).await?),
-            Wish::Fence => drop(self.apply(Command::FenceBroker { id, epoch }).await?),
-            Wish::BeginControlledShutdown => {
+            HeartbeatAction::Nothing => {}
+            HeartbeatAction::Unfence => {
+                self.apply(Command::UnfenceBroker { id, epoch }).await?;
+            }
+            HeartbeatAction::Fence => {
+                self.apply(Command::FenceBroker { id, epoch }).await?;
+            }
+            HeartbeatAction::BeginControlledShutdown => {
                 if let Some(offset) =
                     self.apply(Command::BeginControlledShutdown { id, epoch }).await?
                 {
                     self.heartbeats.shutdown_began(id, epoch, offset);
                 }
             }
-            Wish::Leave => {
+            HeartbeatAction::Leave => {
                 let left = self.apply(Command::FenceBroker { id, epoch }).await?.is_some();
                 return self.reply(id, epoch, left);
             }

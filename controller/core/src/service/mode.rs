@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use metadata::switch::{Confirmation, FIRST_GENERATION, Founder};
-use metadata::{ClusterImage, Command, Controller, Mode, Position, Store, target};
+use metadata::switch::{Confirmation, FIRST_GENERATION, InitialVoter};
+use metadata::{ClusterImage, Command, Controller, ModeRecord, Position, Store, target};
 use tokio::task::JoinSet;
 use tonic::Status;
 use tracing::info;
@@ -32,9 +32,9 @@ pub(super) const ONE_STORE: &str = "this controller does not support changing it
 
 impl ControllerService {
     pub(crate) fn mode_reply(&self) -> DescribeModeReply {
-        let (hint, published) = (self.coordination.hint(), self.publication.current());
-        let state = self.coordination.progress().subscribe().borrow().clone();
-        let mut report = self.coordination.progress().report().clone();
+        let (hint, published) = (self.multiplexer.hint(), self.publication.current());
+        let state = self.multiplexer.progress().subscribe().borrow().clone();
+        let mut report = self.multiplexer.progress().report().clone();
         if report.problem.is_empty() {
             let waits = published.as_ref().and_then(|it| {
                 self.leaderless_target().or_else(|| absent_brokers(&it.image, &state.prepared))
@@ -63,7 +63,7 @@ impl ControllerService {
 
     /// The target elects no leader if it is unreachable, has lost its majority, or has lost its data.
     fn leaderless_target(&self) -> Option<String> {
-        let leader = self.coordination.target()?.quorum.store().leadership().borrow().leader;
+        let leader = self.multiplexer.target()?.quorum.store().leadership().borrow().leader;
         leader.is_none().then(|| {
             "the target store has no leader; if its servers have lost their data or will not \
              return, run `janus mode abort` and switch again"
@@ -92,8 +92,8 @@ impl ControllerService {
         if met && !request.plan {
             info!("Received a mode switch request with target {next:?}");
             let planned = next.as_ref().map(|_| mode.generation + 1);
-            self.coordination.progress().report().problem.clear();
-            let command = Command::ChangeMode(Mode { next, ..mode });
+            self.multiplexer.progress().report().problem.clear();
+            let command = Command::ChangeMode(ModeRecord { next, ..mode });
             match self.decide(&self.requests, vec![command]).await {
                 Ok(answer) => {
                     let outcome = answer.outcomes.into_iter().next();
@@ -112,10 +112,10 @@ impl ControllerService {
     }
 
     /// The store's own record, or what it would say in a cluster that never switched.
-    fn present_mode(&self, image: &ClusterImage) -> Mode {
-        image.mode.as_deref().cloned().unwrap_or_else(|| Mode {
+    fn present_mode(&self, image: &ClusterImage) -> ModeRecord {
+        image.mode.as_deref().cloned().unwrap_or_else(|| ModeRecord {
             generation: FIRST_GENERATION,
-            serves: self.coordination.hint().home,
+            serves: self.multiplexer.hint().home,
             next: None,
             left_at_ms: 0,
         })
@@ -123,7 +123,7 @@ impl ControllerService {
 
     async fn preconditions(
         &self,
-        mode: &Mode,
+        mode: &ModeRecord,
         next: &Store,
         image: &Arc<ClusterImage>,
     ) -> Vec<Precondition> {
@@ -136,7 +136,7 @@ impl ControllerService {
         let busy = mode.next.as_ref().map(|next| {
             format!("a switch to {} is in progress; cancel it with `janus mode abort`", next.mode())
         });
-        let Some(stores) = self.coordination.stores() else {
+        let Some(stores) = self.multiplexer.stores() else {
             return vec![check("controllers", Some(ONE_STORE.into()))];
         };
         let mut preconditions = vec![
@@ -174,7 +174,7 @@ impl ControllerService {
             stores.inspect(next).await
         })
         .await?;
-        target::check_overwrite(image, next, &found.image, self.coordination.hint().lost_before)?;
+        target::check_overwrite(image, next, &found.image, self.multiplexer.hint().lost_before)?;
         Ok(target::check_unused(image, &found)?)
     }
 
@@ -205,7 +205,7 @@ impl ControllerService {
         request: &CheckStoreRequest,
     ) -> Result<CheckStoreReply, Status> {
         let store = parse_store(&request.store)?;
-        let stores = self.coordination.stores();
+        let stores = self.multiplexer.stores();
         let stores = stores.ok_or_else(|| Status::failed_precondition(ONE_STORE))?;
         let problem = within_deadline(stores.check(&store))
             .await
@@ -259,7 +259,7 @@ impl ControllerService {
         let target = parse_store(&request.target)?;
         let epoch = epoch::from_wire(request.epoch).unwrap_or_default();
         let position = Position { epoch, offset: request.offset };
-        let progress = self.coordination.progress();
+        let progress = self.multiplexer.progress();
         progress.report().records_copied = request.records_copied;
         progress.confirm(Confirmation { target, holds: (position, request.fingerprint) });
         Ok(ConfirmCopyReply { not_active: None })
@@ -299,7 +299,8 @@ fn absent_brokers(image: &ClusterImage, prepared: &Prepared) -> Option<String> {
 fn next_store(request: &ChangeModeRequest, image: &ClusterImage) -> Result<Store, Status> {
     match request.to.as_str() {
         "raft" => {
-            let founder = |id: i32, endpoint: &str| Founder { id, endpoint: endpoint.to_owned() };
+            let founder =
+                |id: i32, endpoint: &str| InitialVoter { id, endpoint: endpoint.to_owned() };
             let voters = image.controllers.values().map(|it| founder(it.id, &it.endpoint));
             Ok(Store::Raft { group: Uuid::new_v4(), voters: voters.collect() })
         }

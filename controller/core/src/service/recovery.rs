@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt, TryStreamExt};
 use metadata::log_report::LogReports;
 use metadata::recovery::{Step, carry_on, position};
 use metadata::switch::Hint;
-use metadata::{BrokerId, ClusterImage, Command, Mode, Record, Uuid, codec};
+use metadata::{BrokerId, ClusterImage, Command, ModeRecord, Record, Uuid, codec};
 use metadata_copy::{ImageCopy, Origin};
 use tokio::time::{sleep, timeout};
 use tonic::{Request, Status, Streaming};
@@ -25,7 +25,7 @@ use grpc::{
 use super::ControllerService;
 use super::mode::ONE_STORE;
 use crate::quorum::{Quorum, StoreError};
-use crate::switch::coordination::{Coordination, Opened};
+use crate::switch::multiplexer::{Opened, StoreMultiplexer};
 use crate::watch::Snapshot;
 
 /// A lost ensemble never responds.
@@ -45,8 +45,8 @@ impl ControllerService {
     /// All metadata that this controller finds.
     pub(super) async fn copies(&self, request: &ReadMetadataRequest) -> Copies {
         let (home, target, broker) = tokio::join!(
-            self.read(Origin::Store, Some(self.coordination.home())),
-            self.read(Origin::NextStore, self.coordination.target()),
+            self.read(Origin::Store, Some(self.multiplexer.home())),
+            self.read(Origin::NextStore, self.multiplexer.target()),
             self.newest_broker_copy(Duration::from_millis(request.collect_ms.into())),
         );
         let found = [home, target, self.published_copy(), broker].into_iter().flatten();
@@ -211,11 +211,11 @@ impl ControllerService {
     ) -> Result<(), Status> {
         let GiveUpStoresRequest { cluster_id, before_generation } = request.into_inner();
         self.check_cluster(&cluster_id)?;
-        if self.coordination.stores().is_none() {
+        if self.multiplexer.stores().is_none() {
             return Err(Status::failed_precondition(ONE_STORE));
         }
         warn!("Abandoning every metadata store older than generation {before_generation}");
-        let written = timeout(HINT_TIMEOUT, self.coordination.give_up(before_generation)).await;
+        let written = timeout(HINT_TIMEOUT, self.multiplexer.give_up(before_generation)).await;
         written.map_err(|_| Status::unavailable("timed out writing coordination.json"))
     }
 
@@ -237,32 +237,32 @@ impl ControllerService {
         if let Some(leader) = self.leadership.borrow().leader {
             return rejected(format!("controller {leader} leads a store that was not abandoned"));
         }
-        let hint = self.coordination.hint();
+        let hint = self.multiplexer.hint();
         if generation <= hint.generation || generation < hint.lost_before {
             return rejected(format!("generation {generation} has already been used"));
         }
         warn!("Recovering the metadata from a copy, in generation {generation}");
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Ok(bootstrap(&self.coordination, carry_on(&image, generation, now), generation).await?)
+        Ok(bootstrap(&self.multiplexer, carry_on(&image, generation, now), generation).await?)
     }
 }
 
 /// Commits the first records of a new quorum, and moves this controller there.
 async fn bootstrap(
-    coordination: &Coordination,
+    multiplexer: &StoreMultiplexer,
     mut records: Vec<Record>,
     generation: u32,
 ) -> Result<(), StoreError> {
-    let stores = coordination.stores().ok_or_else(|| StoreError::rejected(ONE_STORE))?;
+    let stores = multiplexer.stores().ok_or_else(|| StoreError::rejected(ONE_STORE))?;
     let home = stores.alone();
     let serves = home.clone();
-    records.push(Record::Mode(Mode { generation, serves, next: None, left_at_ms: 0 }));
+    records.push(Record::Mode(ModeRecord { generation, serves, next: None, left_at_ms: 0 }));
     let quorum = stores.open(&home, generation).await?;
     let written = timeout(BOOTSTRAP_TIMEOUT, write(&*quorum, &records)).await;
     // It is reopened like any other store once it is complete.
     quorum.close().await;
     written.map_err(|_| StoreError::unavailable("timed out waiting for the new quorum"))??;
-    coordination.go(Hint { generation, home, target: None, lost_before: generation });
+    multiplexer.go(Hint { generation, home, target: None, lost_before: generation });
     Ok(())
 }
 

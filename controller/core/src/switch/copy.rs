@@ -11,11 +11,11 @@ use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt;
-use metadata::switch::{Hint, Place, follows, takes_over};
+use metadata::switch::{Hint, StoreId, follows, takes_over};
 use metadata::target::check_overwrite;
 use metadata::{
-    ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, Mode, Offset, Position,
-    Record, Store, codec,
+    ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, ModeRecord, Offset,
+    Position, Record, Store, codec,
 };
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -26,7 +26,7 @@ use tracing::{debug, warn};
 use grpc::client::ControllerClient;
 use grpc::{ConfirmCopyRequest, DescribeModeRequest, MetadataBatch, WatchRequest};
 
-use super::coordination::Opened;
+use super::multiplexer::Opened;
 use super::progress::{Progress, Step};
 use super::source_image::SourceImage;
 use crate::epoch;
@@ -83,7 +83,7 @@ enum Stopped {
     Ended(String),
     /// The source names this store. The active controller said so, or the source itself did.
     /// Only the former also tells the fingerprint of the final image.
-    Left(Mode, Option<u64>),
+    Left(ModeRecord, Option<u64>),
     /// What the copy holds must be read again.
     Store(CommitError),
 }
@@ -126,12 +126,12 @@ impl Copy {
 
     fn serves(&self, copy: &ClusterImage) -> bool {
         // A record of an earlier life of this store says nothing.
-        let now = |mode: &Arc<Mode>| mode.generation == self.target.generation;
+        let now = |mode: &Arc<ModeRecord>| mode.generation == self.target.generation;
         copy.mode.as_ref().is_some_and(|mode| now(mode) && mode.serves.is(&self.target.store))
     }
 
     /// Whether `mode` is the record with which the source was left in this switch.
-    fn is_successor(&self, copy: &ClusterImage, mode: &Mode) -> bool {
+    fn is_successor(&self, copy: &ClusterImage, mode: &ModeRecord) -> bool {
         mode.generation == self.target.generation
             && takes_over(&self.target.store, copy.mode.as_deref(), mode)
     }
@@ -164,9 +164,9 @@ impl Copy {
         verified: &mut Verified,
     ) -> Stopped {
         let mut source = self.source.quorum.mode();
-        let left = |source: &mut watch::Receiver<Option<Arc<Mode>>>, copy: &ClusterImage| {
+        let left = |source: &mut watch::Receiver<Option<Arc<ModeRecord>>>, copy: &ClusterImage| {
             let mode = source.borrow_and_update().clone()?;
-            self.is_successor(copy, &mode).then(|| Mode::clone(&mode))
+            self.is_successor(copy, &mode).then(|| ModeRecord::clone(&mode))
         };
         if let Some(mode) = left(&mut source, copy) {
             return Stopped::Left(mode, None);
@@ -244,7 +244,7 @@ impl Copy {
         loop {
             let taken = match batch {
                 Ok(Some(batch)) if batch.not_active.is_some() => {
-                    let left = serde_json::from_str::<Mode>(&batch.left).ok();
+                    let left = serde_json::from_str::<ModeRecord>(&batch.left).ok();
                     let left = left.filter(|mode| self.is_successor(copy, mode));
                     let left = left.map(|mode| Stopped::Left(mode, batch.fingerprint));
                     Err(left.unwrap_or_else(|| Stopped::Ended("it is not active".into())))
@@ -368,7 +368,7 @@ impl Copy {
     async fn complete_from_source(
         &self,
         copy: &mut ClusterImage,
-        last: &Mode,
+        last: &ModeRecord,
     ) -> Result<(), CommitError> {
         let (position, mut source) = self.source.quorum.read().await.map_err(|error| {
             self.blocked(format!(
@@ -392,7 +392,7 @@ impl Copy {
             return Ok(());
         }
         // Until it is complete, the copy must not name itself as the serving store.
-        source.apply(&Record::Mode(Mode {
+        source.apply(&Record::Mode(ModeRecord {
             generation: self.source.generation,
             serves: self.source.store.clone(),
             next: Some(self.target.store.clone()),
@@ -438,7 +438,7 @@ impl Copy {
     }
 
     /// The last record of the source is the last of the copy, too: with it this store serves.
-    async fn take_over(&self, mut copy: ClusterImage, mode: Mode) -> Result<(), CommitError> {
+    async fn take_over(&self, mut copy: ClusterImage, mode: ModeRecord) -> Result<(), CommitError> {
         let generation = mode.generation;
         let mut records = vec![Record::Mode(mode)];
         if mutants::active(mutants::Mutant::LoseLevelInSwitch) && copy.feature_levels.is_some() {

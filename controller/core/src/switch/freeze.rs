@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use metadata::switch::{Confirmation, successor};
-use metadata::{BrokerId, ClusterImage, Mode, Position};
+use metadata::{BrokerId, ClusterImage, ModeRecord, Position};
 use tokio::time::Instant;
 
 use super::progress::{Prepared, State, Step};
@@ -53,7 +53,7 @@ impl Freeze {
         state: &State,
         now: Instant,
         wall_ms: i64,
-    ) -> Option<Mode> {
+    ) -> Option<ModeRecord> {
         let mode = committed.image.mode.as_deref().filter(|mode| mode.next.is_some());
         let Some(mode) = mode else {
             *self = Self::default();

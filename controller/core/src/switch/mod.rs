@@ -2,7 +2,7 @@
 //!
 //! `metadata::switch` decides; here is what acts upon it:
 //!
-//! - `coordination` shows whichever store serves as one [`Quorum`], opens the next one and closes the last.
+//! - `multiplexer` shows whichever store serves as one [`Quorum`], opens the next one and closes the last.
 //! - `copy` is the leader of a store that is being prepared: it follows the active controller as brokers do.
 //! - `source_image` assembles the updates that the copy receives.
 //! - `freeze` is when the active controller stops deciding, and leaves its store.
@@ -12,9 +12,9 @@
 //!
 //! `docs/internals/mode-switch.md` explains the protocol.
 
-pub(crate) mod coordination;
 pub(crate) mod copy;
 pub(crate) mod freeze;
+pub(crate) mod multiplexer;
 pub(crate) mod progress;
 mod source_image;
 
@@ -30,7 +30,7 @@ use grpc::ZnodeLease;
 
 use crate::quorum::{Quorum, StoreError};
 
-pub use coordination::Coordination;
+pub use multiplexer::StoreMultiplexer;
 pub use progress::Progress;
 
 /// The stores that a controller can open, and its memory of those that it needs.

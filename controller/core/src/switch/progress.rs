@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use metadata::switch::Confirmation;
-use metadata::{BrokerId, Mode};
+use metadata::{BrokerId, ModeRecord};
 use tokio::sync::watch;
 
 /// What a switch has reached. The log says so in words that `janus lab` knows, which kills servers there.
@@ -71,7 +71,7 @@ pub(crate) enum Leaving {
     /// The record is on its way.
     Unknown,
     /// The store holds it.
-    Left(Mode),
+    Left(ModeRecord),
 }
 
 /// For people.
@@ -107,7 +107,7 @@ impl Progress {
     }
 
     /// The record with which this controller has left its store, once it is known whether it has.
-    pub(crate) async fn left(&self) -> Option<Mode> {
+    pub(crate) async fn left(&self) -> Option<ModeRecord> {
         let mut state = self.subscribe();
         let known = state.wait_for(|state| !matches!(state.leaving, Leaving::Unknown)).await;
         match &known.ok()?.leaving {
@@ -126,7 +126,7 @@ impl Progress {
     }
 
     /// A command has been answered.
-    pub(crate) fn note_answer(&self, mode: Option<&Mode>, unix_ms: i64) {
+    pub(crate) fn note_answer(&self, mode: Option<&ModeRecord>, unix_ms: i64) {
         let mut report = self.report();
         if let Some(mode) = mode.filter(|mode| report.taken_over == Some(mode.generation)) {
             let frozen_ms = (unix_ms - mode.left_at_ms).max(0);

@@ -8,7 +8,7 @@ use metadata::identity::{Mark, frame};
 use metadata::{Command, MetadataStore, Position, Uuid};
 use tokio::time::{sleep, timeout};
 
-use crate::support::{CLUSTER, Ensemble, PATIENCE, TestBroker, TestController, create_topic};
+use crate::support::{CLUSTER, Ensemble, TestBroker, TestController, WAIT_TIMEOUT, create_topic};
 
 async fn with_topic() -> (Ensemble, TestController, TestBroker) {
     let ensemble = Ensemble::new();
@@ -42,7 +42,7 @@ async fn halted(controller: &TestController) -> String {
             sleep(Duration::from_millis(20)).await;
         }
     };
-    timeout(PATIENCE, reported).await.expect("the controller reports a conflict")
+    timeout(WAIT_TIMEOUT, reported).await.expect("the controller reports a conflict")
 }
 
 async fn current_mark(ensemble: &Ensemble) -> Mark {

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use controller_core::liveness::{Beat, Sessions, Wish};
+use controller_core::liveness::{Beat, HeartbeatAction, Sessions};
 use metadata::contract::{self, broker};
 use metadata::{Broker, ClusterImage, Partition, Record};
 
@@ -115,20 +115,20 @@ fn a_broker_is_unfenced_once_it_has_applied_its_own_registration() {
 
     let behind = Beat { applied: None, ..beat(1, 10, 0) };
     sessions.beat(&behind, 100, 0);
-    assert_eq!(sessions.wish(&behind, &image, &sessions.live()), Wish::Nothing);
+    assert_eq!(sessions.wish(&behind, &image, &sessions.live()), HeartbeatAction::Nothing);
     let behind = beat(1, 10, 99);
     sessions.beat(&behind, 105, 0);
     assert!(!sessions.is_caught_up(1));
-    assert_eq!(sessions.wish(&behind, &image, &sessions.live()), Wish::Nothing);
+    assert_eq!(sessions.wish(&behind, &image, &sessions.live()), HeartbeatAction::Nothing);
 
     let ready = beat(1, 10, 100);
     sessions.beat(&ready, 110, 0);
     assert!(sessions.is_caught_up(1));
-    assert_eq!(sessions.wish(&ready, &image, &sessions.live()), Wish::Unfence);
+    assert_eq!(sessions.wish(&ready, &image, &sessions.live()), HeartbeatAction::Unfence);
     // What counts as life may be something else than heartbeats.
-    assert_eq!(sessions.wish(&ready, &image, &BTreeSet::new()), Wish::Nothing);
+    assert_eq!(sessions.wish(&ready, &image, &BTreeSet::new()), HeartbeatAction::Nothing);
     let recovering = Beat { want_fence: true, ..ready };
-    assert_eq!(sessions.wish(&recovering, &image, &sessions.live()), Wish::Nothing);
+    assert_eq!(sessions.wish(&recovering, &image, &sessions.live()), HeartbeatAction::Nothing);
 }
 
 #[test]
@@ -148,7 +148,7 @@ fn a_serving_broker_can_ask_to_be_fenced() {
     sessions.begin(&image, 100, 0);
     let beat = Beat { want_fence: true, ..beat(1, 10, 100) };
     sessions.beat(&beat, 100, 0);
-    assert_eq!(sessions.wish(&beat, &image, &sessions.live()), Wish::Fence);
+    assert_eq!(sessions.wish(&beat, &image, &sessions.live()), HeartbeatAction::Fence);
 }
 
 #[test]
@@ -159,18 +159,21 @@ fn a_leaving_broker_goes_when_all_others_know_that_it_leads_nothing() {
     let mut sessions = sessions();
     sessions.begin(&image, 100, 0);
     sessions.beat(&leave, 100, 0);
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), Wish::BeginControlledShutdown);
+    assert_eq!(
+        sessions.wish(&leave, &image, &sessions.live()),
+        HeartbeatAction::BeginControlledShutdown
+    );
 
     // The leadership has moved at 101; the brokers have yet to hear of it.
     image.apply(&Record::Broker(Broker { in_controlled_shutdown: true, ..broker(1, 10) }));
     image.apply(&partition(2, &[2]));
     sessions.shutdown_began(1, 10, 101);
     sessions.beat(&beat(2, 11, 101), 101, 0);
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), Wish::Nothing);
+    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), HeartbeatAction::Nothing);
     // Broker 3 dies: it is not waited for.
     sessions.beat(&beat(2, 11, 101), 101, 5000);
     sessions.expire(9000);
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), Wish::Leave);
+    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
 }
 
 #[test]
@@ -182,12 +185,15 @@ fn only_leaderships_that_can_move_hold_up_a_shutdown() {
     sessions.begin(&image, 100, 0);
 
     image.apply(&partition(1, &[1, 2]));
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), Wish::Leave);
+    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
     // Broker 2 is back in time.
     image.apply(&Record::Broker(broker(2, 11)));
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), Wish::BeginControlledShutdown);
+    assert_eq!(
+        sessions.wish(&leave, &image, &sessions.live()),
+        HeartbeatAction::BeginControlledShutdown
+    );
     image.apply(&Record::Broker(Broker { fenced: true, ..broker(1, 10) }));
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), Wish::Leave);
+    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
 }
 
 #[test]
@@ -199,12 +205,12 @@ fn a_read_only_broker_leads_only_what_no_other_can() {
     sessions.begin(&image, 100, 0);
     sessions.beat(&full, 100, 0);
     let wish = |beat: &Beat, image: &_| sessions.wish(beat, image, &sessions.live());
-    assert_eq!(wish(&full, &image), Wish::BeginControlledShutdown);
+    assert_eq!(wish(&full, &image), HeartbeatAction::BeginControlledShutdown);
     image.apply(&Record::Broker(Broker { in_controlled_shutdown: true, ..broker(1, 10) }));
-    assert_eq!(wish(&full, &image), Wish::Nothing);
-    assert_eq!(wish(&beat(1, 10, 100), &image), Wish::Unfence, "it has space again");
+    assert_eq!(wish(&full, &image), HeartbeatAction::Nothing);
+    assert_eq!(wish(&beat(1, 10, 100), &image), HeartbeatAction::Unfence, "it has space again");
     image.apply(&partition(2, &[2]));
-    assert_eq!(wish(&full, &image), Wish::Fence);
+    assert_eq!(wish(&full, &image), HeartbeatAction::Fence);
     image.apply(&Record::Broker(Broker { fenced: true, ..broker(1, 10) }));
-    assert_eq!(wish(&full, &image), Wish::Nothing);
+    assert_eq!(wish(&full, &image), HeartbeatAction::Nothing);
 }

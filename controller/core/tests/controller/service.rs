@@ -279,8 +279,8 @@ async fn a_connection_over_which_nobody_calls_is_closed() {
     let ensemble = Ensemble::new();
     let controller = ensemble.start(101).await;
     let mut silent = TcpStream::connect(&controller.endpoint).await.unwrap();
-    let closed = timeout(crate::support::PATIENCE, silent.read_to_end(&mut Vec::new())).await;
-    assert!(closed.is_ok(), "it is still open after {:?}", crate::support::PATIENCE);
+    let closed = timeout(crate::support::WAIT_TIMEOUT, silent.read_to_end(&mut Vec::new())).await;
+    assert!(closed.is_ok(), "it is still open after {:?}", crate::support::WAIT_TIMEOUT);
 }
 
 #[tokio::test]
@@ -435,7 +435,7 @@ async fn a_restarted_broker_replaces_its_dead_incarnation() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(crate::support::PATIENCE, registered).await.unwrap();
+    timeout(crate::support::WAIT_TIMEOUT, registered).await.unwrap();
     assert!(restarted.epoch > old_epoch);
     restarted.serve().await;
     assert!(broker.beat(false, false).await.stale_broker_epoch);

@@ -7,11 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::support::{CLUSTER, GatedStore, PATIENCE, TestBroker, create_topic, options, voters};
+use crate::support::{
+    CLUSTER, GatedStore, TestBroker, WAIT_TIMEOUT, create_topic, options, voters,
+};
 use async_trait::async_trait;
 use controller_core::node::Node;
 use controller_core::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
-use controller_core::switch::{Coordination, Stores};
+use controller_core::switch::{StoreMultiplexer, Stores};
 use grpc::auth::Credentials;
 use grpc::client::{ControllerClient, connect};
 use grpc::{
@@ -21,7 +23,7 @@ use metadata::memory::Interruption;
 use metadata::switch::{FIRST_GENERATION, Hint};
 use metadata::target::Contents;
 use metadata::{
-    BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, Mode, Position, Record,
+    BrokerId, ClusterImage, CommitError, ControllerId, MetadataStore, ModeRecord, Position, Record,
     Store, Topic, Uuid,
 };
 use tokio::net::TcpListener;
@@ -34,7 +36,7 @@ use tonic::service::Routes;
 struct World {
     stores: Mutex<BTreeMap<(String, u32), Arc<GatedStore>>>,
     endpoints: Mutex<BTreeMap<ControllerId, String>>,
-    coordinations: Mutex<BTreeMap<ControllerId, Coordination>>,
+    coordinations: Mutex<BTreeMap<ControllerId, StoreMultiplexer>>,
     opened: watch::Sender<usize>,
     /// How often somebody looked for other controllers.
     asked: watch::Sender<usize>,
@@ -105,12 +107,12 @@ impl World {
         });
         let stores = Arc::new(MemoryStores { world: self.clone(), id });
         let first = stores.quorum(&hint.home, hint.generation);
-        let coordination = Coordination::new(id, stores, hint, first);
-        self.coordinations.lock().unwrap().insert(id, coordination.clone());
+        let multiplexer = StoreMultiplexer::new(id, stores, hint, first);
+        self.coordinations.lock().unwrap().insert(id, multiplexer.clone());
         running.spawn(async move {
-            node.run_in(listener, coordination, pending()).await.unwrap();
+            node.run_in(listener, multiplexer, pending()).await.unwrap();
         });
-        connect(&endpoint, PATIENCE, Credentials::none()).await.unwrap()
+        connect(&endpoint, WAIT_TIMEOUT, Credentials::none()).await.unwrap()
     }
 }
 
@@ -190,7 +192,7 @@ impl Stores for MemoryStores {
 }
 
 struct MemoryQuorum {
-    mode: metadata::Coordination,
+    mode: metadata::Mode,
     store: Arc<GatedStore>,
     world: Arc<World>,
 }
@@ -214,12 +216,12 @@ impl Quorum for MemoryQuorum {
         Err(StoreError::rejected("every controller of a test may lead"))
     }
 
-    fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.store.mode()
     }
 
     fn witnessed(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
-        let is_ensemble = self.mode == metadata::Coordination::ZooKeeper;
+        let is_ensemble = self.mode == metadata::Mode::ZooKeeper;
         self.world.seen.lock().unwrap().clone().filter(|_| is_ensemble)
     }
 }
@@ -240,7 +242,7 @@ async fn until(client: &mut ControllerClient, wanted: impl Fn(&DescribeModeReply
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, reached).await.expect("it comes to that");
+    tokio::time::timeout(WAIT_TIMEOUT, reached).await.expect("it comes to that");
 }
 
 async fn change(client: &mut ControllerClient, to: &str) {
@@ -423,7 +425,8 @@ async fn a_controller_that_was_left_behind_finds_the_others() {
     let left = Arc::new(World::default());
     let home = left.store(&founded(), FIRST_GENERATION);
     let next = Some(Store::ZooKeeper { connect: "gone:2181".into() });
-    let planned = Mode { generation: FIRST_GENERATION, serves: founded(), next, left_at_ms: 0 };
+    let planned =
+        ModeRecord { generation: FIRST_GENERATION, serves: founded(), next, left_at_ms: 0 };
     home.commit(home.elect(9), &[Record::Mode(planned)]).await.unwrap();
     home.depose();
     let mut busy = left.start(103, &mut running).await;
@@ -459,10 +462,10 @@ async fn a_store_that_was_given_up_for_lost_serves_nobody_when_it_comes_back() {
     let epoch = lost.elect(102);
     // A controller can only become active if it sees itself as the leader.
     for (id, client) in [(101, &mut again), (102, &mut late)] {
-        let coordination = world.coordinations.lock().unwrap()[&id].clone();
-        let seen = *coordination.leadership().wait_for(|now| now.epoch == epoch).await.unwrap();
+        let multiplexer = world.coordinations.lock().unwrap()[&id].clone();
+        let seen = *multiplexer.leadership().wait_for(|now| now.epoch == epoch).await.unwrap();
         assert_eq!(seen.leader, None);
-        assert!(matches!(coordination.load().await, Err(CommitError::Fenced { .. })));
+        assert!(matches!(multiplexer.load().await, Err(CommitError::Fenced { .. })));
         assert!(!describe(client).await.active);
     }
 }
@@ -492,7 +495,7 @@ async fn lose_the_copy(
     let older = home.load().await.unwrap().1.records();
     broker.submit(create_topic("orders", vec![1])).await.unwrap();
     running.shutdown().await;
-    let left = Mode { generation: 2, serves: ensemble(), next: None, left_at_ms: 1 };
+    let left = ModeRecord { generation: 2, serves: ensemble(), next: None, left_at_ms: 1 };
     home.commit(epoch, &[Record::Mode(left)]).await.unwrap();
     target.commit(target.elect(101), &contents(older)).await.unwrap();
     world
@@ -556,7 +559,7 @@ async fn a_complete_raft_copy_outweighs_an_edited_source() {
     let raft = Store::Raft { group: Uuid::new_v4(), voters: Vec::new() };
     let (source, target) = (world.store(&ensemble(), 1), world.store(&raft, 2));
     let planned =
-        Mode { generation: 1, serves: ensemble(), next: Some(raft.clone()), left_at_ms: 0 };
+        ModeRecord { generation: 1, serves: ensemble(), next: Some(raft.clone()), left_at_ms: 0 };
     let topic = Topic { name: "orders".into(), id: Uuid::new_v4(), partitions: 0 };
     let mut records = vec![Record::Mode(planned), Record::Topic(topic)];
     let epoch = source.elect(9);
@@ -564,7 +567,7 @@ async fn a_complete_raft_copy_outweighs_an_edited_source() {
     records.push(Record::Copied(Position { epoch, offset }));
     target.commit(target.elect(101), &records).await.unwrap();
     // An edit has no offset of its own.
-    let left = Mode { generation: 2, serves: raft.clone(), next: None, left_at_ms: 1 };
+    let left = ModeRecord { generation: 2, serves: raft.clone(), next: None, left_at_ms: 1 };
     source
         .commit(epoch, &[Record::TopicRemoved("orders".into()), Record::Mode(left)])
         .await

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::support::{CLUSTER, Ensemble, PATIENCE, create_topic, submit};
+use crate::support::{CLUSTER, Ensemble, WAIT_TIMEOUT, create_topic, submit};
 use grpc::DescribeQuorumRequest;
 use grpc::auth::Credentials;
 use grpc::client::ControllerClient;
@@ -72,7 +72,7 @@ async fn a_controller_that_hears_no_broker_hands_over_to_one_that_does() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(PATIENCE, found).await.expect("the other one becomes active");
+    timeout(WAIT_TIMEOUT, found).await.expect("the other one becomes active");
 }
 
 #[tokio::test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use metadata::features::Level;
 use metadata::{
-    Cluster, ClusterImage, Config, Feature, Partition, Record, Tombstone, Topic, TopicPartition,
+    Cluster, ClusterImage, Config, DeletionProof, Feature, Partition, Record, Topic, TopicPartition,
 };
 
 use super::json::{self, Assignment, ReadError, TopicValue};
@@ -69,8 +69,8 @@ impl Assembly {
             }
             Znode::FeatureLevels => Record::FeatureLevels(json::parse(path, data)?),
             Znode::Lineage => Record::Lineage(json::parse(path, data)?),
-            Znode::Tombstone(sequence) => {
-                Record::Tombstone(Tombstone { sequence, ..json::parse(path, data)? })
+            Znode::DeletionProof(sequence) => {
+                Record::DeletionProof(DeletionProof { sequence, ..json::parse(path, data)? })
             }
             Znode::Copied => Record::Copied(json::parse_copied(path, data)?),
             Znode::Broker(id) => Record::Broker(json::parse_broker(path, data, id)?),

@@ -9,8 +9,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use metadata::features::{LATEST, Level};
 use metadata::{
-    Broker, BrokerId, ClusterImage, Controller, ControllerEpoch, ControllerId, Listener, Mode,
-    Partition, Position, ProducerIds, Store, Topic, TopicPartition, Uuid, switch::Founder,
+    Broker, BrokerId, ClusterImage, Controller, ControllerEpoch, ControllerId, Listener,
+    ModeRecord, Partition, Position, ProducerIds, Store, Topic, TopicPartition, Uuid,
+    switch::InitialVoter,
 };
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -401,7 +402,7 @@ struct ModeJson {
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "mode", rename_all = "lowercase")]
 enum StoreJson {
-    Raft { group: Uuid, voters: Vec<Founder> },
+    Raft { group: Uuid, voters: Vec<InitialVoter> },
     ZooKeeper { connect: String },
 }
 
@@ -423,7 +424,7 @@ impl From<StoreJson> for Store {
     }
 }
 
-pub(crate) fn mode(mode: &Mode) -> Vec<u8> {
+pub(crate) fn mode(mode: &ModeRecord) -> Vec<u8> {
     render(&ModeJson {
         version: FORMAT_VERSION,
         generation: mode.generation,
@@ -433,9 +434,9 @@ pub(crate) fn mode(mode: &Mode) -> Vec<u8> {
     })
 }
 
-pub(crate) fn parse_mode(path: &str, data: &[u8]) -> Result<Mode, ReadError> {
+pub(crate) fn parse_mode(path: &str, data: &[u8]) -> Result<ModeRecord, ReadError> {
     let json: ModeJson = parse(path, data)?;
-    Ok(Mode {
+    Ok(ModeRecord {
         generation: json.generation,
         serves: json.serves.into(),
         next: json.next.map(Into::into),

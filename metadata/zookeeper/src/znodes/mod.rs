@@ -37,7 +37,7 @@ pub(crate) const COPIED: &str = "/janus/copied";
 /// Separate from `/feature`, because Kafka exits when it finds a feature there that it does not support.
 const FEATURE_LEVELS: &str = "/janus/features";
 const LINEAGE: &str = "/janus/lineage";
-const TOMBSTONES: &str = "/janus/tombstones";
+const DELETION_PROOFS: &str = "/janus/tombstones";
 /// Ephemeral: the controllers that live.
 pub(crate) const CANDIDATES: &str = "/janus/candidates";
 
@@ -97,7 +97,7 @@ pub(crate) enum Znode {
     /// Missing at the initial level.
     FeatureLevels,
     Lineage,
-    Tombstone(u64),
+    DeletionProof(u64),
     Broker(BrokerId),
     Controller(ControllerId),
     Config(ConfigResource),
@@ -137,7 +137,7 @@ pub(crate) const DIRECTORIES: [Directory; 8] = [
     (GROUP_CONFIGS, |name| Some(Znode::Config(ConfigResource::Group(decode_name(name)?)))),
     (CLIENT_METRICS, |name| Some(Znode::Config(ConfigResource::ClientMetrics(decode_name(name)?)))),
     (BROKERS, |name| Some(Znode::Broker(name.parse().ok()?))),
-    (TOMBSTONES, |name| Some(Znode::Tombstone(name.parse().ok()?))),
+    (DELETION_PROOFS, |name| Some(Znode::DeletionProof(name.parse().ok()?))),
     (CONTROLLERS, |name| Some(Znode::Controller(name.parse().ok()?))),
 ];
 
@@ -151,7 +151,7 @@ impl Znode {
             Self::LastBrokerEpoch => LAST_BROKER_EPOCH.into(),
             Self::FeatureLevels => FEATURE_LEVELS.into(),
             Self::Lineage => LINEAGE.into(),
-            Self::Tombstone(sequence) => format!("{TOMBSTONES}/{sequence}"),
+            Self::DeletionProof(sequence) => format!("{DELETION_PROOFS}/{sequence}"),
             Self::Copied => COPIED.into(),
             Self::Broker(id) => format!("{BROKERS}/{id}"),
             Self::Controller(id) => format!("{CONTROLLERS}/{id}"),

@@ -13,7 +13,7 @@ use imbl::ordmap::DiffItem;
 use metadata::features::DATA_SAFETY;
 use metadata::{ClusterImage, ConfigResource, Partition, Record};
 
-use super::{JANUS, TOMBSTONES, Znode, json, partition_path, partitions_path, signs};
+use super::{DELETION_PROOFS, JANUS, Znode, json, partition_path, partitions_path, signs};
 
 /// The longest packet that a server takes by default (`jute.maxbuffer`).
 const PACKET_BYTES_MAX: usize = 0xf_ffff;
@@ -184,7 +184,7 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) ->
     });
     configs(before, after, &mut changes);
     topics(before, after, term, &mut changes);
-    tombstones(before, after, &mut changes);
+    deletion_proofs(before, after, &mut changes);
     changes
 }
 
@@ -250,17 +250,17 @@ fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
 }
 
 /// Their parent exists only while there are any, so a tree at the initial level does not have it.
-fn tombstones(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
-    let (had, has) = (!before.tombstones.is_empty(), !after.tombstones.is_empty());
+fn deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
+    let (had, has) = (!before.deletion_proofs.is_empty(), !after.deletion_proofs.is_empty());
     if has && !had {
-        changes.push(Change::Create { path: TOMBSTONES.into(), data: Vec::new() });
+        changes.push(Change::Create { path: DELETION_PROOFS.into(), data: Vec::new() });
     }
-    differences(&before.tombstones, &after.tombstones, changes, |sequence, value| {
-        let data = value.map(|it| json::versioned(Record::Tombstone(**it).level(), it));
-        (Znode::Tombstone(*sequence), data)
+    differences(&before.deletion_proofs, &after.deletion_proofs, changes, |sequence, value| {
+        let data = value.map(|it| json::versioned(Record::DeletionProof(**it).level(), it));
+        (Znode::DeletionProof(*sequence), data)
     });
     if had && !has {
-        changes.push(Change::Delete { path: TOMBSTONES.into() });
+        changes.push(Change::Delete { path: DELETION_PROOFS.into() });
     }
 }
 

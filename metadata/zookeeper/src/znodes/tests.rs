@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use metadata::control::{AlterConfigs, ConfigOperation};
 use metadata::{
     Broker, ClusterImage, Command, Config, ConfigResource, Controller, ControllerEpoch, Defaults,
-    FeatureLevels, Lineage, Listener, Mode, Partition, Position, ProducerIds, Record, Store,
-    TermStart, Tombstone, TombstoneCause, Topic, TopicPartition, Uuid, decide, switch::Founder,
+    DeletionCause, DeletionProof, FeatureLevels, Lineage, Listener, ModeRecord, Partition,
+    Position, ProducerIds, Record, Store, TermStart, Topic, TopicPartition, Uuid, decide,
+    switch::InitialVoter,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -253,12 +254,12 @@ fn golden() {
     let listeners = vec![listener];
     let records = [
         Record::Cluster(metadata::Cluster { id: "MkU3OEVBNTcwNTJENDM2Qk".into() }),
-        Record::Mode(Mode {
+        Record::Mode(ModeRecord {
             generation: 2,
             serves: Store::ZooKeeper { connect: "zk1:2181/janus".into() },
             next: Some(Store::Raft {
                 group: Uuid::from_u128(5),
-                voters: vec![Founder { id: 101, endpoint: "controller1:9093".into() }],
+                voters: vec![InitialVoter { id: 101, endpoint: "controller1:9093".into() }],
             }),
             left_at_ms: 1_700_000_000_000,
         }),
@@ -327,17 +328,17 @@ fn golden() {
 #[test]
 fn the_znodes_of_level_2_are_pinned() {
     let (epoch, id) = (ControllerEpoch { generation: 1, term: 2 }, Uuid::from_u128(5));
-    let tombstone =
-        |sequence, cause| Record::Tombstone(Tombstone { sequence, topic_id: id, cause });
+    let deletion_proof =
+        |sequence, cause| Record::DeletionProof(DeletionProof { sequence, topic_id: id, cause });
     let records = [
         Record::FeatureLevels(FeatureLevels::at(2)),
         Record::Lineage(Lineage::extended(
             None,
             TermStart { epoch, nonce: id, offset: 3, fingerprint: 4 },
         )),
-        tombstone(1, TombstoneCause::TopicDeleted),
-        tombstone(2, TombstoneCause::Reassigned { partition: 1, broker: 2, leader_epoch: 3 }),
-        tombstone(3, TombstoneCause::UncleanElection { partition: 1, leader_epoch: 3 }),
+        deletion_proof(1, DeletionCause::TopicDeleted),
+        deletion_proof(2, DeletionCause::Reassigned { partition: 1, broker: 2, leader_epoch: 3 }),
+        deletion_proof(3, DeletionCause::UncleanElection { partition: 1, leader_epoch: 3 }),
     ];
     let mut tree = Tree::new();
     tree.write(&plan(&ClusterImage::default(), &records, TERM, WIDE).unwrap()[0].changes);

@@ -15,10 +15,10 @@ use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 use zookeeper_client::Client;
 
-use crate::server::{PATIENCE, Server};
+use crate::server::{Server, WAIT_TIMEOUT};
 
 /// Shorter than a session: what only its end brings about does not count.
-const PATIENCE_WITH_MISTAKES: Duration = Duration::from_secs(5);
+const TIMEOUT_WITH_MUTANTS: Duration = Duration::from_secs(5);
 
 /// The one of the contract.
 pub(crate) const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
@@ -174,8 +174,8 @@ pub(crate) fn record(name: &str, value: impl ToString) -> Record {
 /// Fails instead of hanging. Where a mistake is made that is what should happen, so it need not take long.
 pub(crate) async fn eventually<T>(event: impl Future<Output = T>) -> T {
     let mistaken = std::env::var_os("JANUS_MISTAKE").is_some();
-    let patience = if mistaken { PATIENCE_WITH_MISTAKES } else { PATIENCE };
-    timeout(patience, event).await.expect("it happens")
+    let time_limit = if mistaken { TIMEOUT_WITH_MUTANTS } else { WAIT_TIMEOUT };
+    timeout(time_limit, event).await.expect("it happens")
 }
 
 pub(crate) fn init_tracing() {

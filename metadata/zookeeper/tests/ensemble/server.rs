@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 /// Nothing here takes as long, however slow the machine.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 const JAR: &str = "/usr/share/java/zookeeper.jar";
 
@@ -91,7 +91,7 @@ impl Server {
             .expect("run sh and java");
         let stdin = process.stdin.take().unwrap();
         self.process = Some((process, stdin));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         while StdStream::connect(("127.0.0.1", self.port)).is_err() {
             let log = || std::fs::read_to_string(self.directory.path().join("log"));
             assert!(Instant::now() < deadline, "ZooKeeper does not start: {:?}", log());

@@ -12,7 +12,7 @@ use kafka::messages::delete_topics::DeleteTopicState;
 use kafka::messages::metadata::MetadataRequestTopic;
 use kafka::messages::{CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest};
 use metadata::switch::Hint;
-use metadata::{ClusterImage, Coordination, Position, Uuid};
+use metadata::{ClusterImage, Mode, Position, Uuid};
 use recovery::{Export, Options};
 use strays::{ExistingTopic, Report, RestoreOptions, Selection, StraysRequest};
 use tokio::time::{sleep, timeout};
@@ -295,7 +295,7 @@ async fn repair_voters(
     directory_ids: &BTreeMap<i32, Uuid>,
 ) -> Result<(), Problem> {
     let (mut active, hint) = active_controller(cluster).await?;
-    if hint.home.mode() != Coordination::Raft {
+    if hint.home.mode() != Mode::Raft {
         return Ok(());
     }
     let request = DescribeQuorumRequest { cluster_id: CLUSTER_ID.into(), ..Default::default() };

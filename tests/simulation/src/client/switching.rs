@@ -6,7 +6,7 @@ use futures::future::join_all;
 use grpc::client::{ControllerClient, connect};
 use grpc::{ChangeModeRequest, DescribeModeReply, DescribeModeRequest};
 use metadata::switch::Hint;
-use metadata::{Coordination, Store};
+use metadata::{Mode, Store};
 use tokio::time::sleep;
 use tonic::Request;
 
@@ -118,8 +118,8 @@ async fn abort_if_blocked(
 /// Has the active controller begin. An error says why it cannot.
 async fn ask(mut client: ControllerClient, home: &Store, ensemble: &str) -> Result<(), String> {
     let other = match home.mode() {
-        Coordination::Raft => Coordination::ZooKeeper,
-        Coordination::ZooKeeper => Coordination::Raft,
+        Mode::Raft => Mode::ZooKeeper,
+        Mode::ZooKeeper => Mode::Raft,
     };
     let mut request = Request::new(ChangeModeRequest {
         cluster_id: CLUSTER_ID.into(),

@@ -10,7 +10,7 @@ use controller_core::driver::Options;
 use controller_core::identity::CheckpointFile;
 use controller_core::node::Node;
 use controller_core::quorum::Quorum;
-use controller_core::switch::Coordination;
+use controller_core::switch::StoreMultiplexer;
 use metadata::{Controller, Defaults, Uuid};
 use startup::Security;
 use tokio::net::TcpListener;
@@ -71,19 +71,19 @@ impl ControllerProcess {
     /// Serves until `stop` resolves, with one store for life.
     pub async fn run(self, quorum: Arc<dyn Quorum>, stop: Stop) {
         let quorum = self.metadata.watch(super::succession::StoreName::Quorum(Uuid::nil()), quorum);
-        let coordination = Coordination::fixed(self.me.id, quorum);
-        self.run_in(coordination, stop).await;
+        let multiplexer = StoreMultiplexer::fixed(self.me.id, quorum);
+        self.run_in(multiplexer, stop).await;
     }
 
     /// Serves until `stop` resolves. Whoever opens a store has [`Metadata::watch`] wrap it.
-    pub async fn run_in(self, coordination: Coordination, stop: Stop) {
+    pub async fn run_in(self, multiplexer: StoreMultiplexer, stop: Stop) {
         let id = self.me.id;
         let stop = async move {
             if stop.await.is_err() {
                 std::future::pending::<()>().await;
             }
         };
-        if let Err(error) = self.node.run_in(self.listener, coordination, stop).await {
+        if let Err(error) = self.node.run_in(self.listener, multiplexer, stop).await {
             tracing::error!("controller {id} ended: {error:#}");
         }
     }

@@ -11,7 +11,7 @@ use grpc::QuorumMember;
 use metadata::memory::MemoryStore;
 use metadata::{ControllerId, MetadataStore};
 
-use super::{ControllerProcess, Coordination, Site, Stop, id_of};
+use super::{ControlPlane, ControllerProcess, Site, Stop, id_of};
 use crate::kernel::NodeId;
 
 pub struct Memory {
@@ -25,7 +25,7 @@ impl Default for Memory {
     }
 }
 
-impl Coordination for Memory {
+impl ControlPlane for Memory {
     fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()> {
         let store = self.store.clone();
         let run = async move {

@@ -14,7 +14,7 @@ use metadata::features::Level;
 use metadata::identity::Conflict;
 use metadata::{
     BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
-    Mode, Offset, Partition, Position, Record, TopicPartition, Uuid,
+    ModeRecord, Offset, Partition, Position, Record, TopicPartition, Uuid,
 };
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -306,7 +306,7 @@ impl Quorum for WatchedQuorum {
         self.quorum.read().await
     }
 
-    fn mode(&self) -> watch::Receiver<Option<Arc<Mode>>> {
+    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.quorum.mode()
     }
 

@@ -50,7 +50,7 @@ pub enum Mode {
 }
 
 /// Runs the controllers of a simulated cluster and the servers that they depend on.
-pub trait Coordination {
+pub trait ControlPlane {
     /// The process of a controller, or of a ZooKeeper server. It ends when `stop` resolves. The node
     /// may be started again however it ended, so lasting state belongs into files below `Site::folder`.
     fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()>;
@@ -144,7 +144,7 @@ pub struct Cluster {
     pub caps: BTreeMap<NodeId, i16>,
     /// Every start of a broker process: its id and the time.
     pub broker_starts: Vec<(i32, Time)>,
-    coordination: Box<dyn Coordination>,
+    control_plane: Box<dyn ControlPlane>,
     persistent: stores::Persistent,
     two_log_directories: bool,
     switches: bool,
@@ -163,7 +163,7 @@ impl Cluster {
             ensemble: zookeeper::ensemble(history.seed),
             logs: raft::Logs::default(),
         };
-        let coordination: Box<dyn Coordination> = match mode {
+        let control_plane: Box<dyn ControlPlane> = match mode {
             Mode::Memory => Box::new(memory::Memory::default()),
             Mode::Raft | Mode::Zookeeper => Box::new(persistent.clone()),
         };
@@ -183,7 +183,7 @@ impl Cluster {
             world,
             layout,
             metadata: Metadata::default(),
-            coordination,
+            control_plane,
             switches,
             has_racks: history.has_follower_reads(),
             folder: folder.to_owned(),
@@ -208,7 +208,7 @@ impl Cluster {
         servers.for_each(|node| self.wipe(node));
         self.metadata = Metadata::default();
         if self.first_mode == Mode::Memory {
-            self.coordination = Box::new(memory::Memory::default());
+            self.control_plane = Box::new(memory::Memory::default());
         }
         backup
     }
@@ -250,8 +250,8 @@ impl Cluster {
             metadata: self.metadata.clone(),
             server: is_controller.then(|| self.configuration(node, Role::Controller)),
         };
-        self.coordination.takes_part(node, true);
-        let process = self.coordination.process(site, stop);
+        self.control_plane.takes_part(node, true);
+        let process = self.control_plane.process(site, stop);
         self.world.start(node, process);
     }
 
@@ -290,7 +290,7 @@ impl Cluster {
 
     fn takes_part(&mut self, node: NodeId, takes_part: bool) {
         if !self.layout.broker_nodes().contains(&node) {
-            self.coordination.takes_part(node, takes_part);
+            self.control_plane.takes_part(node, takes_part);
         }
     }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use config::directory;
 use controller_core::quorum::{Quorum, StoreError};
-use controller_core::switch::{Coordination as Switch, Stores};
+use controller_core::switch::{StoreMultiplexer, Stores};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use grpc::ZnodeLease;
@@ -21,7 +21,7 @@ use tonic::service::Routes;
 
 use super::raft::{Logs, SNAPSHOT_AFTER_ENTRIES};
 use super::succession::name_of;
-use super::{ControllerProcess, Coordination, Metadata, Site, Stop, zookeeper};
+use super::{ControlPlane, ControllerProcess, Metadata, Site, Stop, zookeeper};
 use crate::kernel::NodeId;
 
 /// The stored metadata that is not in files. Clones share it.
@@ -31,7 +31,7 @@ pub struct Persistent {
     pub logs: Logs,
 }
 
-impl Coordination for Persistent {
+impl ControlPlane for Persistent {
     fn process(&mut self, site: Site, stop: Stop) -> LocalBoxFuture<'static, ()> {
         if site.layout.server_nodes().contains(&site.node) {
             return zookeeper::serve(self.ensemble.clone(), site.node, stop).boxed_local();
@@ -62,7 +62,7 @@ async fn run(site: Site, logs: Logs, stop: Stop) {
     let (node, metadata) = (site.node, site.metadata.clone());
     let stores = Arc::new(SimulatedStores { real: stores, node, logs, metadata });
     match stores.open(&hint.home_to_open(), hint.generation).await {
-        Ok(home) => controller.run_in(Switch::new(id, stores, hint, home), stop).await,
+        Ok(home) => controller.run_in(StoreMultiplexer::new(id, stores, hint, home), stop).await,
         Err(error) => tracing::error!("controller {id} ended: {error}"),
     }
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use metadata::switch::FIRST_GENERATION;
-use metadata::{ClusterImage, ControllerEpoch, Mode, Offset, Position, Record, Store, Uuid};
+use metadata::{ClusterImage, ControllerEpoch, ModeRecord, Offset, Position, Record, Store, Uuid};
 
 /// Tells stores apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -215,7 +215,8 @@ impl Succession {
         let (Some((left, generation)), Some(next)) = (self.serving, self.stores.get(&store)) else {
             return Ok(false);
         };
-        let begins = |mode: &Mode| mode.generation > generation && name_of(&mode.serves) == store;
+        let begins =
+            |mode: &ModeRecord| mode.generation > generation && name_of(&mode.serves) == store;
         let Some(mode) = next.image.mode.clone().filter(|mode| begins(mode)) else {
             return Ok(false);
         };

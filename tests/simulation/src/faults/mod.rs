@@ -14,7 +14,7 @@ use metadata::ClusterImage;
 
 use self::operator::Incident;
 use crate::cluster::{Backup, Cluster, Layout, Leaver, id_of, ports_of};
-use crate::history::{Fault, History, Kind, Operation, Partition, Place, Trouble};
+use crate::history::{Fault, History, Kind, Machine, Operation, Partition, Trouble};
 use crate::judge::{Evidence, now};
 use crate::kernel::{ConnectionDelay, DiskFaults, MILLISECOND, NodeId, SECOND, Time};
 use crate::system_calls::kernel;
@@ -205,8 +205,10 @@ impl Faults {
         let subject = subject_of(trouble, layout);
         let meets = |(_, other): &(Time, Trouble)| subject_of(other, layout) == subject;
         let within_the_model = match trouble {
-            Trouble::PowerCut(Place::Broker(_)) | Trouble::Damage { .. } => self.stopped.is_empty(),
-            Trouble::Kill(Place::Broker(_)) => !self.lossy,
+            Trouble::PowerCut(Machine::Broker(_)) | Trouble::Damage { .. } => {
+                self.stopped.is_empty()
+            }
+            Trouble::Kill(Machine::Broker(_)) => !self.lossy,
             Trouble::Operator(fault) => return self.allows_operator_fault(*fault),
             _ => true,
         };
@@ -222,7 +224,7 @@ impl Faults {
         evidence: &mut Evidence,
     ) -> String {
         let layout = cluster.layout.clone();
-        let place = |place: &Place| node_of(*place, &layout);
+        let place = |place: &Machine| node_of(*place, &layout);
         match what {
             Trouble::Kill(at) => {
                 let node = place(at);
@@ -239,7 +241,7 @@ impl Faults {
                     cluster.kill(node);
                     return "; killed instead: a partition has no other replica".to_owned();
                 }
-                self.lossy |= matches!(at, Place::Broker(_));
+                self.lossy |= matches!(at, Machine::Broker(_));
                 return format!("; {} bytes were not synced", cluster.cut_power(node));
             }
             Trouble::Damage { of, on } => {
@@ -339,7 +341,7 @@ impl Faults {
     /// False: the fault cannot end yet.
     fn end(&mut self, what: &Trouble, cluster: &mut Cluster) -> bool {
         let layout = cluster.layout.clone();
-        let place = |place: &Place| node_of(*place, &layout);
+        let place = |place: &Machine| node_of(*place, &layout);
         match what {
             Trouble::Kill(at)
             | Trouble::PowerCut(at)
@@ -396,8 +398,8 @@ impl Faults {
 
     /// Has processes started again that ended and should not have.
     fn restart(&mut self, now: Time, cluster: &mut Cluster, evidence: &mut Evidence) {
-        let brokers = (1..=cluster.layout.brokers).map(Place::Broker);
-        for place in brokers.chain((1..=cluster.layout.controllers).map(Place::Controller)) {
+        let brokers = (1..=cluster.layout.brokers).map(Machine::Broker);
+        for place in brokers.chain((1..=cluster.layout.controllers).map(Machine::Controller)) {
             let node = node_of(place, &cluster.layout);
             let at = |trouble| process_of(trouble).map(|it| node_of(it, &cluster.layout));
             let meant = self.active.iter().any(|(_, it)| at(it) == Some(node));
@@ -416,7 +418,7 @@ impl Faults {
 }
 
 /// The process that a fault ends or stops.
-fn process_of(trouble: &Trouble) -> Option<Place> {
+fn process_of(trouble: &Trouble) -> Option<Machine> {
     match trouble {
         Trouble::Kill(place)
         | Trouble::PowerCut(place)
@@ -464,7 +466,7 @@ fn subject_of(trouble: &Trouble, layout: &Layout) -> (&'static str, Option<NodeI
 
 /// Whether the cluster has such machines: servers of an ensemble are there in one mode only.
 fn concerns(trouble: &Trouble, layout: &Layout) -> bool {
-    let is_there = |place: Place| !matches!(place, Place::Server(_)) || layout.servers > 0;
+    let is_there = |place: Machine| !matches!(place, Machine::Server(_)) || layout.servers > 0;
     match trouble {
         Trouble::Cut { from, to } | Trouble::SwapAddresses(from, to) => {
             is_there(*from) && is_there(*to)
@@ -475,12 +477,12 @@ fn concerns(trouble: &Trouble, layout: &Layout) -> bool {
 }
 
 /// Where the cluster has fewer machines than the history names, counting begins again with the first.
-fn node_of(place: Place, layout: &Layout) -> NodeId {
+fn node_of(place: Machine, layout: &Layout) -> NodeId {
     match place {
-        Place::Broker(number) => (number - 1) % layout.brokers,
-        Place::Controller(number) => layout.brokers + (number - 1) % layout.controllers,
-        Place::Server(number) => layout.server_nodes().start + (number - 1) % layout.servers,
-        Place::Clients => layout.client_node(),
+        Machine::Broker(number) => (number - 1) % layout.brokers,
+        Machine::Controller(number) => layout.brokers + (number - 1) % layout.controllers,
+        Machine::Server(number) => layout.server_nodes().start + (number - 1) % layout.servers,
+        Machine::Clients => layout.client_node(),
     }
 }
 

@@ -10,7 +10,7 @@ use metadata::{ClusterImage, Position, unclean_recovery};
 use super::{Faults, node_of, process_of};
 use crate::client::Runbook;
 use crate::cluster::{Backup, Cluster, Mode, id_of};
-use crate::history::{Contents, Disks, History, OperatorFault, Place, Trouble};
+use crate::history::{Contents, Disks, History, Machine, OperatorFault, Trouble};
 use crate::judge::{Evidence, now};
 use crate::kernel::{MILLISECOND, NodeId, SECOND, Time};
 
@@ -34,7 +34,7 @@ pub(super) struct Incident {
     export: Option<(Position, ClusterImage)>,
     foreign: Option<Backup>,
     /// The servers of the active temporary fault, and the data that they get back when it ends.
-    displaced: Option<(Vec<Place>, Option<Backup>)>,
+    displaced: Option<(Vec<Machine>, Option<Backup>)>,
     /// Controllers whose raft log is corrupt, or may conflict with that of a corrupt leader.
     corrupt: BTreeSet<NodeId>,
     last_topic: Option<String>,
@@ -261,7 +261,7 @@ impl Faults {
 
     fn replace(
         &mut self,
-        servers: &[Place],
+        servers: &[Machine],
         with: Contents,
         until: Time,
         cluster: &mut Cluster,
@@ -282,7 +282,7 @@ impl Faults {
     }
 
     /// Kills servers and keeps them down until `until`, or until an active fault of theirs ends if that is later.
-    fn kill_until(&mut self, servers: &[Place], until: Time, cluster: &mut Cluster) {
+    fn kill_until(&mut self, servers: &[Machine], until: Time, cluster: &mut Cluster) {
         for server in servers {
             let node = node_of(*server, &cluster.layout);
             self.stops(node, cluster);
@@ -323,26 +323,26 @@ fn is_temporary(fault: OperatorFault) -> bool {
 }
 
 /// The broker whose data a fault affects. None: it affects the metadata.
-fn broker_of(fault: OperatorFault) -> Option<Place> {
+fn broker_of(fault: OperatorFault) -> Option<Machine> {
     match fault {
         OperatorFault::Replace { disks: Disks::Of(on), .. }
         | OperatorFault::Exchange { disks: Disks::Of(on), .. }
         | OperatorFault::MissingDirectory { on, .. } => {
-            matches!(on, Place::Broker(_)).then_some(on)
+            matches!(on, Machine::Broker(_)).then_some(on)
         }
         _ => None,
     }
 }
 
-fn servers_of(disks: Disks, cluster: &Cluster) -> Result<Vec<Place>, Skipped> {
+fn servers_of(disks: Disks, cluster: &Cluster) -> Result<Vec<Machine>, Skipped> {
     let layout = &cluster.layout;
     match disks {
         Disks::Of(server) => Ok(vec![server]),
         Disks::Store if cluster.chroot().is_some() => servers_of(Disks::Ensemble, cluster),
         Disks::Store | Disks::Controllers => {
-            Ok((1..=layout.controllers).map(Place::Controller).collect())
+            Ok((1..=layout.controllers).map(Machine::Controller).collect())
         }
         Disks::Ensemble if layout.servers == 0 => Err("there is no ensemble"),
-        Disks::Ensemble => Ok((1..=layout.servers).map(Place::Server).collect()),
+        Disks::Ensemble => Ok((1..=layout.servers).map(Machine::Server).collect()),
     }
 }

@@ -2,7 +2,7 @@
 
 use kafka::ApiKey;
 
-use super::{History, Operation, Partition, Place};
+use super::{History, Machine, Operation, Partition};
 
 pub const REPLICA_SELECTOR: &str = "replica.selector.class";
 
@@ -78,7 +78,7 @@ pub struct DelayedConnections {
     /// Whether the response is delayed instead of the request.
     pub responses: bool,
     /// The broker that serves the request. None: any.
-    pub on: Option<Place>,
+    pub on: Option<Machine>,
 }
 
 impl History {

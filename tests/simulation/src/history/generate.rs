@@ -5,7 +5,7 @@
 //! known to be difficult (`situations`).
 
 use super::{
-    Client, Fault, History, Operation, Partition, Place, Producer, Setting, Step, Topic, Trouble,
+    Client, Fault, History, Machine, Operation, Partition, Producer, Setting, Step, Topic, Trouble,
     flushing, incidents, situations, switches, upgrades, workloads,
 };
 use crate::kernel::Random;
@@ -317,8 +317,8 @@ impl Draw {
         let numbers: Vec<usize> = (1..=controllers).collect();
         let count = self.between(controllers as u64 / 2 + 1, controllers as u64) as usize;
         let stop = |number| match power {
-            true => Trouble::PowerCut(Place::Controller(number)),
-            false => Trouble::Kill(Place::Controller(number)),
+            true => Trouble::PowerCut(Machine::Controller(number)),
+            false => Trouble::Kill(Machine::Controller(number)),
         };
         let stopped = self.some_of(&numbers, count).into_iter().map(stop);
         stopped
@@ -331,10 +331,10 @@ impl Draw {
     }
 
     fn troubles(&mut self, kind: Kind, topics: &[Topic], controllers: usize) -> Vec<Trouble> {
-        let broker = Place::Broker(self.between(1, BROKERS) as usize);
-        let other = Place::Broker(self.between(1, BROKERS) as usize);
-        let controller = Place::Controller(self.between(1, controllers as u64) as usize);
-        let ensemble = Place::Server(self.between(1, 2) as usize);
+        let broker = Machine::Broker(self.between(1, BROKERS) as usize);
+        let other = Machine::Broker(self.between(1, BROKERS) as usize);
+        let controller = Machine::Controller(self.between(1, controllers as u64) as usize);
+        let ensemble = Machine::Server(self.between(1, 2) as usize);
         let server = match self.below(12) {
             0..2 => controller,
             2 => ensemble,
@@ -343,13 +343,15 @@ impl Draw {
         let trouble = match kind {
             Kind::Kill => Trouble::Kill(server),
             Kind::KillAll => {
-                return (1..=BROKERS as usize).map(|it| Trouble::Kill(Place::Broker(it))).collect();
+                return (1..=BROKERS as usize)
+                    .map(|it| Trouble::Kill(Machine::Broker(it)))
+                    .collect();
             }
             Kind::Terminate => Trouble::Terminate(server),
             Kind::PowerCut => Trouble::PowerCut(server),
             Kind::Freeze => Trouble::Freeze(server),
             Kind::Cut => {
-                let to = if other == broker { Place::Clients } else { other };
+                let to = if other == broker { Machine::Clients } else { other };
                 let (from, to) = match self.below(12) {
                     0..2 => (broker, controller),
                     2 => (controller, ensemble),

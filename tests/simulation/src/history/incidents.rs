@@ -6,8 +6,8 @@
 use super::generate::Draw;
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    Contents, Disks, History, Operation, OperatorFault, Partition, Place, Producer, Setting, Topic,
-    Trouble,
+    Contents, Disks, History, Machine, Operation, OperatorFault, Partition, Producer, Setting,
+    Topic, Trouble,
 };
 
 const TOPIC: &str = "o";
@@ -25,7 +25,7 @@ struct Incident<'a> {
     at_ms: u64,
     lasts_ms: u64,
     /// In random order.
-    brokers: Vec<Place>,
+    brokers: Vec<Machine>,
 }
 
 /// Adds one incident to a history.
@@ -33,7 +33,7 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     let backup_ms = draw.between(200, 2_000);
     let at_ms = backup_ms + draw.between(800, 1_500);
     let lasts_ms = draw.between(200, 2_500);
-    let brokers = draw.some_of(&[1, 2, 3].map(Place::Broker), 3);
+    let brokers = draw.some_of(&[1, 2, 3].map(Machine::Broker), 3);
     let mut incident = Incident { draw, history, backup_ms, at_ms, lasts_ms, brokers };
     let kind = incident.draw.below(14);
     let is_stale_recovery = kind >= 12;
@@ -241,17 +241,17 @@ impl Incident<'_> {
 
     fn restart_controllers(&mut self) {
         for number in 1..=self.history.controllers {
-            self.stop(Place::Controller(number), self.at_ms - 1, self.at_ms + self.lasts_ms);
+            self.stop(Machine::Controller(number), self.at_ms - 1, self.at_ms + self.lasts_ms);
         }
     }
 
     /// In random order.
-    fn three_controllers(&mut self) -> Vec<Place> {
+    fn three_controllers(&mut self) -> Vec<Machine> {
         self.history.controllers = 3;
-        self.draw.some_of(&[1, 2, 3].map(Place::Controller), 3)
+        self.draw.some_of(&[1, 2, 3].map(Machine::Controller), 3)
     }
 
-    fn stop(&mut self, server: Place, from_ms: u64, until_ms: u64) {
+    fn stop(&mut self, server: Machine, from_ms: u64, until_ms: u64) {
         let stop = if self.draw.one_in(4) { Trouble::Terminate } else { Trouble::Kill };
         add_fault(self.history, from_ms, until_ms - from_ms, stop(server));
     }

@@ -187,21 +187,21 @@ pub struct Fault {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Trouble {
     /// `kill -9`. The process is started again at the end.
-    Kill(Place),
+    Kill(Machine),
     /// SIGTERM.
-    Terminate(Place),
+    Terminate(Machine),
     /// What was not synced is lost.
-    PowerCut(Place),
+    PowerCut(Machine),
     /// SIGSTOP and SIGCONT.
-    Freeze(Place),
+    Freeze(Machine),
     /// Nothing passes from one to the other. The other way stays open.
     Cut {
-        from: Place,
-        to: Place,
+        from: Machine,
+        to: Machine,
     },
     /// Nothing passes between a machine and all others of one kind, in either direction.
     Isolate {
-        of: Place,
+        of: Machine,
         from: Kind,
     },
     /// So many of 1,000 packets arrive late, because TCP has to send them again.
@@ -215,37 +215,37 @@ pub enum Trouble {
     DelayConnections(DelayedConnections),
     /// The wall clock goes ahead by this, and back at the end.
     Clock {
-        of: Place,
+        of: Machine,
         ahead_ms: i64,
     },
     /// Files can grow by so many bytes only.
     FullDisk {
-        of: Place,
+        of: Machine,
         room_bytes: u64,
     },
     /// Writes fail.
-    BrokenDisk(Place),
+    BrokenDisk(Machine),
     /// Each write and each sync takes this time.
     SlowDisk {
-        of: Place,
+        of: Machine,
         takes_ms: u64,
     },
     /// What the broker has of a partition cannot be read.
     Unreadable {
         of: Partition,
-        on: Place,
+        on: Machine,
     },
     /// The broker is killed, and a block in the middle of what it has of a partition is damaged.
     Damage {
         of: Partition,
-        on: Place,
+        on: Machine,
     },
     /// New connections from servers to either machine reach the other one, as with stale DNS records.
-    SwapAddresses(Place, Place),
+    SwapAddresses(Machine, Machine),
     /// A graceful shutdown. The server restarts with support for the latest feature level.
-    Upgrade(Place),
+    Upgrade(Machine),
     /// A graceful shutdown. The server restarts capped at [`History::level`], unless a higher level is finalized.
-    Downgrade(Place),
+    Downgrade(Machine),
     Operator(OperatorFault),
 }
 
@@ -262,11 +262,11 @@ pub enum OperatorFault {
     /// configured ensemble, exchanges the store for an empty one.
     WrongChroot,
     /// Kills a controller, whose raft log silently loses every entry written since the backup.
-    CorruptLog(Place),
+    CorruptLog(Machine),
     /// Deletes the znodes of the last topic in the history.
     DeleteZnodes,
     /// Restarts a broker without one of its two log directories, and with both when the fault ends.
-    MissingDirectory { number: usize, on: Place },
+    MissingDirectory { number: usize, on: Machine },
     /// Runs `janus mode recover` without waiting for the servers that are down.
     Recover,
 }
@@ -278,7 +278,7 @@ pub enum Disks {
     Store,
     Ensemble,
     Controllers,
-    Of(Place),
+    Of(Machine),
 }
 
 /// What an [`OperatorFault`] puts on a disk.
@@ -294,7 +294,7 @@ pub enum Contents {
 
 /// A machine. Numbers begin with 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Place {
+pub enum Machine {
     Broker(usize),
     Controller(usize),
     /// A server on which the controllers rely, such as one of ZooKeeper's. Where there is none nothing happens.

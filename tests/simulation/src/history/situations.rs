@@ -7,7 +7,7 @@
 
 use super::generate::{Draw, KEYS, setting};
 use super::{
-    Client, Fault, History, Kind, Operation, Partition, Place, Producer, Step, Topic, Trouble,
+    Client, Fault, History, Kind, Machine, Operation, Partition, Producer, Step, Topic, Trouble,
 };
 
 type Situation = fn(&mut Draw, &mut History);
@@ -60,13 +60,13 @@ fn created_again(draw: &mut Draw, history: &mut History) {
         // What brokers wrote down is there when they delete the topic, and they do not come to write again.
         history.set("replica.high.watermark.checkpoint.interval.ms", draw.between(800, 1_500));
         for broker in BROKERS {
-            let kill = Trouble::Kill(Place::Broker(broker));
+            let kill = Trouble::Kill(Machine::Broker(broker));
             add_fault(history, again_ms + draw.between(50, 300), 500, kill);
         }
     } else if hangs {
         // Whoever coordinates a group hears of both at once, or takes over just then. Clients ask broker 1 first.
         let others = draw.some_of(&BROKERS[1..], 2);
-        let (frozen, other) = (Place::Broker(others[0]), Place::Broker(others[1]));
+        let (frozen, other) = (Machine::Broker(others[0]), Machine::Broker(others[1]));
         add_fault(history, again_ms - 500, 1_500, Trouble::Freeze(frozen));
         match draw.one_in(2) {
             true => add_fault(history, again_ms - 400, 1_500, Trouble::Freeze(other)),
@@ -94,7 +94,12 @@ fn alone_in_sync(draw: &mut Draw, history: &mut History) {
     let gone = draw.some_of(&BROKERS, 2);
     for broker in gone {
         let lasts_ms = draw.between(6_500, 8_000);
-        add_fault(history, at_ms + draw.below(300), lasts_ms, Trouble::Kill(Place::Broker(broker)));
+        add_fault(
+            history,
+            at_ms + draw.below(300),
+            lasts_ms,
+            Trouble::Kill(Machine::Broker(broker)),
+        );
     }
     let producer = *draw.one_of(&[Producer::Once, Producer::Idempotent]);
     let steps = vec![
@@ -116,7 +121,7 @@ fn woken_from_rest(draw: &mut Draw, history: &mut History) {
         |pause_ms| (0..partitions).map(move |it| step(produce(it, 1, 10, None), 1, pause_ms));
     let steps = each(0).chain([wait(awake_ms)]).chain(each(50)).collect();
     add_client(history, Producer::Hasty, steps);
-    let frozen = Place::Broker(*draw.one_of(&BROKERS));
+    let frozen = Machine::Broker(*draw.one_of(&BROKERS));
     add_fault(history, awake_ms - 100, lag_ms - 500, Trouble::Freeze(frozen));
 }
 
@@ -127,11 +132,11 @@ fn back_before_the_controller(draw: &mut Draw, history: &mut History) {
     let steps = (0..partitions).map(|it| step(produce(it, 1, 100, None), 3, 20));
     add_client(history, Producer::Once, steps.collect());
     let (at_ms, lasts_ms) = (draw.between(500, 5_000), draw.between(200, 600));
-    add_fault(history, at_ms, lasts_ms, Trouble::Kill(Place::Broker(*draw.one_of(&BROKERS))));
+    add_fault(history, at_ms, lasts_ms, Trouble::Kill(Machine::Broker(*draw.one_of(&BROKERS))));
     let back_ms = at_ms + lasts_ms + draw.between(8, 16);
     let frozen_ms = draw.between(1_000, 2_500);
     for controller in 1..=history.controllers {
-        add_fault(history, back_ms, frozen_ms, Trouble::Freeze(Place::Controller(controller)));
+        add_fault(history, back_ms, frozen_ms, Trouble::Freeze(Machine::Controller(controller)));
     }
 }
 
@@ -139,7 +144,7 @@ fn back_before_the_controller(draw: &mut Draw, history: &mut History) {
 fn isolated_leader(draw: &mut Draw, history: &mut History) {
     add_topic(draw, history, 3, &[]);
     let at_ms = draw.between(500, 2_000);
-    let isolated = Place::Broker(*draw.one_of(&BROKERS));
+    let isolated = Machine::Broker(*draw.one_of(&BROKERS));
     add_fault(
         history,
         at_ms,
@@ -173,7 +178,7 @@ fn replaced_unheard(draw: &mut Draw, history: &mut History) {
 fn isolated_controller(draw: &mut Draw, history: &mut History) {
     history.controllers = 3;
     add_topic(draw, history, 1, &[]);
-    let of = Place::Controller(draw.between(1, 3) as usize);
+    let of = Machine::Controller(draw.between(1, 3) as usize);
     let isolated = Trouble::Isolate { of, from: Kind::Brokers };
     add_fault(history, draw.between(500, 2_000), draw.between(9_000, 10_000), isolated);
     let steps = vec![step(produce(0, 1, 100, None), 5, 2_000)];
@@ -184,8 +189,8 @@ fn isolated_controller(draw: &mut Draw, history: &mut History) {
 fn deaf_broker(draw: &mut Draw, history: &mut History) {
     history.controllers = 1;
     add_topic(draw, history, 1, &[]);
-    let broker = Place::Broker(*draw.one_of(&BROKERS));
-    let deaf = Trouble::Cut { from: Place::Controller(1), to: broker };
+    let broker = Machine::Broker(*draw.one_of(&BROKERS));
+    let deaf = Trouble::Cut { from: Machine::Controller(1), to: broker };
     add_fault(history, draw.between(500, 2_000), draw.between(9_000, 10_000), deaf);
     add_client(history, Producer::Once, vec![step(produce(0, 1, 100, None), 5, 2_000)]);
 }
@@ -202,7 +207,7 @@ fn members_and_clocks(draw: &mut Draw, history: &mut History) {
     let jump_ms = draw.between(7_000, 600_000) as i64;
     let ahead_ms = if draw.one_in(3) { -jump_ms } else { jump_ms };
     for broker in BROKERS {
-        let jump = Trouble::Clock { of: Place::Broker(broker), ahead_ms };
+        let jump = Trouble::Clock { of: Machine::Broker(broker), ahead_ms };
         add_fault(history, at_ms, lasts_ms, jump);
     }
 }
@@ -228,9 +233,9 @@ fn deleted_when_a_controller_dies(draw: &mut Draw, history: &mut History) {
     history.controllers = 1;
     add_topic(draw, history, 1, &[]);
     let at_ms = draw.between(500, 3_000);
-    let controller = Place::Controller(1);
+    let controller = Machine::Controller(1);
     // Clients ask this one first.
-    let unheard = Trouble::Cut { from: controller, to: Place::Broker(1) };
+    let unheard = Trouble::Cut { from: controller, to: Machine::Broker(1) };
     add_fault(history, at_ms - 20, 300, unheard);
     add_fault(history, at_ms + draw.between(12, 40), 100, Trouble::PowerCut(controller));
     let delete = vec![wait(at_ms), once(Operation::Delete { topic: TOPIC.into() })];
@@ -254,7 +259,7 @@ fn damaged_only_replica(draw: &mut Draw, history: &mut History) {
         once(Operation::End { of: partition(0) }),
     ];
     add_client(history, Producer::Once, steps);
-    let on = Place::Broker(broker);
+    let on = Machine::Broker(broker);
     add_fault(history, draw.between(2_000, 3_000), 300, Trouble::Damage { of: partition(0), on });
 }
 
@@ -268,7 +273,7 @@ fn unreadable_only_replica(draw: &mut Draw, history: &mut History) {
     let write = step(produce(0, 1, 100, None), draw.between(10, 40) as u32, 20);
     let steps = vec![write, wait(at_ms + 2_500), once(Operation::End { of: partition(0) })];
     add_client(history, Producer::Once, steps);
-    let on = Place::Broker(broker);
+    let on = Machine::Broker(broker);
     add_fault(history, at_ms, 200, Trouble::Kill(on));
     add_fault(history, at_ms + 50, 800, Trouble::Unreadable { of: partition(0), on });
     add_fault(history, at_ms + 1_500, 200, Trouble::Kill(on));
@@ -287,7 +292,7 @@ fn compacted_after_damage(draw: &mut Draw, history: &mut History) {
     }
     steps.push(step(produce(0, 10, 50, Some(KEYS as u32)), 10, 100));
     add_client(history, Producer::Idempotent, steps);
-    let on = Place::Broker(*draw.one_of(&BROKERS));
+    let on = Machine::Broker(*draw.one_of(&BROKERS));
     add_fault(history, draw.between(500, 2_500), 100, Trouble::Damage { of: partition(0), on });
 }
 
@@ -305,7 +310,7 @@ fn backlog_of_many_partitions(draw: &mut Draw, history: &mut History) {
         Producer::Once,
         [wait(400)].into_iter().chain((0..partitions).map(write)).collect(),
     );
-    add_fault(history, 200, 1_500, Trouble::Kill(Place::Broker(*draw.one_of(&BROKERS))));
+    add_fault(history, 200, 1_500, Trouble::Kill(Machine::Broker(*draw.one_of(&BROKERS))));
 }
 
 /// One leader after the other dies while a producer keeps writing, and repeats some records to the next one.
@@ -344,9 +349,9 @@ pub(super) fn add_fault(history: &mut History, at_ms: u64, lasts_ms: u64, what: 
 }
 
 /// The replicas of the last topic, its first leader in front.
-fn replicas(history: &History) -> Vec<Place> {
+fn replicas(history: &History) -> Vec<Machine> {
     let topic = history.topics.last().expect("a situation adds one");
-    topic.replicas.iter().map(|it| Place::Broker(*it as usize)).collect()
+    topic.replicas.iter().map(|it| Machine::Broker(*it as usize)).collect()
 }
 
 fn partition(index: i32) -> Partition {

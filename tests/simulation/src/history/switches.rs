@@ -2,7 +2,7 @@
 
 use super::generate::{Draw, setting};
 use super::{
-    Client, Fault, History, Kind, Operation, Partition, Place, Producer, Step, Topic, Trouble,
+    Client, Fault, History, Kind, Machine, Operation, Partition, Producer, Step, Topic, Trouble,
 };
 
 const TOPIC: &str = "w";
@@ -62,9 +62,9 @@ fn step(operation: Operation, pause_ms: u64) -> Step {
 
 /// At a controller as a rule, or else at another server that takes part.
 fn trouble(draw: &mut Draw, controllers: usize) -> Trouble {
-    let controller = Place::Controller(draw.between(1, controllers as u64) as usize);
-    let ensemble = Place::Server(draw.between(1, 2) as usize);
-    let broker = Place::Broker(draw.between(1, 3) as usize);
+    let controller = Machine::Controller(draw.between(1, controllers as u64) as usize);
+    let ensemble = Machine::Server(draw.between(1, 2) as usize);
+    let broker = Machine::Broker(draw.between(1, 3) as usize);
     let at = *draw.one_of(&[controller, controller, controller, ensemble, broker]);
     match draw.below(6) {
         0 => Trouble::Kill(at),

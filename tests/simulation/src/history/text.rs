@@ -16,7 +16,7 @@ use std::fmt::{self, Display, Formatter};
 use std::str::{FromStr, SplitWhitespace};
 
 use super::{
-    Client, Contents, Disks, Fault, History, Kind, Operation, OperatorFault, Partition, Place,
+    Client, Contents, Disks, Fault, History, Kind, Machine, Operation, OperatorFault, Partition,
     Producer, Setting, Step, Topic, Trouble,
 };
 
@@ -182,7 +182,7 @@ impl Display for Contents {
     }
 }
 
-impl Display for Place {
+impl Display for Machine {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match self {
             Self::Broker(number) => write!(f, "broker-{number}"),
@@ -386,12 +386,12 @@ impl<'a> Words<'a> {
             }
             "wrong-chroot" => OperatorFault::WrongChroot,
             "corrupt-log" => match self.read()? {
-                place @ Place::Controller(_) => OperatorFault::CorruptLog(place),
+                place @ Machine::Controller(_) => OperatorFault::CorruptLog(place),
                 place => return Err(format!("expected a controller, found {place}")),
             },
             "delete-znodes" => OperatorFault::DeleteZnodes,
             "missing-directory" => match (self.read()?, self.after("on")?) {
-                (number @ 1..=2, on @ Place::Broker(_)) => {
+                (number @ 1..=2, on @ Machine::Broker(_)) => {
                     OperatorFault::MissingDirectory { number, on }
                 }
                 _ => return Err("expected directory 1 or 2 on a broker".into()),
@@ -411,7 +411,7 @@ impl FromStr for Partition {
     }
 }
 
-impl FromStr for Place {
+impl FromStr for Machine {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -437,7 +437,7 @@ impl FromStr for Disks {
             ("store", _) => Ok(Self::Store),
             ("ensemble", _) => Ok(Self::Ensemble),
             ("controllers", _) => Ok(Self::Controllers),
-            (_, Ok(place @ (Place::Broker(_) | Place::Controller(_)))) => Ok(Self::Of(place)),
+            (_, Ok(place @ (Machine::Broker(_) | Machine::Controller(_)))) => Ok(Self::Of(place)),
             _ => Err(()),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::generate::Draw;
 use super::situations::{add_client, add_fault, step, wait};
-use super::{History, Operation, Place, Producer, Trouble};
+use super::{History, Machine, Operation, Producer, Trouble};
 
 /// Caps every server at an older level. Half of these clusters are never upgraded.
 pub(super) fn add(draw: &mut Draw, history: &mut History) {
@@ -10,8 +10,8 @@ pub(super) fn add(draw: &mut Draw, history: &mut History) {
     if draw.one_in(2) {
         return;
     }
-    let controllers = (1..=history.controllers).map(Place::Controller);
-    let servers: Vec<Place> = (1..=3).map(Place::Broker).chain(controllers).collect();
+    let controllers = (1..=history.controllers).map(Machine::Controller);
+    let servers: Vec<Machine> = (1..=3).map(Machine::Broker).chain(controllers).collect();
     let mut at_ms = draw.below(1_000);
     for server in draw.some_of(&servers, servers.len()) {
         at_ms += draw.between(100, 500);

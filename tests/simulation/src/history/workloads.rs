@@ -5,7 +5,7 @@ use kafka::ApiKey;
 use super::generate::{Draw, setting};
 use super::situations::{add_client, add_fault, once, step, wait};
 use super::{
-    Consumer, DelayedConnections, History, Kind, Member, MemberKind, Operation, Partition, Place,
+    Consumer, DelayedConnections, History, Kind, Machine, Member, MemberKind, Operation, Partition,
     Producer, REPLICA_SELECTOR, Setting, Step, Topic, TransactionalProducer, Trouble,
 };
 
@@ -141,7 +141,7 @@ fn delay_request(draw: &mut Draw, history: &mut History, at_ms: u64) {
 
 /// The coordinator dies while its marker is delayed, so the next one repeats it at once.
 fn delay_marker(draw: &mut Draw, history: &mut History, at_ms: u64) {
-    let brokers = draw.some_of(&[1, 2, 3].map(Place::Broker), 3);
+    let brokers = draw.some_of(&[1, 2, 3].map(Machine::Broker), 3);
     let delayed = DelayedConnections {
         count: 1,
         api: ApiKey::WriteTxnMarkers,
@@ -215,7 +215,7 @@ fn kill_stalled_leaders(
     twice: bool,
 ) {
     for turn in 0..=usize::from(twice) {
-        let leader = Place::Broker((first + turn) % 3 + 1);
+        let leader = Machine::Broker((first + turn) % 3 + 1);
         let count = if twice && turn == 0 { 1 } else { 2 };
         let delayed =
             DelayedConnections { count, api: ApiKey::Fetch, responses: true, on: Some(leader) };
@@ -298,7 +298,7 @@ fn follower_reads(draw: &mut Draw, history: &mut History) {
                 history,
                 at_ms,
                 11_000,
-                Trouble::Isolate { of: Place::Broker(rack as usize), from },
+                Trouble::Isolate { of: Machine::Broker(rack as usize), from },
             );
         }
         1 => lose_log_end(draw, history, at_ms),
@@ -357,6 +357,6 @@ fn partition(topic: &str, index: i32) -> Partition {
     Partition { topic: topic.to_owned(), index }
 }
 
-fn any_broker(draw: &mut Draw) -> Place {
-    Place::Broker(draw.between(1, 3) as usize)
+fn any_broker(draw: &mut Draw) -> Machine {
+    Machine::Broker(draw.between(1, 3) as usize)
 }

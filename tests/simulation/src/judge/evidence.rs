@@ -16,7 +16,7 @@ use crate::kernel::{SECOND, Time};
 use crate::system_calls::kernel;
 
 /// How long a client may have to wait for an answer while nothing is wrong.
-pub const PATIENCE: Time = 10 * SECOND;
+pub const WAIT_TIMEOUT: Time = 10 * SECOND;
 /// The client that reads everything when all is over.
 pub const LAST_READER: u32 = 0;
 /// The client that follows the runbook.
@@ -144,7 +144,7 @@ impl Evidence {
     }
 
     pub fn is_overdue_by(&self, since: Time, extra: Time) -> bool {
-        self.calm_since.is_some_and(|calm| now() > calm.max(since) + PATIENCE + extra)
+        self.calm_since.is_some_and(|calm| now() > calm.max(since) + WAIT_TIMEOUT + extra)
     }
 
     pub fn next_number(&mut self) -> u64 {

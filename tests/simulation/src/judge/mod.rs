@@ -20,7 +20,7 @@ use std::sync::Arc;
 use lab_history::FinalRead;
 use metadata::{ClusterImage, Uuid};
 
-pub use evidence::{Event, Evidence, LAST_READER, OPERATOR, PATIENCE, Record, now};
+pub use evidence::{Event, Evidence, LAST_READER, OPERATOR, Record, WAIT_TIMEOUT, now};
 pub use flushing::{find_unsynced, syncs_every_record};
 pub use last_copy::check_last_copies;
 pub use replicas::{check_compacted, check_replicas};

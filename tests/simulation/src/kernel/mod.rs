@@ -27,7 +27,7 @@ pub use rustix::io::Errno;
 pub use self::delays::ConnectionDelay;
 use self::disk::Disk;
 pub use self::disk::DiskFaults;
-pub use self::names::Place;
+pub use self::names::DirectoryEntry;
 use self::network::Network;
 pub use self::random::Random;
 use self::sockets::Sockets;

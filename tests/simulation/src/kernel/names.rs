@@ -47,12 +47,12 @@ enum Change {
 type InAttic = PathBuf;
 
 /// A name in a directory, whether or not something has it.
-pub struct Place {
+pub struct DirectoryEntry {
     directory: OwnedFd,
     name: OsString,
 }
 
-impl Place {
+impl DirectoryEntry {
     /// `path` starts at `base`, unless it is absolute.
     pub fn find(base: BorrowedFd<'_>, path: &Path) -> Result<Self, Errno> {
         let name = path.file_name().ok_or(Errno::INVAL)?.to_owned();
@@ -71,7 +71,12 @@ impl Place {
 /// What the running process does with names.
 impl Kernel {
     /// `open` with O_CREAT or O_TRUNC.
-    pub fn open_file(&mut self, place: Place, flags: OFlags, mode: Mode) -> Result<c_int, Errno> {
+    pub fn open_file(
+        &mut self,
+        place: DirectoryEntry,
+        flags: OFlags,
+        mode: Mode,
+    ) -> Result<c_int, Errno> {
         self.change_names()?;
         let is_new = place.kind().is_err();
         if !is_new && flags.contains(OFlags::TRUNC) {
@@ -86,7 +91,7 @@ impl Kernel {
         Ok(opened.into_raw_fd())
     }
 
-    pub fn make_directory(&mut self, place: Place, mode: Mode) -> Result<(), Errno> {
+    pub fn make_directory(&mut self, place: DirectoryEntry, mode: Mode) -> Result<(), Errno> {
         self.change_names()?;
         rustix::fs::mkdirat(&place.directory, &place.name, mode)?;
         self.name_changed(place.directory, Change::Made(place.name));
@@ -94,7 +99,7 @@ impl Kernel {
     }
 
     /// Removes a file, or an empty directory.
-    pub fn remove(&mut self, place: Place, directory: bool) -> Result<(), Errno> {
+    pub fn remove(&mut self, place: DirectoryEntry, directory: bool) -> Result<(), Errno> {
         self.change_names()?;
         match (directory, place.kind()? == FileType::Directory) {
             (true, false) => return Err(Errno::NOTDIR),
@@ -109,9 +114,9 @@ impl Kernel {
 
     /// Renames within a directory. Elsewhere it fails, as between two file systems: what a power cut
     /// leaves of such a change is not simulated.
-    pub fn rename(&mut self, from: Place, to: Place) -> Result<(), Errno> {
+    pub fn rename(&mut self, from: DirectoryEntry, to: DirectoryEntry) -> Result<(), Errno> {
         self.change_names()?;
-        let id = |place: &Place| identify(place.directory.as_fd()).map(|it| it.id);
+        let id = |place: &DirectoryEntry| identify(place.directory.as_fd()).map(|it| it.id);
         if id(&from) != id(&to) {
             return Err(Errno::XDEV);
         }
@@ -159,7 +164,7 @@ impl Names {
     }
 
     /// Moves a file out of sight.
-    fn keep(&mut self, place: &Place) -> Result<InAttic, Errno> {
+    fn keep(&mut self, place: &DirectoryEntry) -> Result<InAttic, Errno> {
         self.counter += 1;
         let name = self.counter.to_string();
         let kept = self.attic().join(name);
@@ -217,7 +222,7 @@ fn remove_whole(directory: impl AsFd, name: &OsStr) {
     }
 }
 
-fn is_empty(place: &Place) -> bool {
+fn is_empty(place: &DirectoryEntry) -> bool {
     let listed = std::fs::read_dir(path_of(place.directory.as_fd(), &place.name));
     listed.is_ok_and(|mut entries| entries.next().is_none())
 }

@@ -9,14 +9,14 @@ use rustix::fs::{Mode, OFlags};
 
 use super::files::on_disk;
 use super::{answer, kernel};
-use crate::kernel::{Errno, Kernel, Place};
+use crate::kernel::{DirectoryEntry, Errno, Kernel};
 
 /// # Safety
 /// `path` is a C string, and `directory` an open directory or AT_FDCWD.
-unsafe fn place(directory: c_int, path: *const c_char) -> Result<Place, Errno> {
+unsafe fn place(directory: c_int, path: *const c_char) -> Result<DirectoryEntry, Errno> {
     // SAFETY: as the caller says.
     let (base, path) = unsafe { (BorrowedFd::borrow_raw(directory), CStr::from_ptr(path)) };
-    Place::find(base, OsStr::from_bytes(path.to_bytes()).as_ref())
+    DirectoryEntry::find(base, OsStr::from_bytes(path.to_bytes()).as_ref())
 }
 
 /// `open64` and `openat64` are variadic in C. Where the mode is left out it is not looked at, and a

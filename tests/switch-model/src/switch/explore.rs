@@ -1,8 +1,8 @@
 //! A world's beginning, all its next steps, and what must hold in every state.
 
 use super::{
-    Act, BROKEN, BROKERS, CONTROLLERS, Controller, ENSEMBLE, Life, Mode, NONE, Position, STORES,
-    Step, Store, Switch, TORN, World,
+    Act, BROKEN, BROKERS, CONTROLLERS, Controller, ENSEMBLE, Life, ModeRecord, NONE, Position,
+    STORES, Step, Store, Switch, TORN, World,
 };
 use crate::explorer::{Kind, Model};
 
@@ -15,7 +15,7 @@ impl Model for Switch {
         let nowhere = Position { generation: 0, term: 0, image: 0 };
         let mut start = Position { generation: 1, term: 1, image: 1 };
         let mut stores = [Store {
-            mode: Mode { generation: 0, serves: NONE, next: NONE },
+            mode: ModeRecord { generation: 0, serves: NONE, next: NONE },
             image: TORN,
             term: 0,
             leader: NONE,
@@ -23,7 +23,7 @@ impl Model for Switch {
             confirmed: 0,
         }; STORES];
         let founded = &mut stores[home as usize];
-        founded.mode = Mode { generation: 1, serves: home, next: NONE };
+        founded.mode = ModeRecord { generation: 1, serves: home, next: NONE };
         (founded.image, founded.term, founded.leader) = (1, 1, 0);
         let mut controllers = [Controller {
             life: Life::Up,
@@ -38,7 +38,7 @@ impl Model for Switch {
         }; CONTROLLERS];
         controllers[0] = Controller { act: Act::Serving, term: 1, image: 1, ..controllers[0] };
         if self.bounds.old_ensemble {
-            let old = Mode { generation: 1, serves: ENSEMBLE, next: NONE };
+            let old = ModeRecord { generation: 1, serves: ENSEMBLE, next: NONE };
             stores[ENSEMBLE as usize] =
                 Store { mode: old, image: 1, term: 1, ..stores[ENSEMBLE as usize] };
             let serving = &mut stores[home as usize];

@@ -10,7 +10,7 @@ mod worlds;
 
 use std::fmt;
 
-use metadata::switch::{Hint, Place, Seen};
+use metadata::switch::{Hint, Seen, StoreId};
 
 pub(crate) use worlds::run;
 
@@ -18,15 +18,15 @@ pub(crate) use worlds::run;
 #[derive(Clone, Copy, PartialEq)]
 struct Name(u8);
 
-impl Place for Name {
+impl StoreId for Name {
     fn is(&self, other: &Self) -> bool {
         self == other
     }
 }
 
-type Record = metadata::Mode<Name>;
+type Record = metadata::ModeRecord<Name>;
 
-impl Mode {
+impl ModeRecord {
     fn record(self) -> Record {
         Record {
             generation: self.generation.into(),
@@ -42,7 +42,7 @@ impl Mode {
     }
 }
 
-impl From<Record> for Mode {
+impl From<Record> for ModeRecord {
     fn from(record: Record) -> Self {
         Self {
             generation: record.generation as u8,
@@ -78,7 +78,7 @@ const TORN: u8 = 0;
 
 /// The durable record that decides. Generation 0: the store is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-struct Mode {
+struct ModeRecord {
     generation: u8,
     /// The store that serves.
     serves: u8,
@@ -98,7 +98,7 @@ struct Position {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Store {
-    mode: Mode,
+    mode: ModeRecord,
     image: u8,
     term: u8,
     leader: u8,
@@ -208,12 +208,12 @@ struct Rules {
     hint_names_target: bool,
     /// The source stays open until the target serves.
     source_stays_open: bool,
-    /// Stores refuse changes under a generation older than their `Mode`.
+    /// Stores refuse changes under a generation older than their `ModeRecord`.
     changes_check_generation: bool,
     /// They refuse to become a copy, or to serve, by the word of an older generation.
     copies_check_generation: bool,
     /// The commit point is a record in the source.
-    tombstone: bool,
+    names_successor: bool,
     /// The commit point waits until the target has confirmed the image.
     confirm: bool,
     /// The confirmation says of which target it speaks.
@@ -222,9 +222,9 @@ struct Rules {
     abort_waits: bool,
     /// After an unknown outcome the store is loaded before anything else is sent.
     unknown_reloads: bool,
-    /// A store that is led is served only if its own `Mode` names it.
+    /// A store that is led is served only if its own `ModeRecord` names it.
     mode_names_store: bool,
-    /// A controller serves no store whose `Mode` is older than its own hint.
+    /// A controller serves no store whose `ModeRecord` is older than its own hint.
     hint_outranks_store: bool,
     /// `janus mode recover` raises the hint of every controller before the target serves.
     recovery_tells_all: bool,
@@ -248,7 +248,7 @@ impl Rules {
             source_stays_open: true,
             changes_check_generation: true,
             copies_check_generation: true,
-            tombstone: true,
+            names_successor: true,
             confirm: true,
             confirmation_names_target: true,
             abort_waits: true,
@@ -360,7 +360,7 @@ impl World {
         self.forget(c);
     }
 
-    /// Watches on the `Mode` of a store fire.
+    /// Watches on the `ModeRecord` of a store fire.
     fn mode_changed(&mut self, s: u8) {
         for it in &mut self.controllers {
             if it.home == s && it.watch == 2 {

@@ -3,7 +3,8 @@
 use metadata::switch::{Confirmation, Hint, Seen, admits, follows, successor, takes_over};
 
 use super::{
-    Act, CONTROLLERS, ENSEMBLE, Life, Mode, NONE, Name, Position, STORES, Step, Switch, TORN, World,
+    Act, CONTROLLERS, ENSEMBLE, Life, ModeRecord, NONE, Name, Position, STORES, Step, Switch, TORN,
+    World,
 };
 use crate::explorer::Kind;
 
@@ -121,7 +122,8 @@ impl Switch {
                 changed(Act::Serving),
             );
             // Any confirmation of any store may arrive now, as late as it may be.
-            let known = Mode { generation: it.generation, serves: home, next: it.next }.record();
+            let known =
+                ModeRecord { generation: it.generation, serves: home, next: it.next }.record();
             let confirmed = world.stores.iter().zip(0..).any(|(store, s)| {
                 let target = if rules.confirmation_names_target { s } else { it.next };
                 let holds = store.confirmed.min(it.image);
@@ -138,8 +140,8 @@ impl Switch {
             && store.mode.generation == it.generation
         {
             let mut next = *world;
-            let mode = Mode { generation: it.generation + 1, serves: it.next, next: NONE };
-            if rules.tombstone {
+            let mode = ModeRecord { generation: it.generation + 1, serves: it.next, next: NONE };
+            if rules.names_successor {
                 next.store(home).mode = mode;
                 next.mode_changed(home);
             } else {
@@ -166,8 +168,11 @@ impl Switch {
         for a in 0..CONTROLLERS as u8 {
             let active = world.controllers[a as usize];
             let position = world.position(a);
-            let mut mode =
-                Mode { generation: active.generation, serves: active.home, next: active.next };
+            let mut mode = ModeRecord {
+                generation: active.generation,
+                serves: active.home,
+                next: active.next,
+            };
             if !rules.confirmation_names_target && active.next != NONE && active.home != target {
                 mode.next = target;
             }
@@ -205,7 +210,8 @@ impl Switch {
             let mut next = *world;
             let copy = next.store(target);
             if rules.finish_compares && store.image != source.image {
-                let copying = Mode { generation: it.generation, serves: it.home, next: target };
+                let copying =
+                    ModeRecord { generation: it.generation, serves: it.home, next: target };
                 if store.mode == copying && store.image == TORN {
                     copy.image = source.image;
                     copy.copied = Position {
@@ -339,7 +345,7 @@ impl Switch {
         if all || !self.rules.recovery_tells_all {
             let mut next = *world;
             let generation = copy.mode.generation + 1;
-            next.store(1).mode = Mode { generation, serves: 1, next: NONE };
+            next.store(1).mode = ModeRecord { generation, serves: 1, next: NONE };
             next.truth = Position { generation, term: 0, image: copy.image };
             next.broken = if copy.image == TORN { 7 } else { 0 };
             for c in 0..CONTROLLERS as u8 {
@@ -368,7 +374,8 @@ impl Switch {
             copy.copied.image = copy.image;
             take(Kind::Outside, step("{s} is restored from a backup"), next);
             let copy = next.store(s);
-            (copy.mode, copy.image) = (Mode { generation: 0, serves: NONE, next: NONE }, TORN);
+            (copy.mode, copy.image) =
+                (ModeRecord { generation: 0, serves: NONE, next: NONE }, TORN);
             copy.copied = Position { generation: 0, term: 0, image: 0 };
             take(Kind::Outside, step("{s} comes back empty"), next);
         }

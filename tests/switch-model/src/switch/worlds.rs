@@ -61,7 +61,7 @@ type Mutant = (&'static str, Bounds, fn(&mut Rules), &'static str);
 #[rustfmt::skip]
 const MUTANTS: [Mutant; 20] = [
     ("a target that forgets serves unverified", FORGETS, |it| it.finish_compares = false, "I2"),
-    ("no tombstone in the source", ONCE, |it| it.tombstone = false, "I1"),
+    ("no tombstone in the source", ONCE, |it| it.names_successor = false, "I1"),
     ("watches after reading", ONCE, |it| it.watch_first = false, "P"),
     ("brokers ignore epochs", ONCE, |it| it.brokers_compare = false, "I3"),
     ("epochs without generation", ONCE, |it| it.generations = false, "I3"),

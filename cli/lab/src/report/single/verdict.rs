@@ -8,7 +8,7 @@ use crate::experiment::Measure;
 use crate::report::charts::{NO_BREAK, ms};
 use crate::report::data::{OffendingOf, SystemReport, median, worst};
 use crate::report::page::{Cell, Row, cells, facts, hero, lead, note, section, sign, table, who};
-use crate::run::cycle::{Event, Place, Unobserved};
+use crate::run::cycle::{Event, RecordPosition, Unobserved};
 use history::Judgement;
 
 /// Lost records that are listed; the rest is in `report.json`.
@@ -205,7 +205,7 @@ impl Single<'_> {
             "{word}: {noticed} of {all} detected. The self-test removes one acknowledged record from \
              a copy of each history, and the checker must report exactly that record as lost."
         );
-        let place = |place: &Place| {
+        let place = |place: &RecordPosition| {
             let offset = place.offset.map(|offset| format!(", offset {}", thousands(offset)));
             format!("partition {}{}", place.partition, offset.unwrap_or_default())
         };

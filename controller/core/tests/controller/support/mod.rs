@@ -33,7 +33,7 @@ use tonic::{Status, Streaming};
 
 pub const CLUSTER: &str = "5L6g3nShT-eMCtK--X86sw";
 /// Nothing in a test waits this long unless it fails.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A session that does not end during a test.
 pub const LONG: Duration = Duration::from_secs(3600);
 
@@ -248,7 +248,7 @@ pub struct TestController {
 
 impl TestController {
     pub async fn client(&self, credentials: Credentials) -> ControllerClient {
-        connect(&self.endpoint, PATIENCE, credentials).await.unwrap()
+        connect(&self.endpoint, WAIT_TIMEOUT, credentials).await.unwrap()
     }
 
     pub async fn broker(&self, id: i32) -> TestBroker {
@@ -309,7 +309,7 @@ impl TestBroker {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, answered).await.expect("a controller is active")
+        tokio::time::timeout(WAIT_TIMEOUT, answered).await.expect("a controller is active")
     }
 
     pub fn registration(&self) -> RegisterBroker {
@@ -345,7 +345,8 @@ impl TestBroker {
     /// Waits until so many controllers have connected to its port and closed the connection.
     pub async fn reached_by(&self, controllers: usize) {
         for _ in 0..controllers {
-            let accepted = tokio::time::timeout(PATIENCE, self.listener.as_ref().unwrap().accept());
+            let accepted =
+                tokio::time::timeout(WAIT_TIMEOUT, self.listener.as_ref().unwrap().accept());
             accepted.await.unwrap().unwrap().0.readable().await.unwrap();
         }
     }
@@ -359,7 +360,8 @@ impl TestBroker {
         let stream = self.stream.as_mut().expect("it watches");
         let mut next = None;
         loop {
-            let batch = tokio::time::timeout(PATIENCE, stream.message()).await.unwrap().unwrap()?;
+            let batch =
+                tokio::time::timeout(WAIT_TIMEOUT, stream.message()).await.unwrap().unwrap()?;
             if batch.not_active.is_some() {
                 return None;
             }

@@ -22,7 +22,7 @@ use uuid::Uuid;
 use wire::Wire;
 
 /// Nothing here takes as long, however slow the machine.
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Node {
     pub(crate) store: Arc<RaftStore>,
@@ -171,7 +171,7 @@ impl Cluster {
         let config = self.configs[&id].clone();
         let disk = self.disks.get(&id).cloned();
         let opening = runtime.spawn(async move {
-            let deadline = Instant::now() + PATIENCE;
+            let deadline = Instant::now() + WAIT_TIMEOUT;
             loop {
                 let opened = match &disk {
                     Some(disk) => RaftStore::open_on(disk.open(), config.clone()).await,
@@ -208,7 +208,7 @@ impl Cluster {
     }
 
     fn listen(&self, id: i32) -> TcpListener {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + WAIT_TIMEOUT;
         loop {
             match TcpListener::bind(("127.0.0.1", self.ports[&id])) {
                 Ok(listener) => return listener,
@@ -285,14 +285,14 @@ impl Drop for Node {
             store.close().await;
             drop(done);
         });
-        let _ = closed.recv_timeout(PATIENCE) as Result<(), _>;
+        let _ = closed.recv_timeout(WAIT_TIMEOUT) as Result<(), _>;
         runtime.shutdown_background();
     }
 }
 
 /// Fails instead of hanging.
 pub(crate) async fn eventually<T>(event: impl Future<Output = T>) -> T {
-    tokio::time::timeout(PATIENCE, event).await.expect("it happens")
+    tokio::time::timeout(WAIT_TIMEOUT, event).await.expect("it happens")
 }
 
 /// Waits until something that sends no events is so.

@@ -1,0 +1,185 @@
+//! Serves members that use the classic protocol within a consumer group, during a migration.
+//!
+//! JoinGroup is one step of reconciliation, and SyncGroup returns its result. The member epoch is the generation.
+//! No member is the leader, and Heartbeat asks a member to rejoin when it can take another step.
+
+use coordinator_state::Cluster;
+
+use super::state::{Classic, Member, Progress};
+use super::{ConsumerGroup, embedded};
+use crate::Name;
+use crate::context::Context;
+use crate::group::CONSUMER;
+use crate::membership::MEMBER_ID_REQUIRED_VERSION;
+use crate::reply::{GroupError, JoinReply, Joined, LeftMember, Synced};
+use crate::request::{Heartbeat, Join, LeavingMember, Sync};
+
+impl ConsumerGroup {
+    pub(crate) fn classic_join(
+        &mut self,
+        context: &mut Context,
+        cluster: &dyn Cluster,
+        join: &Join,
+    ) -> JoinReply {
+        let member_id =
+            if join.member_id.is_empty() { join.new_member_id() } else { join.member_id.clone() };
+        match self.try_join(context, cluster, &member_id, join) {
+            result @ (Ok(_) | Err(GroupError::MemberIdRequired)) => JoinReply { member_id, result },
+            Err(error) => JoinReply::failed(join.member_id.clone(), error),
+        }
+    }
+
+    fn try_join(
+        &mut self,
+        context: &mut Context,
+        cluster: &dyn Cluster,
+        id: &Name,
+        join: &Join,
+    ) -> Result<Joined, GroupError> {
+        let protocol = join.protocols.first().filter(|_| self.supports(join));
+        let protocol = protocol.ok_or(GroupError::InconsistentGroupProtocol)?;
+        let subscription = embedded::subscription(&protocol.metadata, cluster)
+            .ok_or(GroupError::InconsistentGroupProtocol)?;
+        let instance_id = join.group_instance_id.as_ref();
+        let is_new = join.member_id.is_empty();
+        if instance_id.is_some() && !is_new {
+            self.member(id, instance_id)?;
+        } else if let Some(old_id) =
+            instance_id.and_then(|it| self.state.static_member(it)).cloned()
+        {
+            self.replace_member(context, &old_id, id);
+        } else {
+            self.check_capacity(&context.config, id)?;
+            if is_new && instance_id.is_none() && join.api_version >= MEMBER_ID_REQUIRED_VERSION {
+                return Err(GroupError::MemberIdRequired);
+            }
+        }
+
+        let member = Member {
+            instance_id: instance_id.cloned(),
+            rack_id: subscription.rack_id,
+            client_id: join.client_id.clone(),
+            client_host: join.client_host.clone(),
+            topics: subscription.topics,
+            pattern: None,
+            rebalance_timeout_ms: join.rebalance_timeout_ms,
+            assignor: None,
+            classic: Some(Classic {
+                session_timeout_ms: join.session_timeout_ms,
+                protocols: join.protocols.clone(),
+            }),
+        };
+        let subscription_changed = self.update_member(&context.config, cluster, id, member);
+        self.refresh_target(context, cluster);
+        self.reconcile(cluster, id, Some(&subscription.owned), subscription_changed);
+        self.renew_session(context, cluster, id);
+        // The member must sync within this time.
+        context.schedule(self.rebalance_timer(id), join.rebalance_timeout_ms.into());
+        Ok(Joined {
+            generation_id: self.state.current(id).epoch,
+            protocol_type: Some(join.protocol_type.clone()),
+            protocol_name: Some(protocol.name.clone()),
+            leader: Name::default(),
+            skip_assignment: false,
+            members: Vec::new(),
+        })
+    }
+
+    /// Classic members must share a protocol, so that the group can become a classic group again.
+    fn supports(&self, join: &Join) -> bool {
+        let is_shared = |name: &Name| {
+            let mut others = self.state.members.values().filter_map(|it| it.classic.as_ref());
+            others.all(|other| other.protocols.iter().any(|it| it.name == *name))
+        };
+        &*join.protocol_type == CONSUMER && join.protocols.iter().any(|it| is_shared(&it.name))
+    }
+
+    fn classic_member(
+        &self,
+        id: &Name,
+        instance_id: Option<&Name>,
+        generation_id: i32,
+    ) -> Result<&Classic, GroupError> {
+        let classic =
+            self.member(id, instance_id)?.classic.as_ref().ok_or(GroupError::UnknownMemberId)?;
+        if generation_id != self.state.current(id).epoch {
+            return Err(GroupError::IllegalGeneration);
+        }
+        Ok(classic)
+    }
+
+    pub(crate) fn classic_sync(
+        &self,
+        context: &mut Context,
+        cluster: &dyn Cluster,
+        sync: &Sync,
+    ) -> Result<Synced, GroupError> {
+        let id = &sync.member_id;
+        let classic =
+            self.classic_member(id, sync.group_instance_id.as_ref(), sync.generation_id)?;
+        // A member that joined before the upgrade uses the protocol that the classic group selected.
+        let protocol = (classic.protocols.iter())
+            .find(|it| sync.protocol_name.as_ref().is_none_or(|name| *name == it.name))
+            .filter(|_| sync.protocol_type.as_deref().is_none_or(|it| it == CONSUMER))
+            .ok_or(GroupError::InconsistentGroupProtocol)?;
+        self.renew_session(context, cluster, id);
+        let current = self.state.current(id);
+        if current.epoch < self.state.assignment_epoch() && current.progress != Progress::Unrevoked
+        {
+            self.start_rebalance_timer(context, id);
+            return Err(GroupError::RebalanceInProgress);
+        }
+        context.timers.cancel(&self.rebalance_timer(id));
+        Ok(Synced {
+            protocol_type: sync.protocol_type.clone(),
+            protocol_name: sync.protocol_name.clone(),
+            assignment: embedded::encode_assignment(&current.assigned, &protocol.metadata, cluster),
+        })
+    }
+
+    pub(crate) fn classic_heartbeat(
+        &mut self,
+        context: &mut Context,
+        cluster: &dyn Cluster,
+        heartbeat: &Heartbeat,
+    ) -> Result<(), GroupError> {
+        let id = &heartbeat.member_id;
+        self.classic_member(id, heartbeat.group_instance_id.as_ref(), heartbeat.generation_id)?;
+        self.renew_session(context, cluster, id);
+        self.refresh_target(context, cluster);
+        let current = self.state.current(id);
+        let must_rejoin = match current.progress {
+            _ if current.epoch < self.state.assignment_epoch() => true,
+            Progress::Stable => false,
+            Progress::Unrevoked => true,
+            Progress::Unreleased => (self.subscribed_target(cluster, id).iter())
+                .all(|it| current.assigned.contains_key(it) || !self.state.owned.contains_key(it)),
+        };
+        if must_rejoin {
+            self.start_rebalance_timer(context, id);
+            return Err(GroupError::RebalanceInProgress);
+        }
+        Ok(())
+    }
+
+    /// Admin clients remove members of both protocols with LeaveGroup.
+    pub(crate) fn classic_leave(
+        &mut self,
+        context: &mut Context,
+        cluster: &dyn Cluster,
+        members: &[LeavingMember],
+    ) -> Vec<LeftMember> {
+        let mut ids = Vec::new();
+        let mut results = Vec::with_capacity(members.len());
+        for leaving in members {
+            let instance_id = leaving.group_instance_id.as_ref();
+            let by_instance = instance_id.and_then(|it| self.state.static_member(it));
+            let id =
+                by_instance.filter(|_| leaving.member_id.is_empty()).unwrap_or(&leaving.member_id);
+            let result = self.member(id, instance_id).map(|_| ids.push(id.clone()));
+            results.push(LeftMember::new(leaving, result));
+        }
+        self.remove_members(context, cluster, &ids, "it left the group");
+        results
+    }
+}

@@ -1,0 +1,72 @@
+//! A consumer group as ConsumerGroupDescribe and ListGroups show it.
+
+use coordinator_state::Cluster;
+use kafka::Str;
+use kafka::messages::consumer_group_describe::{
+    Assignment, DescribedGroup, Member, TopicPartitions,
+};
+
+use super::ConsumerGroup;
+use crate::config::Config;
+use crate::records::string;
+use crate::{Partitions, by_topic};
+
+const CLASSIC_MEMBER: i8 = 0;
+const CONSUMER_MEMBER: i8 = 1;
+
+impl ConsumerGroup {
+    pub(crate) fn state_name(&self) -> &'static str {
+        let state = &self.state;
+        if self.is_empty() {
+            "Empty"
+        } else if state.epoch() > state.assignment_epoch() {
+            "Assigning"
+        } else if state.is_stable() {
+            "Stable"
+        } else {
+            "Reconciling"
+        }
+    }
+
+    pub(crate) fn describe(&self, config: &Config, cluster: &dyn Cluster) -> DescribedGroup {
+        let members = self.state.members.iter().map(|(id, member)| {
+            let current = self.state.current(id);
+            Member {
+                member_id: string(id),
+                instance_id: member.instance_id.as_ref().map(string),
+                rack_id: member.rack_id.as_ref().map(string),
+                member_epoch: current.epoch,
+                client_id: string(&member.client_id),
+                client_host: string(&member.client_host),
+                subscribed_topic_names: member.topics.iter().map(string).collect(),
+                subscribed_topic_regex: Some(
+                    member.pattern.as_ref().map(string).unwrap_or_default(),
+                ),
+                assignment: assignment(&current.partitions().copied().collect(), cluster),
+                target_assignment: assignment(&self.state.target(id), cluster),
+                member_type: if member.classic.is_some() {
+                    CLASSIC_MEMBER
+                } else {
+                    CONSUMER_MEMBER
+                },
+            }
+        });
+        DescribedGroup {
+            group_id: string(&self.id),
+            group_state: Str::from_static(self.state_name()),
+            group_epoch: self.state.epoch(),
+            assignment_epoch: self.state.assignment_epoch(),
+            assignor_name: Str::from_static(self.assignor(config).name()),
+            members: members.collect(),
+            ..DescribedGroup::default()
+        }
+    }
+}
+
+fn assignment(partitions: &Partitions, cluster: &dyn Cluster) -> Assignment {
+    let topics = by_topic(partitions).filter_map(|(topic_id, partitions)| {
+        let topic_name = string(&cluster.topic_by_id(topic_id)?.name);
+        Some(TopicPartitions { topic_id, topic_name, partitions })
+    });
+    Assignment { topic_partitions: topics.collect() }
+}

@@ -1,0 +1,78 @@
+//! The subscriptions and assignments that classic consumers embed in JoinGroup and SyncGroup.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordinator_state::Cluster;
+use kafka::messages::consumer_protocol_assignment::TopicPartition;
+use kafka::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
+use kafka::{Data, Str};
+
+use super::state::Owned;
+use crate::admission::NAME_BYTES_MAX;
+use crate::records::{encode, name, string};
+use crate::reply::GroupError;
+use crate::{Name, Partitions, TopicNames, by_topic};
+
+/// These need no user data in assignments, although librdkafka copies that of the subscription into them.
+const BUILT_IN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
+
+pub(super) struct Subscription {
+    pub(super) topics: TopicNames,
+    pub(super) rack_id: Option<Name>,
+    /// Empty with an eager assignor, which revokes everything before it joins.
+    pub(super) owned: Partitions,
+}
+
+pub(super) fn subscription(metadata: &Bytes, cluster: &dyn Cluster) -> Option<Subscription> {
+    let decoded = ConsumerProtocolSubscription::from_versioned_or_newer(metadata.clone()).ok()?;
+    if decoded.topics.iter().chain(&decoded.rack_id).any(|it| it.len() > NAME_BYTES_MAX) {
+        return None;
+    }
+    let owned = decoded.owned_partitions.into_iter().map(|it| (it.topic, it.partitions));
+    Some(Subscription {
+        topics: Arc::new(decoded.topics.iter().map(name).collect()),
+        rack_id: decoded.rack_id.as_ref().filter(|it| !it.is_empty()).map(name),
+        owned: by_id(owned, cluster),
+    })
+}
+
+pub(super) fn assignment(
+    bytes: &Bytes,
+    assignor: &str,
+    cluster: &dyn Cluster,
+) -> Result<Partitions, GroupError> {
+    if bytes.is_empty() {
+        return Ok(Partitions::new());
+    }
+    let decoded = ConsumerProtocolAssignment::from_versioned_or_newer(bytes.clone())
+        .map_err(|_| GroupError::CannotUpgrade("a member's assignment is malformed"))?;
+    if decoded.user_data.is_some_and(|data| !data.is_empty())
+        && !BUILT_IN_ASSIGNORS.contains(&assignor)
+    {
+        return Err(GroupError::CannotUpgrade(
+            "its assignor attaches user data to assignments; switch to a built-in assignor first",
+        ));
+    }
+    Ok(by_id(decoded.assigned_partitions.into_iter().map(|it| (it.topic, it.partitions)), cluster))
+}
+
+/// Encodes an assignment in the version of the member's subscription.
+pub(super) fn encode_assignment(
+    assigned: &Owned,
+    subscription: &[u8],
+    cluster: &dyn Cluster,
+) -> Bytes {
+    let version = subscription.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
+    let topics = by_topic(assigned.keys()).filter_map(|(id, partitions)| {
+        Some(TopicPartition { topic: string(&cluster.topic_by_id(id)?.name), partitions })
+    });
+    let assignment =
+        ConsumerProtocolAssignment { assigned_partitions: topics.collect(), user_data: None };
+    encode(&assignment, version.clamp(0, *ConsumerProtocolAssignment::VERSIONS.end()))
+}
+
+fn by_id(topics: impl Iterator<Item = (Str, Vec<i32>)>, cluster: &dyn Cluster) -> Partitions {
+    let known = topics.filter_map(|(name, indexes)| Some((cluster.topic(&name)?.id, indexes)));
+    known.flat_map(|(id, indexes)| indexes.into_iter().map(move |index| (id, index))).collect()
+}

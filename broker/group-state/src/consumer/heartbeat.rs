@@ -1,0 +1,155 @@
+//! ConsumerGroupHeartbeat, with which a member joins, subscribes, acknowledges assignments and leaves.
+
+use coordinator_state::Cluster;
+
+use super::ConsumerGroup;
+use super::state::{Change, Current, Member, Owned};
+use crate::Name;
+use crate::config::{Config, HEARTBEAT_INTERVAL};
+use crate::context::Context;
+use crate::reply::{GroupError, MemberStatus};
+use crate::request::{ConsumerHeartbeat, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
+
+impl ConsumerGroup {
+    /// A request that is rejected changes nothing.
+    pub(crate) fn heartbeat(
+        &mut self,
+        context: &mut Context,
+        cluster: &dyn Cluster,
+        request: &ConsumerHeartbeat,
+    ) -> Result<MemberStatus, GroupError> {
+        if request.member_epoch < JOIN_EPOCH {
+            return self.leave(context, cluster, request);
+        }
+        let id = &request.member_id;
+        self.check_pattern_count(&context.config, request)?;
+        if request.member_epoch != JOIN_EPOCH {
+            self.member(id, request.instance_id.as_ref())?;
+            check_epoch(&self.state.current(id), request)?;
+        } else if let Some(old_id) = self.predecessor(request)? {
+            self.replace_member(context, &old_id, id);
+        } else {
+            self.check_capacity(&context.config, id)?;
+        }
+
+        let before = self.state.current(id);
+        let member = updated(self.state.members.get(id).cloned().unwrap_or_default(), request);
+        let subscription_changed = self.update_member(&context.config, cluster, id, member);
+        self.refresh_pattern(context, id, &request.search);
+        self.refresh_target(context, cluster);
+        self.reconcile(cluster, id, request.owned.as_ref(), subscription_changed);
+        self.renew_session(context, cluster, id);
+
+        let after = self.state.current(id);
+        let is_changed =
+            !std::sync::Arc::ptr_eq(&before, &after) && before.assigned != after.assigned;
+        if is_changed {
+            // Each revocation gets the whole rebalance timeout.
+            context.timers.cancel(&self.rebalance_timer(id));
+        }
+        self.watch_revocation(context, id);
+        let interval_ms = context.config.consumer.heartbeat_interval_ms;
+        Ok(MemberStatus {
+            member_id: id.clone(),
+            member_epoch: after.epoch,
+            heartbeat_interval_ms: interval_ms
+                .resolve(cluster.group_config(&self.id, HEARTBEAT_INTERVAL)),
+            assignment: (is_changed || request.is_full())
+                .then(|| after.assigned.keys().copied().collect()),
+        })
+    }
+
+    /// The member whose place a joining static member takes.
+    fn predecessor(&self, request: &ConsumerHeartbeat) -> Result<Option<Name>, GroupError> {
+        let owner = request.instance_id.as_ref().and_then(|it| self.state.static_member(it));
+        // With the same id, the member retries a join whose response was lost, or rejoins after being fenced.
+        let Some(old_id) = owner.filter(|id| **id != request.member_id) else { return Ok(None) };
+        // A static member of the classic protocol shuts down without leaving.
+        let has_left = self.state.current(old_id).epoch == STATIC_LEAVE_EPOCH
+            || self.state.members[old_id].classic.is_some();
+        if !has_left {
+            Err(GroupError::UnreleasedInstanceId)
+        } else if self.state.members.contains_key(&request.member_id) {
+            Err(GroupError::InvalidRequest("the member id belongs to another member"))
+        } else {
+            Ok(Some(old_id.clone()))
+        }
+    }
+
+    fn check_pattern_count(
+        &self,
+        config: &Config,
+        request: &ConsumerHeartbeat,
+    ) -> Result<(), GroupError> {
+        let patterns = &self.state.patterns;
+        let is_new =
+            request.pattern.as_ref().is_some_and(|it| !it.is_empty() && !patterns.contains_key(it));
+        if is_new && patterns.len() >= config.consumer.patterns_max {
+            return Err(GroupError::InvalidRequest(
+                "the group has too many different regular expressions",
+            ));
+        }
+        Ok(())
+    }
+
+    fn leave(
+        &mut self,
+        context: &mut Context,
+        cluster: &dyn Cluster,
+        request: &ConsumerHeartbeat,
+    ) -> Result<MemberStatus, GroupError> {
+        let id = &request.member_id;
+        self.member(id, request.instance_id.as_ref())?;
+        if request.member_epoch == STATIC_LEAVE_EPOCH {
+            // Its partitions stay reserved until its session times out.
+            let current = self.state.current(id);
+            let assigned = current.assigned.keys().map(|partition| (*partition, 0)).collect();
+            let left =
+                Current { epoch: STATIC_LEAVE_EPOCH, assigned, revoking: Owned::new(), ..*current };
+            self.change(Change::Current(id.clone(), Some(left.into())));
+            self.watch_revocation(context, id);
+        } else {
+            self.remove_members(context, cluster, std::slice::from_ref(id), "it left the group");
+        }
+        Ok(MemberStatus {
+            member_id: id.clone(),
+            member_epoch: request.member_epoch,
+            heartbeat_interval_ms: 0,
+            assignment: None,
+        })
+    }
+}
+
+/// The previous epoch is accepted from a member that missed a response, if it owns only what is still assigned to it.
+fn check_epoch(current: &Current, request: &ConsumerHeartbeat) -> Result<(), GroupError> {
+    let epoch = request.member_epoch;
+    let missed_response = epoch < current.epoch
+        && epoch == current.previous_epoch
+        && request
+            .owned
+            .as_ref()
+            .is_some_and(|owned| owned.iter().all(|it| current.assigned.contains_key(it)));
+    if epoch == current.epoch || missed_response {
+        Ok(())
+    } else {
+        Err(GroupError::FencedMemberEpoch)
+    }
+}
+
+fn updated(mut old: Member, request: &ConsumerHeartbeat) -> Member {
+    if request.member_epoch == JOIN_EPOCH {
+        // A join is complete: a restarted static member must not inherit a subscription that it no longer has.
+        old = Member { instance_id: old.instance_id, ..Member::default() };
+    }
+    Member {
+        instance_id: request.instance_id.clone().or(old.instance_id),
+        rack_id: request.rack_id.clone().or(old.rack_id),
+        client_id: request.client_id.clone(),
+        client_host: request.client_host.clone(),
+        topics: request.topics.clone().unwrap_or(old.topics),
+        pattern: request.pattern.clone().or(old.pattern).filter(|it| !it.is_empty()),
+        rebalance_timeout_ms: request.rebalance_timeout_ms.unwrap_or(old.rebalance_timeout_ms),
+        assignor: request.assignor.clone().or(old.assignor),
+        classic: None,
+    }
+}

@@ -1,0 +1,203 @@
+//! Adding, updating, replacing and removing members of either protocol, and their timeouts.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use coordinator_state::Cluster;
+use tracing::info;
+
+use super::ConsumerGroup;
+use super::state::{Change, Current, Member, Progress};
+use crate::Name;
+use crate::config::{Config, SESSION_TIMEOUT};
+use crate::context::Context;
+use crate::reply::GroupError;
+use crate::timers::Timer;
+
+impl ConsumerGroup {
+    /// Finds the sender of a request.
+    pub(super) fn member(
+        &self,
+        member_id: &Name,
+        instance_id: Option<&Name>,
+    ) -> Result<&Member, GroupError> {
+        match instance_id.map(|it| self.state.static_member(it)) {
+            Some(None) => Err(GroupError::UnknownMemberId),
+            Some(Some(owner)) if owner != member_id => Err(GroupError::FencedInstanceId),
+            _ => self.state.members.get(member_id).ok_or(GroupError::UnknownMemberId),
+        }
+    }
+
+    pub(super) fn check_capacity(
+        &self,
+        config: &Config,
+        member_id: &Name,
+    ) -> Result<(), GroupError> {
+        let members = &self.state.members;
+        if members.len() >= config.consumer.max_size && !members.contains_key(member_id) {
+            return Err(GroupError::GroupMaxSizeReached);
+        }
+        Ok(())
+    }
+
+    /// Stores a member, and bumps the group epoch if that affects the assignment. Returns whether its subscription
+    /// changed.
+    pub(super) fn update_member(
+        &mut self,
+        config: &Config,
+        cluster: &dyn Cluster,
+        id: &Name,
+        new: Member,
+    ) -> bool {
+        let old = self.state.members.get(id);
+        if old == Some(&new) {
+            return false;
+        }
+        if old.is_none() {
+            info!(group = &*self.id, member = &**id, "a member joined");
+        }
+        let old = old.cloned().unwrap_or_default();
+        let (topics_changed, pattern_changed) =
+            (old.topics != new.topics, old.pattern != new.pattern);
+        // An unresolved pattern bumps the epoch when it is resolved, unless it replaces one that had matches.
+        let matches_changed = pattern_changed
+            && (self.state.matched_topics(&old).is_some()
+                || self.state.matched_topics(&new).is_some());
+        let assignor = self.assignor(config);
+        self.change(Change::Member(id.clone(), Some(new)));
+        self.release_pattern(old.pattern);
+        if topics_changed || matches_changed || assignor != self.assignor(config) {
+            self.bump_epoch(cluster);
+        }
+        topics_changed || pattern_changed
+    }
+
+    /// Transfers a static member's subscription and partitions to its new member id.
+    pub(super) fn replace_member(&mut self, context: &mut Context, old_id: &Name, new_id: &Name) {
+        info!(
+            group = &*self.id,
+            member = &**old_id,
+            successor = &**new_id,
+            "a static member rejoined"
+        );
+        let member = self.state.members.get(old_id).cloned();
+        let target = self.state.target(old_id);
+        let current = Arc::unwrap_or_clone(self.state.current(old_id));
+        let current = Current { epoch: 0, previous_epoch: 0, ..current };
+        self.delete_member(context, old_id);
+        self.change(Change::Member(new_id.clone(), member));
+        self.change(Change::Target(new_id.clone(), Some(target)));
+        self.change(Change::Current(new_id.clone(), Some(current.into())));
+        // An assignment that is being computed names the old id.
+        self.assigning = None;
+    }
+
+    /// Removes members, which releases their partitions.
+    pub(crate) fn remove_members(
+        &mut self,
+        context: &mut Context,
+        cluster: &dyn Cluster,
+        ids: &[Name],
+        reason: &str,
+    ) {
+        let before = self.state.members.len();
+        for id in ids {
+            let Some(member) = self.state.members.get(id) else { continue };
+            info!(group = &*self.id, member = &**id, reason, "removing a member");
+            let pattern = member.pattern.clone();
+            self.delete_member(context, id);
+            self.release_pattern(pattern);
+        }
+        if self.state.members.len() < before {
+            self.member_removed_ms = Some(context.wall_ms);
+            self.bump_epoch(cluster);
+        }
+    }
+
+    fn delete_member(&mut self, context: &mut Context, id: &Name) {
+        self.cancel_member_timers(context, id);
+        self.change(Change::Current(id.clone(), None));
+        self.change(Change::Target(id.clone(), None));
+        self.change(Change::Member(id.clone(), None));
+    }
+
+    /// Repairs what a log with unreadable records can leave behind, and starts the members' sessions.
+    pub(crate) fn loaded(&mut self, context: &mut Context, cluster: &dyn Cluster) {
+        let state = &self.state;
+        let assigned = state.currents.keys().chain(state.targets.keys());
+        let orphans: BTreeSet<Name> =
+            assigned.filter(|id| !state.members.contains_key(*id)).cloned().collect();
+        let patterns: Vec<Name> = state.resolved.keys().cloned().collect();
+        for id in &orphans {
+            self.delete_member(context, id);
+        }
+        for pattern in patterns {
+            self.release_pattern(Some(pattern));
+        }
+        if self.has_open_changes() {
+            self.bump_epoch(cluster);
+        }
+        self.flush(context);
+        self.restore_timers(context, cluster);
+    }
+
+    /// Starts the timers that are missing after a load, an upgrade or a failed write.
+    pub(crate) fn restore_timers(&self, context: &mut Context, cluster: &dyn Cluster) {
+        for id in self.state.members.keys() {
+            if !context.timers.is_armed(&self.session_timer(id)) {
+                self.renew_session(context, cluster, id);
+            }
+            self.watch_revocation(context, id);
+        }
+    }
+
+    pub(crate) fn renew_session(&self, context: &mut Context, cluster: &dyn Cluster, id: &Name) {
+        let Some(member) = self.state.members.get(id) else { return };
+        let timeout_ms = match &member.classic {
+            Some(classic) => classic.session_timeout_ms,
+            None => (context.config.consumer.session_timeout_ms)
+                .resolve(cluster.group_config(&self.id, SESSION_TIMEOUT)),
+        };
+        context.schedule(self.session_timer(id), timeout_ms.into());
+    }
+
+    /// Runs the rebalance timer of a member of the consumer protocol exactly while it has partitions to revoke.
+    pub(super) fn watch_revocation(&self, context: &mut Context, id: &Name) {
+        if self.state.members[id].classic.is_some() {
+            return;
+        }
+        let current = self.state.current(id);
+        if current.progress == Progress::Unrevoked && !current.revoking.is_empty() {
+            self.start_rebalance_timer(context, id);
+        } else {
+            context.timers.cancel(&self.rebalance_timer(id));
+        }
+    }
+
+    /// A running timer is not extended.
+    pub(super) fn start_rebalance_timer(&self, context: &mut Context, id: &Name) {
+        let timer = self.rebalance_timer(id);
+        if !context.timers.is_armed(&timer) {
+            context.schedule(timer, self.state.members[id].rebalance_timeout_ms.into());
+        }
+    }
+
+    pub(crate) fn cancel_timers(&self, context: &mut Context) {
+        for id in self.state.members.keys() {
+            self.cancel_member_timers(context, id);
+        }
+    }
+
+    pub(super) fn cancel_member_timers(&self, context: &mut Context, id: &Name) {
+        context.timers.cancel(&self.session_timer(id));
+        context.timers.cancel(&self.rebalance_timer(id));
+    }
+
+    fn session_timer(&self, id: &Name) -> Timer {
+        Timer::Session { group_id: self.id.clone(), member_id: id.clone() }
+    }
+
+    pub(super) fn rebalance_timer(&self, id: &Name) -> Timer {
+        Timer::Rebalance { group_id: self.id.clone(), member_id: id.clone() }
+    }
+}

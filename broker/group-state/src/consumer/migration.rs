@@ -1,0 +1,182 @@
+//! Converts a classic group into a consumer group and back, each in one batch, while the members keep running.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coordinator_state::Cluster;
+
+use super::state::{Change, Classic, Current, GroupEpoch, Member, TargetEpoch};
+use super::{ConsumerGroup, Origin, embedded, journal};
+use crate::config::Config;
+use crate::context::Context;
+use crate::group::{CONSUMER, Group, State};
+use crate::member::Member as ClassicMember;
+use crate::reply::GroupError;
+use crate::request::Request;
+use crate::{Name, Partitions, Record, ReplyToken, records, subscription};
+
+/// A conversion to a classic group that is not replicated yet. The consumer group does not change meanwhile.
+#[derive(Debug)]
+pub(crate) struct Downgrade {
+    pub(crate) classic: Box<Group>,
+    /// Requests for the classic group.
+    pub(crate) parked: Vec<(ReplyToken, Request)>,
+}
+
+impl ConsumerGroup {
+    /// A new group, whose first write replaces `classic`.
+    pub(crate) fn create(
+        id: &Name,
+        classic: Option<&Group>,
+        config: &Config,
+        cluster: &dyn Cluster,
+    ) -> Result<Self, GroupError> {
+        let mut group = Self::new(id.clone(), Origin::New);
+        let mut initial = GroupEpoch { epoch: group.state.epoch(), metadata_hash: 0 };
+        if classic.is_some() {
+            group.append(records::group_tombstone(id));
+        }
+        if let Some(classic) = classic.filter(|it| !it.members.is_empty()) {
+            check_upgrade(classic, config)?;
+            let epoch = classic.generation_id.max(initial.epoch);
+            group.adopt_members(classic, cluster)?;
+            group.change(Change::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
+            // A hash that does not match forces a new assignment, which completes an interrupted rebalance.
+            let hash = group.metadata_hash(cluster);
+            let metadata_hash =
+                if group.is_fully_assigned(classic, cluster) { hash } else { !hash };
+            initial = GroupEpoch { epoch, metadata_hash };
+        }
+        group.change(Change::GroupEpoch(Some(initial)));
+        Ok(group)
+    }
+
+    /// Even a stable classic group lacks the partitions that its leader has not discovered yet.
+    fn is_fully_assigned(&self, classic: &Group, cluster: &dyn Cluster) -> bool {
+        let topics = self.state.topics.keys().filter_map(|name| cluster.topic(name));
+        let partitions: usize = topics.map(|topic| topic.partitions as usize).sum();
+        let assigned =
+            self.state.members.keys().map(|id| self.subscribed_target(cluster, id).len());
+        classic.state == State::Stable && assigned.sum::<usize>() == partitions
+    }
+
+    fn adopt_members(&mut self, classic: &Group, cluster: &dyn Cluster) -> Result<(), GroupError> {
+        let assignor = classic.protocol_name.as_deref().unwrap_or_default();
+        let mut adopted = Vec::new();
+        let mut taken = Partitions::new();
+        // A new member has no partitions, and may not know its id. It joins again.
+        for member in classic.members.values().filter(|member| !member.is_new) {
+            let subscription = (member.protocols.first())
+                .and_then(|protocol| embedded::subscription(&protocol.metadata, cluster))
+                .ok_or(GroupError::CannotUpgrade("a member's subscription is malformed"))?;
+            let mut target = embedded::assignment(&member.assignment, assignor, cluster)?;
+            target.retain(|partition| taken.insert(*partition));
+            adopted.push((member, subscription, target));
+        }
+        let epoch = classic.generation_id;
+        for (member, subscription, target) in adopted {
+            // During a rebalance, a cooperative member can own partitions that are in no assignment.
+            let claimed = subscription.owned.iter().filter(|partition| taken.insert(**partition));
+            let assigned = target.iter().chain(claimed).map(|it| (*it, epoch)).collect();
+            let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };
+            let converted = Member {
+                instance_id: member.group_instance_id.clone(),
+                rack_id: subscription.rack_id,
+                client_id: member.client_id.clone(),
+                client_host: member.client_host.clone(),
+                topics: subscription.topics,
+                pattern: None,
+                rebalance_timeout_ms: member.rebalance_timeout_ms,
+                assignor: None,
+                classic: Some(Classic {
+                    session_timeout_ms: member.session_timeout_ms,
+                    protocols: member.protocols.clone(),
+                }),
+            };
+            self.change(Change::Member(member.id.clone(), Some(converted)));
+            self.change(Change::Target(member.id.clone(), Some(Arc::new(target))));
+            self.change(Change::Current(member.id.clone(), Some(Arc::new(current))));
+        }
+        Ok(())
+    }
+
+    /// Ends an operation with a downgrade if it has left only classic members.
+    pub(crate) fn downgrade_if_all_classic(&mut self, context: &Context, cluster: &dyn Cluster) {
+        let (config, members) = (&context.config, self.state.members.len());
+        let is_wanted = self.has_open_changes()
+            && config.consumer.allows_downgrade
+            && self.state.classic_members == members
+            && (1..=config.group_max_size).contains(&members);
+        if !is_wanted {
+            return;
+        }
+        let Some(mut classic) = self.to_classic(context, cluster) else { return };
+        let assignments: BTreeMap<Name, Bytes> =
+            classic.members.values().map(|it| (it.id.clone(), it.assignment.clone())).collect();
+        // A record without a leader makes the next coordinator rebalance too.
+        let leader = classic.leader.take();
+        let mut batch = self.tombstones();
+        batch.push(records::group_metadata(&classic, &assignments));
+        classic.leader = leader;
+        // A group that is too large for one batch keeps serving its members as a consumer group.
+        if batch.iter().map(journal::size).sum::<usize>() <= config.write_bytes_max {
+            self.start_downgrade(classic, batch);
+        }
+    }
+
+    /// A group without members can change its type under any migration policy.
+    pub(crate) fn downgrade_empty(&mut self, context: &mut Context) {
+        let classic = Group::new(self.id.clone(), context.wall_ms);
+        let mut batch = self.tombstones();
+        batch.push(records::new_group(&classic));
+        self.start_downgrade(classic, batch);
+        self.flush(context);
+    }
+
+    fn start_downgrade(&mut self, classic: Group, batch: Vec<Record>) {
+        batch.into_iter().for_each(|record| self.append(record));
+        self.downgrade = Some(Downgrade { classic: Box::new(classic), parked: Vec::new() });
+    }
+
+    fn to_classic(&self, context: &Context, cluster: &dyn Cluster) -> Option<Group> {
+        let mut group = Group::new(self.id.clone(), context.wall_ms);
+        for (id, member) in &self.state.members {
+            let (classic, current) = (member.classic.as_ref()?, self.state.current(id));
+            let metadata = &classic.protocols.first()?.metadata;
+            let converted = ClassicMember {
+                id: id.clone(),
+                group_instance_id: member.instance_id.clone(),
+                client_id: member.client_id.clone(),
+                client_host: member.client_host.clone(),
+                session_timeout_ms: classic.session_timeout_ms,
+                rebalance_timeout_ms: member.rebalance_timeout_ms,
+                protocols: classic.protocols.clone(),
+                assignment: embedded::encode_assignment(&current.assigned, metadata, cluster),
+                is_new: false,
+                join: None,
+                sync: None,
+            };
+            group.insert(converted, &CONSUMER.into());
+            group.generation_id = group.generation_id.max(current.epoch);
+        }
+        group.protocol_name = Some(group.vote()?);
+        group.subscribed_topics = subscription::topics(&group);
+        // Without a rebalance no member would know that it is the leader, which has to watch for new partitions.
+        group.state = State::PreparingRebalance;
+        Some(group)
+    }
+}
+
+fn check_upgrade(classic: &Group, config: &Config) -> Result<(), GroupError> {
+    let reason = if !config.consumer.allows_upgrade {
+        "group.consumer.migration.policy does not allow it"
+    } else if !classic.is_consumer_group() {
+        "its members are not consumers"
+    } else if classic.members.len() > config.consumer.max_size {
+        "it exceeds group.consumer.max.size"
+    } else {
+        return Ok(());
+    };
+    Err(GroupError::CannotUpgrade(reason))
+}

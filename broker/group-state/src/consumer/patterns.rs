@@ -1,0 +1,80 @@
+//! Keeps the topics that match the members' regular expressions up to date.
+
+use coordinator_state::Cluster;
+
+use super::ConsumerGroup;
+use super::state::{Change, Resolved};
+use crate::context::Context;
+use crate::job::{Input, JobId};
+use crate::pattern::TopicSearch;
+use crate::{Name, TopicNames};
+
+/// Limits the work per regular expression while the metadata keeps changing.
+const REFRESH_INTERVAL_MIN_MS: i64 = 1_000;
+
+/// The latest evaluation of a regular expression.
+#[derive(Debug)]
+pub(super) struct Refresh {
+    running: Option<JobId>,
+    started_ms: i64,
+    metadata_version: u64,
+}
+
+impl ConsumerGroup {
+    /// Evaluates a member's regular expression, with that member's permissions, if the result may be out of date.
+    pub(super) fn refresh_pattern(
+        &mut self,
+        context: &mut Context,
+        member_id: &Name,
+        search: &TopicSearch,
+    ) {
+        let Some(pattern) = &self.state.members[member_id].pattern else { return };
+        let (now_ms, metadata_version) = (context.monotonic_ms, context.metadata_version);
+        let is_due = self.refreshes.get(pattern).is_none_or(|last| {
+            let interval_ms = match last.metadata_version == metadata_version {
+                true => context.config.consumer.regex_refresh_interval_ms,
+                false => REFRESH_INTERVAL_MIN_MS,
+            };
+            last.running.is_none() && now_ms - last.started_ms >= interval_ms
+        });
+        if is_due && context.has_room_for_job() {
+            let input = Input::Resolve { pattern: pattern.clone(), search: search.clone() };
+            let running = Some(context.start_job(&self.id, input));
+            self.refreshes
+                .insert(pattern.clone(), Refresh { running, started_ms: now_ms, metadata_version });
+        }
+    }
+
+    pub(super) fn pattern_resolved(
+        &mut self,
+        context: &Context,
+        cluster: &dyn Cluster,
+        job: JobId,
+        pattern: Name,
+        topics: Option<TopicNames>,
+    ) {
+        let refresh = self.refreshes.get_mut(&pattern);
+        let is_expected = refresh.and_then(|it| it.running.take_if(|id| *id == job)).is_some();
+        let old = self.state.resolved.get(&pattern).map(|it| &it.topics);
+        let Some(topics) = topics.filter(|new| is_expected && old != Some(new)) else { return };
+        let affects_assignment = old.is_some() || !topics.is_empty();
+        self.change(Change::Pattern(
+            pattern,
+            Some(Resolved { topics, timestamp_ms: context.wall_ms }),
+        ));
+        if affects_assignment {
+            self.bump_epoch(cluster);
+        }
+    }
+
+    /// Deletes a regular expression unless a member still uses it.
+    pub(super) fn release_pattern(&mut self, pattern: Option<Name>) {
+        let Some(pattern) = pattern.filter(|it| !self.state.patterns.contains_key(it)) else {
+            return;
+        };
+        self.refreshes.remove(&pattern);
+        if self.state.resolved.contains_key(&pattern) {
+            self.change(Change::Pattern(pattern, None));
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Moves one member a step towards its target assignment.
+
+use std::collections::BTreeMap;
+
+use coordinator_state::Cluster;
+use mutants::Mutant;
+
+use super::ConsumerGroup;
+use super::state::{Change, Current, Owned, Progress};
+use crate::{Name, PartitionId, Partitions};
+
+impl ConsumerGroup {
+    /// `reported` is what the member says it owns; `None` means no change since its last report.
+    pub(super) fn reconcile(
+        &mut self,
+        cluster: &dyn Cluster,
+        id: &Name,
+        reported: Option<&Partitions>,
+        subscription_changed: bool,
+    ) {
+        let current = self.state.current(id);
+        let is_waiting = self.state.is_reconciled(id) || may_own_any(reported, &current.revoking);
+        if is_waiting && !subscription_changed {
+            return;
+        }
+        let target = self.subscribed_target(cluster, id);
+        let is_taken = |partition: &PartitionId| {
+            self.state.owned.contains_key(partition)
+                && !mutants::active(Mutant::AssignBeforeRevocation)
+        };
+        let next = step(&current, self.state.assignment_epoch(), &target, reported, is_taken);
+        if next != *current {
+            self.change(Change::Current(id.clone(), Some(next.into())));
+        }
+    }
+
+    /// The member's target, without the topics that were deleted or unsubscribed from since it was computed.
+    pub(super) fn subscribed_target(&self, cluster: &dyn Cluster, id: &Name) -> Partitions {
+        let member = &self.state.members[id];
+        let matched = self.state.matched_topics(member);
+        let mut subscribed = BTreeMap::new();
+        let mut target = Partitions::clone(&self.state.target(id));
+        target.retain(|(topic_id, _)| {
+            *subscribed.entry(*topic_id).or_insert_with(|| {
+                cluster.topic_by_id(*topic_id).is_some_and(|topic| {
+                    member.topics.contains(&topic.name)
+                        || matched.is_some_and(|it| it.contains(&topic.name))
+                })
+            })
+        });
+        target
+    }
+}
+
+fn may_own_any(reported: Option<&Partitions>, partitions: &Owned) -> bool {
+    partitions.keys().any(|partition| reported.is_none_or(|it| it.contains(partition)))
+}
+
+/// A member first revokes what is not in its target. Only then does it advance to the target's epoch and receive
+/// the partitions that are free.
+fn step(
+    current: &Current,
+    target_epoch: i32,
+    target: &Partitions,
+    reported: Option<&Partitions>,
+    is_taken: impl Fn(&PartitionId) -> bool,
+) -> Current {
+    let previous_epoch = current.epoch;
+    let (mut assigned, mut revoking): (Owned, Owned) =
+        current.assigned.iter().partition(|(partition, _)| target.contains(partition));
+    if may_own_any(reported, &current.revoking) {
+        revoking.extend(&current.revoking);
+    }
+    if may_own_any(reported, &revoking) {
+        let progress = Progress::Unrevoked;
+        return Current { epoch: current.epoch, previous_epoch, progress, assigned, revoking };
+    }
+    for partition in target {
+        if !is_taken(partition) || current.revoking.contains_key(partition) {
+            assigned.entry(*partition).or_insert(target_epoch);
+        }
+    }
+    let progress =
+        if assigned.len() < target.len() { Progress::Unreleased } else { Progress::Stable };
+    Current { epoch: target_epoch, previous_epoch, progress, assigned, revoking: Owned::new() }
+}

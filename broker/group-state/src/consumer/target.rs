@@ -1,0 +1,118 @@
+//! The group epoch, and the target assignment that follows it.
+
+use coordinator_state::{Cluster, Topic};
+use mutants::Mutant;
+use tracing::info;
+
+use super::ConsumerGroup;
+use super::state::{Change, GroupEpoch, TargetEpoch};
+use crate::assignor::{Assignor, GroupSpec, MemberSpec};
+use crate::config::{ASSIGNMENT_INTERVAL, Config};
+use crate::context::Context;
+use crate::job::{Input, JobResult, Output};
+use crate::{Name, Partitions};
+
+impl ConsumerGroup {
+    /// The assignor that most members ask for. The order of `group.consumer.assignors` breaks ties.
+    pub(super) fn assignor(&self, config: &Config) -> Assignor {
+        let enabled = config.consumer.assignors.iter().rev().copied();
+        enabled.max_by_key(|it| self.state.assignors.get(it.name())).unwrap_or(Assignor::Uniform)
+    }
+
+    pub(super) fn bump_epoch(&mut self, cluster: &dyn Cluster) {
+        let epoch = self.state.epoch().max(self.state.assignment_epoch()).saturating_add(1);
+        let metadata_hash = self.metadata_hash(cluster);
+        self.change(Change::GroupEpoch(Some(GroupEpoch { epoch, metadata_hash })));
+    }
+
+    fn subscribed_topics(&self, cluster: &dyn Cluster) -> impl Iterator<Item = Topic> {
+        self.state.topics.keys().filter_map(|name| cluster.topic(name))
+    }
+
+    /// The hash is stored, so that a new coordinator detects the changes that its predecessor missed. It differs
+    /// from Kafka's, which costs a group that Kafka wrote one epoch.
+    pub(super) fn metadata_hash(&self, cluster: &dyn Cluster) -> i64 {
+        const FNV_PRIME: i64 = 0x100_0000_01b3;
+        let bytes = self.subscribed_topics(cluster).flat_map(|topic| {
+            let partitions =
+                if mutants::active(Mutant::MissNewPartition) { 0 } else { topic.partitions };
+            topic.id.into_bytes().into_iter().chain(partitions.to_be_bytes())
+        });
+        bytes.fold(0, |hash, byte| (hash ^ i64::from(byte)).wrapping_mul(FNV_PRIME))
+    }
+
+    /// Bumps the epoch if a subscribed topic has changed, and computes a target assignment if one is due.
+    pub(super) fn refresh_target(&mut self, context: &mut Context, cluster: &dyn Cluster) {
+        let version = context.metadata_version;
+        if self.checked_version.replace(version) != Some(version)
+            && self.metadata_hash(cluster)
+                != self.state.group_epoch.map_or(0, |it| it.metadata_hash)
+        {
+            self.bump_epoch(cluster);
+        }
+        let epoch = self.state.epoch();
+        if epoch <= self.state.assignment_epoch() || self.assigning.is_some() {
+            return;
+        }
+        let config = &context.config.consumer;
+        let interval_ms = config
+            .assignment_interval_ms
+            .resolve(cluster.group_config(&self.id, ASSIGNMENT_INTERVAL));
+        if self.assigned_ms.is_some_and(|last| context.monotonic_ms < last + i64::from(interval_ms))
+        {
+            return;
+        }
+        let (assignor, spec) = (self.assignor(&context.config), self.spec(cluster));
+        if spec.size() <= config.inline_assignment_max {
+            self.set_target(context, epoch, assignor.assign(&spec));
+        } else {
+            self.assigning =
+                Some(context.start_job(&self.id, Input::Assign { epoch, assignor, spec }));
+        }
+    }
+
+    fn spec(&self, cluster: &dyn Cluster) -> GroupSpec {
+        let members = self.state.members.iter().map(|(id, member)| MemberSpec {
+            id: id.clone(),
+            instance_id: member.instance_id.clone(),
+            named_topics: member.topics.clone(),
+            matched_topics: self.state.matched_topics(member).cloned().unwrap_or_default(),
+            target: self.state.target(id),
+        });
+        GroupSpec { topics: self.subscribed_topics(cluster).collect(), members: members.collect() }
+    }
+
+    fn set_target(&mut self, context: &Context, epoch: i32, targets: Vec<(Name, Partitions)>) {
+        info!(group = &*self.id, epoch, members = targets.len(), "computed a target assignment");
+        for (id, target) in targets {
+            let is_unchanged = self.state.targets.get(&id).is_some_and(|old| **old == target);
+            if !is_unchanged && self.state.members.contains_key(&id) {
+                self.change(Change::Target(id, Some(target.into())));
+            }
+        }
+        self.change(Change::TargetEpoch(Some(TargetEpoch {
+            epoch,
+            timestamp_ms: context.wall_ms,
+        })));
+        self.assigned_ms = Some(context.monotonic_ms);
+    }
+
+    pub(crate) fn job_finished(
+        &mut self,
+        context: &Context,
+        cluster: &dyn Cluster,
+        result: JobResult,
+    ) {
+        match result.output {
+            // A result for an older epoch is used too, so that a group that keeps changing makes progress.
+            Output::Assigned { epoch, targets } => {
+                if self.assigning.take_if(|id| *id == result.id).is_some() && !self.is_empty() {
+                    self.set_target(context, epoch, targets);
+                }
+            }
+            Output::Resolved { pattern, topics } => {
+                self.pattern_resolved(context, cluster, result.id, pattern, topics);
+            }
+        }
+    }
+}

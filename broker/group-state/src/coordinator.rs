@@ -1,0 +1,425 @@
+//! One shard of the coordinator: the groups and offsets of one partition of `__consumer_offsets`.
+
+use std::collections::BTreeMap;
+
+use ::coordinator_state::{Batch, Refusal, Replayed};
+use tracing::warn;
+
+use crate::admission;
+use crate::config::Config;
+use crate::consumer::ConsumerGroup;
+use crate::context::{Context, InFlight, Outcome};
+use crate::group::Group;
+use crate::job::{Job, JobResult};
+use crate::offsets::Offsets;
+use crate::rebalance::ReplaceError;
+use crate::reply::{GroupError, JoinReply, Reply};
+use crate::request::{Join, Leave, Request, Sync};
+use crate::timers::Timer;
+use crate::{Effects, Moment, Name, ReplyToken, Shard, WriteError, WriteId, records};
+
+/// See the crate's description for how it is driven.
+#[derive(Debug)]
+pub struct Coordinator {
+    /// The classic groups, including those that only store offsets. No id is in both maps.
+    pub(crate) groups: BTreeMap<Name, Group>,
+    pub(crate) consumer_groups: BTreeMap<Name, ConsumerGroup>,
+    /// Groups whose tombstones are in flight. They are restored if the write fails.
+    pub(crate) deleted: BTreeMap<WriteId, Vec<DeletedGroup>>,
+    pub(crate) offsets: Offsets,
+    pub(crate) context: Context,
+    /// The last write to the offsets topic failed.
+    writes_fail: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum DeletedGroup {
+    Classic(Box<Group>),
+    Consumer(Box<ConsumerGroup>),
+}
+
+/// What a shard holds, for the metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Gauges {
+    /// Groups by state (`NumGroups`, `NumGroupsStable` and so on).
+    pub groups: BTreeMap<&'static str, usize>,
+    /// Committed offsets (`NumOffsets`).
+    pub offsets: usize,
+    /// Writes that wait for replication.
+    pub writes_in_flight: usize,
+}
+
+impl Shard for Coordinator {
+    type Config = Config;
+    type Request = Request;
+    type Reply = Reply;
+    type Call = Job;
+    type Outcome = JobResult;
+    type ReplayError = records::RecordError;
+
+    fn new(config: Config) -> Self {
+        Self {
+            groups: BTreeMap::new(),
+            consumer_groups: BTreeMap::new(),
+            deleted: BTreeMap::new(),
+            offsets: Offsets::new(),
+            context: Context::new(config),
+            writes_fail: false,
+        }
+    }
+
+    fn replay(&mut self, record: Replayed<'_>) -> Result<(), Self::ReplayError> {
+        self.restore(record)
+    }
+
+    fn replay_marker(&mut self, producer_id: i64, commit: bool) {
+        self.restore_marker(producer_id, commit);
+    }
+
+    fn loaded(&mut self, moment: &Moment<'_>) -> Effects {
+        self.context.advance(moment);
+        self.finish_loading(moment);
+        self.context.take_effects()
+    }
+
+    fn handle(&mut self, token: ReplyToken, request: Request, moment: &Moment<'_>) -> Effects {
+        self.context.advance(moment);
+        let writes_in_flight = self.context.writes_in_flight();
+        match admission::admit(&request, &self.context.config, writes_in_flight) {
+            Ok(()) => self.serve(token, request, moment),
+            Err(error) => self.context.reply(token, request.refuse(error)),
+        }
+        self.context.take_effects()
+    }
+
+    /// A write whose replication is slow has no outcome yet: the shard itself refuses those who wait
+    /// for it after `offsets.commit.timeout.ms`, and still takes its outcome later.
+    fn written(
+        &mut self,
+        id: WriteId,
+        result: Result<(), WriteError>,
+        moment: &Moment<'_>,
+    ) -> Effects {
+        self.context.advance(moment);
+        let Some(write) = self.context.take_write(id) else { return Effects::default() };
+        let deleted = self.deleted.remove(&id).unwrap_or_default();
+        match (result, write.transaction) {
+            (Ok(()), None | Some(Batch::Plain)) => {
+                write.offsets.iter().for_each(|key| self.offsets.commit(id, key));
+            }
+            (Ok(()), Some(Batch::Transactional { producer_id, .. })) => {
+                write
+                    .offsets
+                    .iter()
+                    .for_each(|key| self.offsets.confirm_pending(id, producer_id, key));
+            }
+            (Ok(()), Some(Batch::Marker(marker))) => {
+                self.offsets.end_transaction(id, marker.producer_id, marker.commit);
+            }
+            (Err(_), _) => {
+                write.offsets.iter().for_each(|key| self.offsets.abort(id, key));
+                for keys in write.offsets.chunk_by(|a, b| a.group_id == b.group_id) {
+                    self.remove_if_unused(&keys[0].group_id);
+                }
+                deleted.into_iter().for_each(|group| self.undelete(group));
+            }
+        }
+        // Clients try again ten times a second each: the first failure says it for all that follow.
+        let failed_before = std::mem::replace(&mut self.writes_fail, result.is_err());
+        if let Err(error) = result
+            && !failed_before
+        {
+            warn!(?id, %error, "failed to write to the offsets topic");
+        }
+        self.settle(write, result.map_err(|error| Unwritten::Refused(error.into())), moment);
+        self.context.take_effects()
+    }
+
+    fn called(&mut self, result: JobResult, moment: &Moment<'_>) -> Effects {
+        self.context.advance(moment);
+        self.context.jobs_running -= 1;
+        self.with_consumer_group(&result.group_id.clone(), moment.cluster, |group, context| {
+            group.job_finished(context, moment.cluster, result);
+        });
+        self.context.take_effects()
+    }
+
+    fn tick(&mut self, moment: &Moment<'_>) -> Effects {
+        self.context.advance(moment);
+        while let Some(timer) = self.context.timers.pop_due(self.context.monotonic_ms) {
+            match timer {
+                Timer::Join { group_id } => {
+                    self.with_group(&group_id, |group, context| group.join_timed_out(context));
+                }
+                Timer::Sync { group_id } => {
+                    self.with_group(&group_id, |group, context| group.sync_timed_out(context));
+                }
+                Timer::Session { group_id, member_id } => {
+                    self.with_group(&group_id, |group, context| {
+                        group.session_timed_out(context, &member_id);
+                    });
+                    self.with_consumer_group(&group_id, moment.cluster, |group, context| {
+                        group.remove_members(
+                            context,
+                            moment.cluster,
+                            &[member_id],
+                            "session timeout",
+                        );
+                    });
+                }
+                Timer::Rebalance { group_id, member_id } => {
+                    self.with_consumer_group(&group_id, moment.cluster, |group, context| {
+                        group.remove_members(
+                            context,
+                            moment.cluster,
+                            &[member_id],
+                            "rebalance timeout",
+                        );
+                    });
+                }
+                Timer::Write(id) => {
+                    warn!(?id, "a write to the offsets topic timed out");
+                    let overdue = self.context.expire_write(id);
+                    self.settle(overdue, Err(Unwritten::Overdue), moment);
+                }
+                Timer::OffsetExpiry => self.expire_offsets(),
+            }
+        }
+        self.context.take_effects()
+    }
+
+    /// There always is something to do: offsets expire.
+    fn next_timer_ms(&self) -> Option<i64> {
+        self.context.timers.next_ms()
+    }
+
+    fn topics_deleted(&mut self, moment: &Moment<'_>) -> Effects {
+        self.context.advance(moment);
+        self.forget_topics(moment.cluster);
+        self.metadata_changed(moment)
+    }
+
+    /// Each consumer group looks at the metadata with its next heartbeat.
+    fn metadata_changed(&mut self, _: &Moment<'_>) -> Effects {
+        self.context.metadata_version += 1;
+        self.context.take_effects()
+    }
+
+    fn unload(mut self) -> Vec<(ReplyToken, Reply)> {
+        for group in self.groups.values_mut() {
+            group.refuse_all(&mut self.context, GroupError::NotCoordinator);
+        }
+        for group in self.consumer_groups.values_mut() {
+            group.reject_waiting(&mut self.context, GroupError::NotCoordinator);
+        }
+        for write in self.context.take_writes() {
+            for (token, reply) in write.replies {
+                self.context.reply(token, reply.fail(GroupError::NotCoordinator));
+            }
+            for (token, fetch) in write.fetches {
+                let reply = Request::FetchOffsets(fetch).refuse(GroupError::NotCoordinator);
+                self.context.reply(token, reply);
+            }
+        }
+        self.context.take_effects().replies
+    }
+
+    fn refuse(request: &Request, refusal: Refusal) -> Reply {
+        request.refuse(refusal.into())
+    }
+}
+
+impl Coordinator {
+    /// What the shard holds.
+    pub fn gauges(&self) -> Gauges {
+        let mut groups = BTreeMap::new();
+        for group in self.all_groups() {
+            *groups.entry(group.state).or_default() += 1;
+        }
+        let writes_in_flight = self.context.writes_in_flight();
+        Gauges { groups, offsets: self.offsets.count(), writes_in_flight }
+    }
+
+    pub(crate) fn has_group(&self, id: &str) -> bool {
+        self.groups.contains_key(id) || self.consumer_groups.contains_key(id)
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.groups.len() + self.consumer_groups.len() >= self.context.config.groups_max
+    }
+
+    /// Offsets that belong to no group get an empty classic one.
+    pub(crate) fn ensure_group(&mut self, id: &Name, created_ms: Option<i64>) {
+        if !self.has_group(id) {
+            let mut group = Group::new(id.clone(), 0);
+            group.state_timestamp_ms = created_ms;
+            self.groups.insert(id.clone(), group);
+        }
+    }
+
+    pub(crate) fn serve(&mut self, token: ReplyToken, mut request: Request, moment: &Moment<'_>) {
+        if let Request::Join(join) = &mut request {
+            normalise(join);
+        }
+        let Some(request) = self.serve_consumer_group(token, request, moment.cluster) else {
+            return;
+        };
+        match request {
+            Request::Join(join) => self.join(join, token),
+            Request::Sync(sync) => self.sync(sync, token),
+            Request::Heartbeat(heartbeat) => {
+                let result = match self.groups.get(&heartbeat.group_id) {
+                    Some(group) => group.heartbeat(&mut self.context, &heartbeat),
+                    None => Err(GroupError::UnknownMemberId),
+                };
+                self.context.reply(token, Reply::Heartbeat(result));
+            }
+            Request::Leave(leave) => self.leave(leave, token),
+            Request::CommitOffsets(commit) => self.commit_offsets(commit, token, moment),
+            Request::FetchOffsets(fetch) => self.fetch_offsets(fetch, token),
+            Request::DeleteOffsets(delete) => self.delete_offsets(&delete, token),
+            Request::DeleteGroups(group_ids) => self.delete_groups(&group_ids, token),
+            Request::WriteMarker(marker) => self.write_marker(marker, token),
+            Request::ConsumerHeartbeat(heartbeat) => {
+                if let Err(error) = self.create_consumer_group(token, &heartbeat, moment.cluster) {
+                    self.context.reply(token, Reply::ConsumerHeartbeat(Err(error)));
+                }
+            }
+            Request::DescribeGroups(it) => {
+                self.context.reply(token, self.describe_classic_groups(&it))
+            }
+            Request::DescribeConsumerGroups(ids) => {
+                self.context.reply(token, self.describe_consumer_groups(&ids, moment.cluster))
+            }
+            Request::ListGroups(it) => self.context.reply(token, self.list_groups(&it)),
+        }
+    }
+
+    fn join(&mut self, join: Join, token: ReplyToken) {
+        if let Some(group) = self.groups.get_mut(&join.group_id) {
+            return group.join(&mut self.context, join, token);
+        }
+        let refused = if !join.member_id.is_empty() {
+            Some(GroupError::UnknownMemberId)
+        } else if self.is_full() {
+            Some(GroupError::GroupMaxSizeReached)
+        } else {
+            None
+        };
+        if let Some(error) = refused {
+            let reply = JoinReply::failed(join.member_id, error);
+            return self.context.reply(token, Reply::Join(reply));
+        }
+        let mut group = Group::new(join.group_id.clone(), self.context.wall_ms);
+        // The log learns of the group before its first generation, so that it is known, if not
+        // remembered in detail, wherever the shard moves. Nothing depends on that write.
+        let record = records::new_group(&group);
+        group.join(&mut self.context, join, token);
+        if !group.is_vacant() {
+            self.context.write(vec![record], InFlight::default());
+            self.groups.insert(group.id.clone(), group);
+        }
+    }
+
+    fn sync(&mut self, sync: Sync, token: ReplyToken) {
+        match self.groups.get_mut(&sync.group_id) {
+            Some(group) => group.sync(&mut self.context, sync, token),
+            None => self.context.reply(token, Reply::Sync(Err(GroupError::UnknownMemberId))),
+        }
+    }
+
+    fn leave(&mut self, leave: Leave, token: ReplyToken) {
+        let Some(group) = self.groups.get_mut(&leave.group_id) else {
+            let reply = Request::Leave(leave).refuse(GroupError::UnknownMemberId);
+            return self.context.reply(token, reply);
+        };
+        let left = group.leave(&mut self.context, &leave.members);
+        self.context.reply(token, Reply::Leave(Ok(left)));
+    }
+
+    /// Does what depended on a write.
+    fn settle(&mut self, write: InFlight, result: Result<(), Unwritten>, moment: &Moment<'_>) {
+        for (token, reply) in write.replies {
+            let reply = match &result {
+                Ok(()) => reply,
+                Err(unwritten) => reply.fail(unwritten.reason()),
+            };
+            self.context.reply(token, reply);
+        }
+        for (token, fetch) in write.fetches {
+            let reply = match &result {
+                Ok(()) => self.committed_offsets(&fetch),
+                Err(unwritten) => Request::FetchOffsets(fetch).refuse(unwritten.reason()),
+            };
+            self.context.reply(token, reply);
+        }
+        match write.outcome {
+            None => {}
+            Some(Outcome::Assigned { group_id, generation_id, assignments }) => {
+                let result = result.map(|()| assignments).map_err(|error| error.reason());
+                self.with_group(&group_id, |group, context| {
+                    group.assigned(context, generation_id, result);
+                });
+            }
+            Some(Outcome::Replaced(replacement)) => {
+                let result = result.map_err(|unwritten| match unwritten {
+                    Unwritten::Refused(error) => ReplaceError::Refused(error),
+                    Unwritten::Overdue => ReplaceError::Overdue,
+                });
+                let group_id = replacement.group_id.clone();
+                self.with_group(&group_id, |group, context| {
+                    group.replaced(context, replacement, result);
+                });
+            }
+            Some(Outcome::ConsumerGroup(id)) => match result {
+                Ok(()) => self.consumer_write_succeeded(&id, moment),
+                Err(Unwritten::Refused(error)) => {
+                    self.consumer_write_failed(&id, error, moment.cluster)
+                }
+                Err(Unwritten::Overdue) => {
+                    if let Some(group) = self.consumer_groups.get_mut(&id) {
+                        group.write_timed_out(&mut self.context);
+                    }
+                }
+            },
+        }
+    }
+
+    fn with_group(&mut self, group_id: &Name, act: impl FnOnce(&mut Group, &mut Context)) {
+        if let Some(group) = self.groups.get_mut(group_id) {
+            act(group, &mut self.context);
+        }
+    }
+
+    /// Undoes the creation of a group by a commit that failed.
+    fn remove_if_unused(&mut self, group_id: &Name) {
+        let is_vacant = self.groups.get(group_id).is_some_and(Group::is_vacant);
+        if is_vacant && self.offsets.keys_of(group_id).is_empty() {
+            self.groups.remove(group_id);
+        }
+    }
+}
+
+/// Why those who wait for a write are refused.
+enum Unwritten {
+    /// It is not in the log.
+    Refused(GroupError),
+    /// It may or may not be replicated later.
+    Overdue,
+}
+
+impl Unwritten {
+    fn reason(&self) -> GroupError {
+        match self {
+            Self::Refused(error) => *error,
+            Self::Overdue => GroupError::CoordinatorNotAvailable,
+        }
+    }
+}
+
+/// Evens out what clients may say in odd ways.
+fn normalise(join: &mut Join) {
+    join.rebalance_timeout_ms = join.rebalance_timeout_ms.max(0);
+    let mut names = std::collections::BTreeSet::new();
+    join.protocols.retain(|protocol| names.insert(protocol.name.clone()));
+}

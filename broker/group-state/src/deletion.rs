@@ -1,0 +1,216 @@
+//! Removes offsets and groups: on request, when they expire (KIP-211), and with their topics.
+
+use std::collections::BTreeSet;
+
+use coordinator_state::Cluster;
+use tracing::info;
+
+use crate::consumer::ConsumerGroup;
+use crate::context::InFlight;
+use crate::coordinator::{Coordinator, DeletedGroup};
+use crate::group::{Group, State};
+use crate::offsets::{OffsetKey, is_same_topic};
+use crate::reply::{GroupError, PartitionResult, Reply};
+use crate::request::DeleteOffsets;
+use crate::timers::Timer;
+use crate::{Name, ReplyToken, records};
+
+/// The bytes of a tombstone besides its names: lengths, partition, attributes and deltas.
+const TOMBSTONE_OVERHEAD: usize = 32;
+
+/// The deletions of one write.
+#[derive(Default)]
+struct Tombstones {
+    offsets: Vec<OffsetKey>,
+    groups: Vec<DeletedGroup>,
+    bytes: usize,
+}
+
+impl Coordinator {
+    pub(crate) fn delete_offsets(&mut self, delete: &DeleteOffsets, token: ReplyToken) {
+        let group_id = &delete.group_id;
+        let (classic, consumer) = (self.groups.get(group_id), self.consumer_groups.get(group_id));
+        let error = match classic {
+            None if consumer.is_none() => Some(GroupError::GroupIdNotFound),
+            // Only the subscriptions of consumers are known.
+            Some(it) if it.state != State::Empty && !it.is_consumer_group() => {
+                Some(GroupError::NonEmptyGroup)
+            }
+            _ => None,
+        };
+        if let Some(error) = error {
+            return self.context.reply(token, Reply::DeleteOffsets(Err(error)));
+        }
+        let mut tombstones = Tombstones::default();
+        let mut results = Vec::with_capacity(delete.topics.len());
+        for topic in &delete.topics {
+            let is_subscribed = classic.is_some_and(|it| it.is_subscribed_to(&topic.topic))
+                || consumer.is_some_and(|it| it.is_subscribed_to(&topic.topic));
+            results.push(topic.map(|&partition| {
+                if is_subscribed {
+                    let result = Err(GroupError::GroupSubscribedToTopic);
+                    return PartitionResult { partition, result };
+                }
+                let key =
+                    OffsetKey { group_id: group_id.clone(), topic: topic.topic.clone(), partition };
+                if self.offsets.values(&key).next().is_some() {
+                    tombstones.offsets.push(key);
+                }
+                PartitionResult { partition, result: Ok(()) }
+            }));
+        }
+        self.write_tombstones(tombstones, vec![(token, Reply::DeleteOffsets(Ok(results)))]);
+    }
+
+    pub(crate) fn delete_groups(&mut self, group_ids: &[Name], token: ReplyToken) {
+        let mut results = Vec::with_capacity(group_ids.len());
+        let mut tombstones = Tombstones::default();
+        let mut seen = BTreeSet::new();
+        for group_id in group_ids.iter().filter(|id| seen.insert(*id)) {
+            let result = self.remove_empty_group(group_id).map(|group| {
+                tombstones.offsets.extend(self.offsets.keys_of(group_id));
+                tombstones.groups.push(group);
+            });
+            results.push((group_id.clone(), result));
+        }
+        self.write_tombstones(tombstones, vec![(token, Reply::DeleteGroups(results))]);
+    }
+
+    /// Deletes expired offsets, and groups that have neither members nor offsets.
+    pub(crate) fn expire_offsets(&mut self) {
+        let interval_ms = self.context.config.offsets_retention_check_interval_ms;
+        self.context.schedule(Timer::OffsetExpiry, interval_ms);
+        let mut tombstones = Tombstones::default();
+        let group_ids: Vec<Name> =
+            self.groups.keys().chain(self.consumer_groups.keys()).cloned().collect();
+        for group_id in group_ids {
+            let (expired, kept): (Vec<_>, Vec<_>) =
+                self.offsets.keys_of(&group_id).into_iter().partition(|key| self.has_expired(key));
+            self.add_offsets(&mut tombstones, expired);
+            let is_joining =
+                self.groups.get(&group_id).is_some_and(|it| !it.pending_members.is_empty());
+            if kept.is_empty()
+                && !is_joining
+                && let Ok(group) = self.remove_empty_group(&group_id)
+            {
+                let bytes = group.tombstones().len() * (group_id.len() + TOMBSTONE_OVERHEAD);
+                self.make_room(&mut tombstones, bytes);
+                tombstones.groups.push(group);
+            }
+        }
+        self.write_tombstones(tombstones, Vec::new());
+    }
+
+    fn has_expired(&self, key: &OffsetKey) -> bool {
+        let OffsetKey { group_id, topic, partition } = key;
+        let Some(offset) = self.offsets.latest(group_id, topic, *partition) else { return false };
+        let committed_ms = offset.commit_timestamp_ms;
+        let start_ms = match self.consumer_groups.get(group_id) {
+            _ if self.offsets.is_pending(group_id, topic, *partition) => None,
+            Some(group) => group.retention_start_ms(topic, committed_ms),
+            None => retention_start_ms(&self.groups[group_id], topic, committed_ms),
+        };
+        start_ms.is_some_and(|start_ms| {
+            let by_retention = start_ms.saturating_add(self.context.config.offsets_retention_ms);
+            self.context.wall_ms >= offset.expire_timestamp_ms.unwrap_or(by_retention)
+        })
+    }
+
+    /// Deletes the offsets of deleted topics, even if new topics have their names.
+    pub(crate) fn forget_topics(&mut self, cluster: &dyn Cluster) {
+        let mut tombstones = Tombstones::default();
+        for group_id in self.offsets.group_ids() {
+            let mut keys = self.offsets.keys_of(&group_id);
+            keys.retain(|key| {
+                cluster.topic(&key.topic).is_none_or(|topic| {
+                    !self.offsets.values(key).any(|it| is_same_topic(topic.id, it.topic_id))
+                })
+            });
+            self.add_offsets(&mut tombstones, keys);
+        }
+        self.write_tombstones(tombstones, Vec::new());
+    }
+
+    fn remove_empty_group(&mut self, id: &Name) -> Result<DeletedGroup, GroupError> {
+        // The removal of a consumer group's last member can fail until it is replicated.
+        let has_members = |it: &ConsumerGroup| !it.is_empty() || !it.is_replicated();
+        if self.groups.get(id).is_some_and(|it| it.state != State::Empty)
+            || self.consumer_groups.get(id).is_some_and(has_members)
+        {
+            return Err(GroupError::NonEmptyGroup);
+        }
+        let group = if let Some(mut group) = self.groups.remove(id) {
+            group.suspend(&mut self.context);
+            DeletedGroup::Classic(Box::new(group))
+        } else {
+            let group = self.consumer_groups.remove(id).ok_or(GroupError::GroupIdNotFound)?;
+            DeletedGroup::Consumer(Box::new(group))
+        };
+        info!(group = &**id, "deleted the group");
+        Ok(group)
+    }
+
+    /// Restores a group whose deletion failed, unless a new group has its id.
+    pub(crate) fn undelete(&mut self, group: DeletedGroup) {
+        match group {
+            DeletedGroup::Classic(group) if !self.has_group(&group.id) => {
+                self.groups.insert(group.id.clone(), *group);
+            }
+            DeletedGroup::Consumer(group) if !self.has_group(&group.id) => {
+                self.consumer_groups.insert(group.id.clone(), *group);
+            }
+            _ => {}
+        }
+    }
+
+    fn add_offsets(&mut self, tombstones: &mut Tombstones, keys: Vec<OffsetKey>) {
+        for key in keys {
+            self.make_room(tombstones, key.group_id.len() + key.topic.len() + TOMBSTONE_OVERHEAD);
+            tombstones.offsets.push(key);
+        }
+    }
+
+    /// Splits deletions that need not be atomic into batches of bounded size.
+    fn make_room(&mut self, tombstones: &mut Tombstones, bytes: usize) {
+        if tombstones.bytes + bytes > self.context.config.write_bytes_max {
+            self.write_tombstones(std::mem::take(tombstones), Vec::new());
+        }
+        tombstones.bytes += bytes;
+    }
+
+    fn write_tombstones(&mut self, tombstones: Tombstones, replies: Vec<(ReplyToken, Reply)>) {
+        let Tombstones { offsets, groups, .. } = tombstones;
+        if offsets.is_empty() && groups.is_empty() {
+            return replies.into_iter().for_each(|(token, reply)| self.context.reply(token, reply));
+        }
+        let write = self.context.next_write_id();
+        for key in &offsets {
+            self.offsets.stage(write, key, None);
+        }
+        let records = offsets.iter().map(records::offset_tombstone);
+        let records = records.chain(groups.iter().flat_map(DeletedGroup::tombstones)).collect();
+        self.deleted.insert(write, groups);
+        self.context.write(records, InFlight { replies, offsets, ..InFlight::default() });
+    }
+}
+
+impl DeletedGroup {
+    fn tombstones(&self) -> Vec<crate::Record> {
+        match self {
+            Self::Classic(group) => vec![records::group_tombstone(&group.id)],
+            Self::Consumer(group) => group.tombstones(),
+        }
+    }
+}
+
+/// When the retention of a classic group's offset started; `None` while it cannot expire.
+fn retention_start_ms(group: &Group, topic: &str, committed_ms: i64) -> Option<i64> {
+    match group.state {
+        _ if group.is_subscribed_to(topic) => None,
+        // The group never had members.
+        _ if group.protocol_type.is_none() => Some(committed_ms),
+        State::Empty => Some(group.state_timestamp_ms.unwrap_or(committed_ms)),
+        State::Stable if group.is_consumer_group() => Some(committed_ms),
+        _ => None,
+    }
+}

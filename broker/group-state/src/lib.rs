@@ -1,0 +1,154 @@
+//! The group coordinator as a pure state machine: classic groups, consumer groups (KIP-848) and their offsets.
+//!
+//! One [`Coordinator`] is one [`Shard`]: the groups and offsets of one partition of `__consumer_offsets`, which
+//! [`partition_for`] finds. It has no clock, socket, disk or lock. The broker passes in requests, time and the
+//! results of writes, and carries out the [`Effects`].
+//!
+//! ```
+//! use coordinator::FixedCluster;
+//! use group::request::Heartbeat;
+//! use group::{Config, Coordinator, GroupError, Moment, Reply, ReplyToken, Request, Shard};
+//!
+//! let cluster = FixedCluster::default();
+//! let moment = Moment { monotonic_ms: 0, wall_ms: 0, leader_epoch: 0, cluster: &cluster };
+//! let mut shard = Coordinator::new(Config::kafka());
+//! shard.loaded(&moment);
+//!
+//! let heartbeat = Heartbeat {
+//!     group_id: "shop".into(),
+//!     generation_id: 1,
+//!     member_id: "unknown".into(),
+//!     group_instance_id: None,
+//! };
+//! let effects = shard.handle(ReplyToken(7), Request::Heartbeat(heartbeat), &moment);
+//! assert_eq!(effects.replies, [(ReplyToken(7), Reply::Heartbeat(Err(GroupError::UnknownMemberId)))]);
+//! ```
+//!
+//! Every token gets exactly one reply, in the effects of the same call or of a later one. A reply never precedes the
+//! replication of the write that it depends on.
+//!
+//! | Subject | Modules |
+//! |---|---|
+//! | Interface | `request`, `reply`, `wire`, `coordinator` |
+//! | Classic groups | `group`, `membership`, `rebalance` |
+//! | Consumer groups | `consumer`, `consumer_requests`, `assignor`, `pattern`, `job` |
+//! | Offsets | `offsets`, `offset_requests`, `deletion` |
+//! | The log | `records`, `load` |
+//!
+//! [`Config`] bounds the state. The broker checks authorization and feature levels, verifies transactions, and bounds
+//! the requests that wait in a shard. Share groups and streams groups are not supported.
+
+pub mod reply;
+pub mod request;
+pub mod wire;
+
+mod admission;
+mod assignor;
+mod config;
+mod consumer;
+mod consumer_requests;
+mod context;
+mod coordinator;
+mod deletion;
+mod describe;
+mod group;
+mod job;
+mod load;
+mod member;
+mod membership;
+mod offset_requests;
+mod offsets;
+mod pattern;
+#[cfg(test)]
+mod property_tests;
+mod rebalance;
+mod records;
+mod subscription;
+mod timers;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+pub use self::coordinator::{Coordinator, Gauges};
+pub use ::coordinator_state::{Moment, Record, ReplyToken, Shard, Write, WriteError, WriteId};
+pub use assignor::Assignor;
+pub use config::{Bounded, Config, ConsumerConfig, GroupConfigError};
+pub use group::State;
+pub use job::{Job, JobResult};
+pub use pattern::{PatternError, TopicPattern, TopicSearch};
+pub use records::RecordError;
+pub use reply::{GroupError, Reply};
+pub use request::Request;
+
+/// An id or a name: of a group, a member, a topic, a protocol. Cheap to copy.
+pub type Name = Arc<str>;
+
+/// What a call wants done.
+pub type Effects = ::coordinator_state::Effects<Reply, Job>;
+
+/// A topic id and a partition index.
+pub type PartitionId = (Uuid, i32);
+pub type Partitions = BTreeSet<PartitionId>;
+pub type TopicNames = Arc<BTreeSet<Name>>;
+
+/// Groups sorted partitions by topic, as messages and records list them.
+fn by_topic<'a>(
+    partitions: impl IntoIterator<Item = &'a PartitionId>,
+) -> impl Iterator<Item = (Uuid, Vec<i32>)> {
+    let mut partitions = partitions.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let topic_id = partitions.peek()?.0;
+        let indexes = std::iter::from_fn(|| Some(partitions.next_if(|it| it.0 == topic_id)?.1));
+        Some((topic_id, indexes.collect()))
+    })
+}
+
+/// Something about several partitions of one topic.
+#[derive(Clone, Debug, PartialEq)]
+pub struct TopicPartitions<P> {
+    /// The topic's name.
+    pub topic: Name,
+    /// Its id, or zero when that is not known.
+    pub topic_id: Uuid,
+    /// One for each partition.
+    pub partitions: Vec<P>,
+}
+
+impl<P> TopicPartitions<P> {
+    /// The same partitions with something else about each.
+    pub(crate) fn map<Q>(&self, about: impl FnMut(&P) -> Q) -> TopicPartitions<Q> {
+        TopicPartitions {
+            topic: self.topic.clone(),
+            topic_id: self.topic_id,
+            partitions: self.partitions.iter().map(about).collect(),
+        }
+    }
+}
+
+/// The partition of `__consumer_offsets` that a group belongs to; there are `partitions` of them.
+///
+/// Every client and tool may compute it, so it is Java's `hashCode` of the id without its sign.
+pub fn partition_for(group_id: &str, partitions: i32) -> i32 {
+    let hash = group_id
+        .encode_utf16()
+        .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
+    // Kafka's own `abs`: the one number without a positive counterpart becomes zero.
+    hash.checked_abs().unwrap_or(0) % partitions
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_are_where_java_clients_look_for_them() {
+        // Computed with "...".hashCode() in Java 17.
+        assert_eq!(partition_for("", 50), 0);
+        assert_eq!(partition_for("my-group", 50), 12);
+        assert_eq!(partition_for("console-consumer-12345", 50), 6);
+        assert_eq!(partition_for("größe-\u{1F600}", 50), 21);
+        assert_eq!(partition_for("polygenelubricants", 50), 0, "hashes to i32::MIN");
+    }
+}

@@ -1,0 +1,144 @@
+//! How a shard comes to be: the log of its partition is replayed into it, from the start.
+
+use std::collections::BTreeSet;
+
+use coordinator_state::Replayed;
+use mutants::Mutant;
+use tracing::{info, warn};
+
+use crate::consumer::{self, Change, ConsumerGroup, Origin};
+use crate::coordinator::Coordinator;
+use crate::group::{Group, State};
+use crate::member::Member;
+use crate::records::{self, Entry, GroupMetadata, RecordError};
+use crate::request::Protocol;
+use crate::timers::Timer;
+use crate::{Moment, Name, WriteId, subscription};
+
+/// Orders replayed records before all writes of this coordinator.
+const REPLAYED: WriteId = WriteId(0);
+
+impl Coordinator {
+    /// The records of share groups and streams groups are skipped.
+    pub(crate) fn restore(&mut self, record: Replayed<'_>) -> Result<(), RecordError> {
+        match records::decode(record.key, record.value)? {
+            Some(Entry::Offset(key, value)) => {
+                if value.is_some() {
+                    self.ensure_group(&key.group_id, None);
+                }
+                match (record.producer_id, value) {
+                    (Some(producer_id), Some(value)) => {
+                        self.offsets.stage_pending(REPLAYED, producer_id, &key, value);
+                        self.offsets.confirm_pending(REPLAYED, producer_id, &key);
+                    }
+                    (_, value) => self.offsets.apply(REPLAYED, &key, value),
+                }
+            }
+            Some(Entry::Group(group_id, Some(metadata))) => {
+                self.consumer_groups.remove(&group_id);
+                self.groups.insert(group_id.clone(), restored(&group_id, metadata));
+            }
+            Some(Entry::Group(group_id, None)) => drop(self.groups.remove(&group_id)),
+            None => {
+                if let Some((group_id, change)) = consumer::decode(record.key, record.value)? {
+                    self.restore_change(group_id, change);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Compaction can remove any earlier record, so any value creates the group and determines its type.
+    fn restore_change(&mut self, id: Name, change: Change) {
+        if change == Change::GroupEpoch(None) {
+            self.consumer_groups.remove(&id);
+        } else if !change.is_tombstone() || self.consumer_groups.contains_key(&id) {
+            self.groups.remove(&id);
+            let group = self.consumer_groups.entry(id);
+            group
+                .or_insert_with_key(|id| ConsumerGroup::new(id.clone(), Origin::Stored))
+                .state
+                .apply(change);
+        }
+    }
+
+    pub(crate) fn restore_marker(&mut self, producer_id: i64, commit: bool) {
+        let commit = commit || mutants::active(Mutant::ReplayAbortedOffsets);
+        self.offsets.end_transaction(REPLAYED, producer_id, commit);
+    }
+
+    /// Gives every member a full session, and catches up with the topics that were deleted meanwhile.
+    pub(crate) fn finish_loading(&mut self, moment: &Moment<'_>) {
+        // A group that Kafka converted to an unsupported type keeps its offsets.
+        for group_id in self.offsets.group_ids() {
+            self.ensure_group(&group_id, None);
+        }
+        let Self { groups, consumer_groups, offsets, context, .. } = self;
+        info!(
+            groups = groups.len() + consumer_groups.len(),
+            offsets = offsets.count(),
+            "loaded a shard of the coordinator"
+        );
+        for group in consumer_groups.values_mut() {
+            group.loaded(context, moment.cluster);
+        }
+        for group in groups.values_mut() {
+            group.resume(context);
+            if group.members.len() > context.config.group_max_size {
+                warn!(group = &*group.id, "the group exceeds group.max.size");
+                group.prepare_rebalance(context, "the group exceeds its maximum size");
+            }
+        }
+        let interval_ms = context.config.offsets_retention_check_interval_ms;
+        context.schedule(Timer::OffsetExpiry, interval_ms);
+        offsets.assign_topic_ids(&|name| moment.cluster.topic(name).map(|it| it.id));
+        self.forget_topics(moment.cluster);
+    }
+}
+
+/// A group as its record says. Its members are known by what they use, not by all they support.
+fn restored(group_id: &Name, metadata: GroupMetadata) -> Group {
+    let mut group = Group::new(group_id.clone(), 0);
+    group.state_timestamp_ms = metadata.state_timestamp_ms;
+    group.generation_id = metadata.generation_id;
+    group.protocol_type = Some(metadata.protocol_type.clone()).filter(|name| !name.is_empty());
+    group.protocol_name = metadata.protocol_name.clone();
+    let mut instance_ids = BTreeSet::new();
+    for loaded in metadata.members {
+        let is_twin =
+            loaded.group_instance_id.as_ref().is_some_and(|id| !instance_ids.insert(id.clone()));
+        if is_twin || group.members.contains_key(&loaded.member_id) {
+            warn!(
+                group = &**group_id,
+                member = &*loaded.member_id,
+                "duplicate member in the group metadata"
+            );
+            continue;
+        }
+        let name = metadata.protocol_name.clone().unwrap_or_default();
+        let member = Member {
+            id: loaded.member_id,
+            group_instance_id: loaded.group_instance_id,
+            client_id: loaded.client_id,
+            client_host: loaded.client_host,
+            session_timeout_ms: loaded.session_timeout_ms,
+            rebalance_timeout_ms: loaded.rebalance_timeout_ms,
+            protocols: vec![Protocol { name, metadata: loaded.subscription }],
+            assignment: loaded.assignment,
+            is_new: false,
+            join: None,
+            sync: None,
+        };
+        group.insert(member, &metadata.protocol_type);
+    }
+    if !group.members.is_empty() {
+        // Only the record of a downgrade has members but no leader.
+        group.state =
+            if metadata.leader.is_some() { State::Stable } else { State::PreparingRebalance };
+        if let Some(leader) = metadata.leader.filter(|leader| group.members.contains_key(leader)) {
+            group.leader = Some(leader);
+        }
+    }
+    group.subscribed_topics = subscription::topics(&group);
+    group
+}

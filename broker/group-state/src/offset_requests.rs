@@ -1,0 +1,238 @@
+//! Commits offsets, inside or outside a transaction, and fetches them.
+
+use coordinator_state::{Batch, Marker};
+use mutants::Mutant;
+
+use crate::context::InFlight;
+use crate::coordinator::Coordinator;
+use crate::group::State;
+use crate::offsets::{CommittedOffset, OffsetKey, is_same_topic};
+use crate::reply::{FetchedOffset, GroupError, PartitionResult, Reply};
+use crate::request::{CommitOffsets, CommitPartition, FetchOffsets, Request};
+use crate::{Moment, ReplyToken, TopicPartitions, records};
+
+/// From this version on, a commit to an unknown group is told so.
+const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
+
+impl Coordinator {
+    pub(crate) fn commit_offsets(
+        &mut self,
+        commit: CommitOffsets,
+        token: ReplyToken,
+        moment: &Moment<'_>,
+    ) {
+        if let Err(error) = self.validate_commit(&commit) {
+            let reply = Request::CommitOffsets(commit).refuse(error);
+            return self.context.reply(token, reply);
+        }
+        // A member that commits lives, wherever its heartbeats are.
+        if let Some(group) = self.groups.get(&commit.group_id)
+            && commit.producer_id().is_none()
+            && matches!(group.state, State::Stable | State::PreparingRebalance)
+        {
+            group.renew_session(&mut self.context, &commit.member_id);
+        }
+
+        let write = self.context.next_write_id();
+        let now_ms = self.context.wall_ms;
+        let mut records = Vec::new();
+        let mut keys = Vec::new();
+        let mut results = Vec::with_capacity(commit.topics.len());
+        for topic in &commit.topics {
+            // It may have been deleted since the request came in, and created again: this offset
+            // must not replace one of the new topic.
+            let is_there = moment
+                .cluster
+                .topic(&topic.topic)
+                .is_some_and(|it| is_same_topic(it.id, topic.topic_id));
+            results.push(topic.map(|partition| {
+                let result = match is_there && partition.exists {
+                    true => self.check_metadata(partition),
+                    false => Err(GroupError::UnknownTopic),
+                };
+                if result.is_ok() {
+                    let key = OffsetKey {
+                        group_id: commit.group_id.clone(),
+                        topic: topic.topic.clone(),
+                        partition: partition.partition,
+                    };
+                    let retention_ms = commit.retention_time_ms;
+                    let value = CommittedOffset {
+                        offset: partition.offset,
+                        leader_epoch: partition.leader_epoch,
+                        metadata: partition.metadata.clone(),
+                        commit_timestamp_ms: now_ms,
+                        expire_timestamp_ms: retention_ms.map(|ms| now_ms.saturating_add(ms)),
+                        topic_id: topic.topic_id,
+                    };
+                    records.push(records::offset_commit(&key, &value));
+                    match commit.producer_id() {
+                        Some(producer_id) => {
+                            self.offsets.stage_pending(write, producer_id, &key, value)
+                        }
+                        None => self.offsets.stage(write, &key, Some(value)),
+                    }
+                    keys.push(key);
+                }
+                PartitionResult { partition: partition.partition, result }
+            }));
+        }
+        let reply = Reply::CommitOffsets(results);
+        if records.is_empty() {
+            return self.context.reply(token, reply);
+        }
+        self.ensure_group(&commit.group_id, Some(now_ms));
+        let replies = vec![(token, reply)];
+        let transaction = commit.producer_id().map(|_| commit.batch);
+        self.context.write(
+            records,
+            InFlight { replies, offsets: keys, transaction, ..InFlight::default() },
+        );
+    }
+
+    /// The transaction's outcome is already decided, so the state of its groups does not matter.
+    pub(crate) fn write_marker(&mut self, marker: Marker, token: ReplyToken) {
+        let replies = vec![(token, Reply::WriteMarker(Ok(())))];
+        let transaction = Some(Batch::Marker(marker));
+        self.context.write(Vec::new(), InFlight { replies, transaction, ..InFlight::default() });
+    }
+
+    fn validate_commit(&self, commit: &CommitOffsets) -> Result<(), GroupError> {
+        if mutants::active(Mutant::AcceptFencedCommit) {
+            return Ok(());
+        }
+        if let Some(group) = self.consumer_groups.get(&commit.group_id) {
+            return group.validate_commit(commit);
+        }
+        let (is_simple, is_transactional) =
+            (commit.generation_id < 0, commit.producer_id().is_some());
+        let Some(group) = self.groups.get(&commit.group_id) else {
+            return match commit.api_version {
+                _ if is_simple && self.is_full() => Err(GroupError::GroupMaxSizeReached),
+                _ if is_simple => Ok(()),
+                GROUP_ID_NOT_FOUND_VERSION.. if !is_transactional => {
+                    Err(GroupError::GroupIdNotFound)
+                }
+                _ => Err(GroupError::IllegalGeneration),
+            };
+        };
+        if is_simple && group.state == State::Empty {
+            return Ok(());
+        }
+        if commit.names_no_member() {
+            // TxnOffsetCommit before version 3 cannot name the member.
+            return if is_transactional { Ok(()) } else { Err(GroupError::UnknownMemberId) };
+        }
+        let instance_id = commit.group_instance_id.as_deref();
+        group.validate_member(&commit.member_id, instance_id)?;
+        if commit.generation_id != group.generation_id {
+            Err(GroupError::IllegalGeneration)
+        } else if group.state == State::CompletingRebalance && !is_transactional {
+            Err(GroupError::RebalanceInProgress)
+        } else {
+            Ok(())
+        }
+    }
+
+    fn check_metadata(&self, partition: &CommitPartition) -> Result<(), GroupError> {
+        let bytes_max = self.context.config.offset_metadata_max_bytes;
+        // No string has more UTF-16 code units than UTF-8 bytes; a record holds 32767 of these.
+        let length = partition.metadata.len();
+        let is_too_large =
+            length > bytes_max && partition.metadata.encode_utf16().count() > bytes_max;
+        if is_too_large || i16::try_from(length).is_err() {
+            Err(GroupError::OffsetMetadataTooLarge)
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) fn fetch_offsets(&mut self, fetch: FetchOffsets, token: ReplyToken) {
+        if let Some((member_id, epoch)) = &fetch.member
+            && let Some(group) = self.consumer_groups.get(&fetch.group_id)
+            && let Err(error) = group.validate_fetch(member_id, *epoch)
+        {
+            return self.context.reply(token, Reply::FetchOffsets(Err(error)));
+        }
+        match self.offsets.last_write(&fetch.group_id) {
+            Some(write) if fetch.require_stable => self.context.fetch_after(write, token, fetch),
+            _ => {
+                let reply = self.committed_offsets(&fetch);
+                self.context.reply(token, reply);
+            }
+        }
+    }
+
+    /// What is replicated now.
+    pub(crate) fn committed_offsets(&self, fetch: &FetchOffsets) -> Reply {
+        let group_id = &*fetch.group_id;
+        let is_known = self.has_group(group_id);
+        let mut found = match &fetch.topics {
+            Some(topics) => topics.iter().map(|it| self.fetch_topic(group_id, it)).collect(),
+            None if is_known => self.fetch_all(group_id),
+            None => Vec::new(),
+        };
+        for topic in found.iter_mut().filter(|_| fetch.require_stable) {
+            for offset in &mut topic.partitions {
+                if self.offsets.is_pending(group_id, &topic.topic, offset.partition) {
+                    *offset = FetchedOffset { is_unstable: true, ..no_offset(offset.partition) };
+                }
+            }
+        }
+        Reply::FetchOffsets(Ok(found))
+    }
+
+    fn fetch_topic(
+        &self,
+        group_id: &str,
+        topic: &TopicPartitions<i32>,
+    ) -> TopicPartitions<FetchedOffset> {
+        let is_known = self.has_group(group_id);
+        topic.map(|&partition| {
+            let found = self.offsets.committed(group_id, &topic.topic, partition);
+            match found.filter(|it| is_known && is_same_topic(it.topic_id, topic.topic_id)) {
+                Some(found) => fetched(partition, found),
+                None => no_offset(partition),
+            }
+        })
+    }
+
+    fn fetch_all(&self, group_id: &str) -> Vec<TopicPartitions<FetchedOffset>> {
+        let mut topics: Vec<TopicPartitions<FetchedOffset>> = Vec::new();
+        for (topic, partition, found) in self.offsets.committed_of(group_id) {
+            let found_offset = fetched(partition, found);
+            let is_same = |last: &&mut TopicPartitions<_>| {
+                last.topic == *topic && last.topic_id == found.topic_id
+            };
+            match topics.last_mut().filter(is_same) {
+                Some(last) => last.partitions.push(found_offset),
+                None => topics.push(TopicPartitions {
+                    topic: topic.clone(),
+                    topic_id: found.topic_id,
+                    partitions: vec![found_offset],
+                }),
+            }
+        }
+        topics
+    }
+}
+
+fn fetched(partition: i32, found: &CommittedOffset) -> FetchedOffset {
+    FetchedOffset {
+        partition,
+        offset: found.offset,
+        leader_epoch: found.leader_epoch,
+        metadata: found.metadata.clone(),
+        is_unstable: false,
+    }
+}
+
+fn no_offset(partition: i32) -> FetchedOffset {
+    FetchedOffset {
+        partition,
+        offset: -1,
+        leader_epoch: -1,
+        metadata: String::new(),
+        is_unstable: false,
+    }
+}

@@ -1,0 +1,63 @@
+//! TxnOffsetCommit.
+
+use coordinator_state::{Batch, Topic};
+use kafka::ErrorCode;
+use kafka::messages::txn_offset_commit::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use kafka::messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
+
+use super::{name, string};
+use crate::TopicPartitions;
+use crate::request::{CommitOffsets, CommitPartition};
+
+/// The offsets of a request. The caller sets [`CommitOffsets::batch`] once it has verified the transaction.
+pub fn txn_commit_offsets(
+    request: &TxnOffsetCommitRequest,
+    api_version: i16,
+    find: impl Fn(&str) -> Option<Topic>,
+) -> CommitOffsets {
+    let topics = request.topics.iter().map(|topic| {
+        let (topic_id, count) =
+            find(&topic.name).map(|it| (it.id, it.partitions)).unwrap_or_default();
+        let partitions = topic.partitions.iter().map(|partition| CommitPartition {
+            partition: partition.partition_index,
+            exists: (0..count).contains(&partition.partition_index),
+            offset: partition.committed_offset,
+            leader_epoch: partition.committed_leader_epoch,
+            metadata: partition.committed_metadata.as_deref().unwrap_or("").to_owned(),
+        });
+        TopicPartitions { topic: name(&topic.name), topic_id, partitions: partitions.collect() }
+    });
+    CommitOffsets {
+        group_id: name(&request.group_id),
+        generation_id: request.generation_id,
+        member_id: name(&request.member_id),
+        group_instance_id: request.group_instance_id.as_ref().map(name),
+        retention_time_ms: None,
+        topics: topics.collect(),
+        api_version,
+        batch: Batch::Plain,
+    }
+}
+
+/// `result` gives the index and the error code of a partition.
+pub fn txn_commit_offsets_response<P>(
+    topics: &[TopicPartitions<P>],
+    api_version: i16,
+    result: impl Fn(&P) -> (i32, ErrorCode),
+) -> TxnOffsetCommitResponse {
+    let partition = |partition: &P| {
+        let (partition_index, mut error) = result(partition);
+        // Older clients treat this error as fatal (KAFKA-7296).
+        if error == ErrorCode::CoordinatorLoadInProgress && api_version < 2 {
+            error = ErrorCode::CoordinatorNotAvailable;
+        }
+        TxnOffsetCommitResponsePartition { partition_index, error_code: error.code() }
+    };
+    let topics = topics.iter().map(|topic| TxnOffsetCommitResponseTopic {
+        name: string(&topic.topic),
+        partitions: topic.partitions.iter().map(partition).collect(),
+    });
+    TxnOffsetCommitResponse { topics: topics.collect(), ..Default::default() }
+}

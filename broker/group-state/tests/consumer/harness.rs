@@ -1,0 +1,193 @@
+//! A shard with its log, clock and cluster.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use coordinator_state::{Batch, FixedCluster, Replayed, Topic};
+use group_state::reply::MemberStatus;
+use group_state::request::{CommitOffsets, ConsumerHeartbeat, FetchOffsets, ListGroups};
+use group_state::{
+    Config, Coordinator, Effects, GroupError, Job, Moment, Reply, ReplyToken, Request, Shard,
+    Write, WriteError,
+};
+use kafka::messages::consumer_group_describe::DescribedGroup;
+
+use super::requests::{GROUP, TOPIC, TOPIC_ID, fetch};
+
+pub(crate) struct Harness {
+    shard: Coordinator,
+    config: Config,
+    pub(crate) cluster: FixedCluster,
+    pub(crate) log: Vec<Write>,
+    pub(crate) in_flight: VecDeque<Write>,
+    pub(crate) jobs: Vec<Job>,
+    pub(crate) replies: BTreeMap<ReplyToken, Reply>,
+    now_ms: i64,
+    requests: u64,
+    responses: u64,
+}
+
+impl Harness {
+    /// One topic with four partitions, and no delays.
+    pub(crate) fn new() -> Self {
+        Self::with(|_| {})
+    }
+
+    pub(crate) fn with(configure: impl FnOnce(&mut Config)) -> Self {
+        let mut config = Config { group_initial_rebalance_delay_ms: 0, ..Config::kafka() };
+        config.consumer.assignment_interval_ms.default = 0;
+        configure(&mut config);
+        let topics = vec![Topic { name: TOPIC.into(), id: TOPIC_ID, partitions: 4 }];
+        let mut harness = Self {
+            shard: Coordinator::new(config.clone()),
+            config,
+            cluster: FixedCluster { topics, ..FixedCluster::default() },
+            log: Vec::new(),
+            in_flight: VecDeque::new(),
+            jobs: Vec::new(),
+            replies: BTreeMap::new(),
+            now_ms: 0,
+            requests: 0,
+            responses: 0,
+        };
+        harness.step(Shard::loaded);
+        harness
+    }
+
+    pub(crate) fn step(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> Effects) {
+        let moment = Moment {
+            monotonic_ms: self.now_ms,
+            wall_ms: self.now_ms,
+            leader_epoch: 0,
+            cluster: &self.cluster,
+        };
+        let effects = step(&mut self.shard, &moment);
+        self.responses += effects.replies.len() as u64;
+        self.replies.extend(effects.replies);
+        self.in_flight.extend(effects.writes);
+        self.jobs.extend(effects.calls);
+    }
+
+    pub(crate) fn send(&mut self, request: Request) -> ReplyToken {
+        self.requests += 1;
+        let token = ReplyToken(self.requests);
+        self.step(|shard, moment| shard.handle(token, request, moment));
+        token
+    }
+
+    /// Sends a request, replicates all writes, and returns the reply.
+    pub(crate) fn call(&mut self, request: Request) -> Reply {
+        let token = self.send(request);
+        self.replicate();
+        self.advance(0);
+        self.replies.remove(&token).expect("the request has a reply")
+    }
+
+    pub(crate) fn finish_write(&mut self, result: Result<(), WriteError>) {
+        let Some(write) = self.in_flight.pop_front() else { return };
+        self.step(|shard, moment| shard.written(write.id, result, moment));
+        self.log.extend(result.is_ok().then_some(write));
+    }
+
+    pub(crate) fn replicate(&mut self) {
+        while !self.in_flight.is_empty() {
+            self.finish_write(Ok(()));
+        }
+    }
+
+    pub(crate) fn run_jobs(&mut self) {
+        for job in std::mem::take(&mut self.jobs) {
+            self.step(|shard, moment| shard.called(job.run(), moment));
+        }
+    }
+
+    pub(crate) fn advance(&mut self, ms: i64) {
+        self.now_ms += ms;
+        self.step(Shard::tick);
+    }
+
+    /// Moves the shard to another broker. The writes in flight are lost.
+    pub(crate) fn fail_over(&mut self) {
+        let mut shard = Coordinator::new(self.config.clone());
+        for write in &self.log {
+            let producer_id = match write.batch {
+                Batch::Plain => None,
+                Batch::Transactional { producer_id, .. } => Some(producer_id),
+                Batch::Marker(marker) => {
+                    shard.replay_marker(marker.producer_id, marker.commit);
+                    continue;
+                }
+            };
+            for record in &write.records {
+                let plain = Replayed::plain(0, &record.key, record.value.as_ref());
+                shard.replay(Replayed { producer_id, ..plain }).unwrap();
+            }
+        }
+        let replies = std::mem::replace(&mut self.shard, shard).unload();
+        self.in_flight.clear();
+        self.jobs.clear();
+        self.step(|shard, moment| Effects { replies, ..shard.loaded(moment) });
+        assert_eq!(self.responses, self.requests, "every request gets one reply");
+    }
+
+    /// Removes the superseded records and the tombstones of the first `batches`. Not for logs with transactions.
+    pub(crate) fn compact(&mut self, batches: usize) {
+        let mut seen = std::collections::BTreeSet::new();
+        for (index, write) in self.log.iter_mut().enumerate().rev() {
+            write.records.reverse();
+            write.records.retain(|it| {
+                seen.insert(it.key.to_vec()) && it.value.is_some() || index >= batches
+            });
+            write.records.reverse();
+        }
+        self.log.retain(|write| !write.records.is_empty());
+    }
+
+    pub(crate) fn status(
+        &mut self,
+        request: ConsumerHeartbeat,
+    ) -> Result<MemberStatus, GroupError> {
+        let Reply::ConsumerHeartbeat(result) = self.call(Request::ConsumerHeartbeat(request))
+        else {
+            panic!("wrong reply")
+        };
+        result
+    }
+
+    /// The member epoch and the indexes of the assigned partitions.
+    pub(crate) fn heartbeat(
+        &mut self,
+        request: ConsumerHeartbeat,
+    ) -> Result<(i32, Vec<i32>), GroupError> {
+        let status = self.status(request)?;
+        Ok((status.member_epoch, status.assignment.iter().flatten().map(|it| it.1).collect()))
+    }
+
+    pub(crate) fn commit(&mut self, request: CommitOffsets) -> Result<(), GroupError> {
+        let Reply::CommitOffsets(topics) = self.call(Request::CommitOffsets(request)) else {
+            panic!("wrong reply")
+        };
+        topics[0].partitions[0].result
+    }
+
+    /// The offset of partition 0; `None` if it is unstable.
+    pub(crate) fn offset(&mut self, require_stable: bool) -> Option<i64> {
+        let request = Request::FetchOffsets(FetchOffsets { require_stable, ..fetch() });
+        let Reply::FetchOffsets(Ok(topics)) = self.call(request) else { panic!("wrong reply") };
+        Some(&topics[0].partitions[0]).filter(|it| !it.is_unstable).map(|it| it.offset)
+    }
+
+    pub(crate) fn describe(&mut self) -> Result<DescribedGroup, GroupError> {
+        let request = Request::DescribeConsumerGroups(vec![GROUP.into()]);
+        let Reply::DescribeConsumerGroups(mut groups) = self.call(request) else {
+            panic!("wrong reply")
+        };
+        groups.remove(0).1
+    }
+
+    /// The type and the state of each group.
+    pub(crate) fn list(&mut self) -> Vec<(&'static str, &'static str)> {
+        let request = Request::ListGroups(ListGroups { states: Vec::new(), types: Vec::new() });
+        let Reply::ListGroups(Ok(groups)) = self.call(request) else { panic!("wrong reply") };
+        groups.iter().map(|it| (it.group_type, it.state)).collect()
+    }
+}

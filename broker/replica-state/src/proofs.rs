@@ -1,0 +1,151 @@
+//! Decides whether a log that is no longer assigned to this broker may be deleted. Its absence from the metadata is
+//! never enough: the store may be empty, old, or another cluster's.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use metadata::deletion_proof::DELETION_PROOFS_MAX;
+use metadata::{BrokerId, ClusterImage, DeletionCause, DeletionProof, Uuid};
+use mutants::Mutant;
+
+/// A log on disk that the metadata does not assign to this broker.
+#[derive(Clone, Copy, Debug)]
+pub struct UnassignedLog {
+    pub topic_id: Uuid,
+    pub partition: i32,
+    /// The leader epoch of its last record.
+    pub last_epoch: Option<i32>,
+    /// A leader was found to lack some of its committed records.
+    pub is_held: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Disposal {
+    TopicDeleted,
+    Reassigned,
+    /// Keep it as a stray.
+    Keep,
+}
+
+/// An index of the tombstones that concern one broker.
+#[derive(Debug, Default)]
+pub struct Proofs {
+    deleted: BTreeSet<Uuid>,
+    /// The leader epoch that began when the replica was last removed from this broker.
+    reassigned: BTreeMap<(Uuid, i32), i32>,
+    /// The leader epoch of the last unclean election.
+    unclean: BTreeMap<(Uuid, i32), i32>,
+}
+
+impl Proofs {
+    pub fn of(image: &ClusterImage, me: BrokerId) -> Self {
+        let mut proofs = Self::default();
+        image.deletion_proofs.values().for_each(|deletion_proof| proofs.add(deletion_proof, me));
+        proofs
+    }
+
+    /// Whether the index has outgrown the metadata, and should be built again.
+    pub fn is_full(&self) -> bool {
+        self.deleted.len() + self.reassigned.len() + self.unclean.len() > 10 * DELETION_PROOFS_MAX
+    }
+
+    pub fn add(&mut self, deletion_proof: &DeletionProof, me: BrokerId) {
+        let (epochs, partition, leader_epoch) = match deletion_proof.cause {
+            DeletionCause::TopicDeleted => {
+                self.deleted.insert(deletion_proof.topic_id);
+                return;
+            }
+            DeletionCause::Reassigned { broker, .. } if broker != me => return,
+            DeletionCause::Reassigned { partition, leader_epoch, .. } => {
+                (&mut self.reassigned, partition, leader_epoch)
+            }
+            DeletionCause::UncleanElection { partition, leader_epoch } => {
+                (&mut self.unclean, partition, leader_epoch)
+            }
+        };
+        let known = epochs.entry((deletion_proof.topic_id, partition)).or_insert(leader_epoch);
+        *known = leader_epoch.max(*known);
+    }
+
+    pub fn unclean_epoch(&self, topic_id: Uuid, partition: i32) -> Option<i32> {
+        self.unclean.get(&(topic_id, partition)).copied()
+    }
+
+    pub fn is_deleted(&self, image: &ClusterImage, topic_id: Uuid) -> bool {
+        (self.deleted.contains(&topic_id) || mutants::active(Mutant::DeleteOnAbsence))
+            && image.topic_by_id(&topic_id).is_none()
+    }
+
+    pub fn disposal(&self, image: &ClusterImage, me: BrokerId, log: &UnassignedLog) -> Disposal {
+        if self.is_deleted(image, log.topic_id) {
+            return Disposal::TopicDeleted;
+        }
+        let key = (log.topic_id, log.partition);
+        let is_after_log = |epoch: &i32| log.last_epoch < Some(*epoch);
+        let was_moved = self.reassigned.get(&key).is_some_and(is_after_log);
+        // The remaining replicas may lack what this one has.
+        let may_be_last_copy = log.is_held
+            || log.last_epoch.is_some() && self.unclean.get(&key).is_some_and(is_after_log);
+        let is_served_elsewhere = || {
+            let topic = image.topic_by_id(&log.topic_id);
+            let state = topic.and_then(|topic| image.partition(&topic.name, log.partition));
+            state.is_some_and(|it| it.leader.is_some() && !it.replicas.contains(&me))
+        };
+        let is_proven = was_moved && !may_be_last_copy || mutants::active(Mutant::DeleteOnAbsence);
+        match is_proven && is_served_elsewhere() {
+            true => Disposal::Reassigned,
+            false => Disposal::Keep,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use metadata::contract::partition;
+    use metadata::{Partition, Record, Topic};
+
+    use super::*;
+
+    const ID: Uuid = Uuid::from_u128(7);
+    const LOG: UnassignedLog =
+        UnassignedLog { topic_id: ID, partition: 0, last_epoch: Some(3), is_held: false };
+
+    fn image(leader: Option<BrokerId>) -> ClusterImage {
+        ClusterImage::from_records(&[
+            Record::from(Partition { leader, ..partition("orders", 0, &[2, 3]) }),
+            Record::Topic(Topic { name: "orders".into(), id: ID, partitions: 1 }),
+        ])
+    }
+
+    fn disposal(image: &ClusterImage, causes: &[DeletionCause], log: UnassignedLog) -> Disposal {
+        let mut proofs = Proofs::default();
+        for cause in causes {
+            proofs.add(&DeletionProof { sequence: 0, topic_id: ID, cause: *cause }, 1);
+        }
+        proofs.disposal(image, 1, &log)
+    }
+
+    #[test]
+    fn a_deletion_takes_a_tombstone_for_an_absent_topic_id() {
+        let (empty, deleted) = (ClusterImage::default(), [DeletionCause::TopicDeleted]);
+        assert_eq!(disposal(&empty, &deleted, LOG), Disposal::TopicDeleted);
+        assert_eq!(disposal(&empty, &[], LOG), Disposal::Keep);
+        assert_eq!(disposal(&image(Some(2)), &deleted, LOG), Disposal::Keep);
+        let other = UnassignedLog { topic_id: Uuid::from_u128(8), ..LOG };
+        assert_eq!(disposal(&empty, &deleted, other), Disposal::Keep);
+    }
+
+    #[test]
+    fn a_reassignment_deletes_only_what_the_other_replicas_have() {
+        let moved =
+            |broker, leader_epoch| DeletionCause::Reassigned { partition: 0, broker, leader_epoch };
+        let unclean = |leader_epoch| DeletionCause::UncleanElection { partition: 0, leader_epoch };
+        let led = image(Some(2));
+        assert_eq!(disposal(&led, &[unclean(3), moved(1, 5)], LOG), Disposal::Reassigned);
+        for causes in [&[][..], &[moved(4, 5)], &[moved(1, 3)], &[unclean(4), moved(1, 5)]] {
+            assert_eq!(disposal(&led, causes, LOG), Disposal::Keep, "{causes:?}");
+        }
+        assert_eq!(disposal(&image(None), &[moved(1, 5)], LOG), Disposal::Keep);
+        let held = UnassignedLog { is_held: true, ..LOG };
+        assert_eq!(disposal(&led, &[moved(1, 5)], held), Disposal::Keep);
+    }
+}

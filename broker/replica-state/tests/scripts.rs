@@ -1,0 +1,381 @@
+//! Stories of one partition and its leader, broker 1, in `scripts/*`: what happens, and what follows.
+//! `UPDATE_GOLDENFILES=1` records them anew.
+//!
+//! ```text
+//! lead [isr="ID,ID"] [elr="ID,ID"] [min=N]
+//!                                 the controller says that broker 1 leads a new epoch, and who else is
+//!                                 in the ISR (both) and in the ELR (nobody)
+//! follow ID                       the controller says that another broker leads
+//! append N [acks=1]               a producer writes N records, acks=all if nothing else is said
+//! flush_limit [OFFSET]            the records from OFFSET on await a sync; without OFFSET, none do
+//! fetch ID OFFSET [epoch=N]       a follower fetches, which says that it has everything below
+//! may_be_replaced                 whether another replica can have been elected meanwhile
+//! advance MS [fetching="ID,ID"]   time passes, while these brokers go on fetching other partitions
+//! inactive ID...                  these brokers are fenced, all others are active
+//! isr                             what the leader proposes now
+//! commit | refuse                 the controller's word on that
+//! end                             what clients hear of the log's end
+//! ask EPOCH                       somebody asks for the leader of an epoch
+//! damage OFFSET                   the leader cannot read a record
+//! delete OFFSET                   all records below are deleted
+//!
+//! write NAME BYTES...             batches for a reader of many partitions
+//! poll ROOM [PARTITION...]        the reader asks on, for these partitions too; ROOM bytes fit
+//! ```
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::error::Error;
+use std::fmt::Write;
+use std::path::Path;
+
+use goldenscript::{ArgumentConsumer, Context};
+use metadata::{BrokerId, Partition, TopicPartition};
+use replica_state::{
+    Acknowledgement, Applied, Effect, IsrProposal, Look, Peers, Proposed, Replica, Role, Session,
+    Wanted,
+};
+use test_each_file::test_each_path;
+
+test_each_path! { in "broker/replica-state/tests/scripts" => run }
+
+fn run(path: &Path) {
+    goldenscript::run(&mut Story::new(), path).expect("goldenscript failed")
+}
+
+type Failure = Box<dyn Error>;
+
+const ME: BrokerId = 1;
+const LAG_MAX_MS: i64 = 30_000;
+const SILENCE_MAX_MS: i64 = 4_500;
+const SESSION_MS: i64 = 3_500;
+
+struct Story {
+    now_ms: i64,
+    /// What the controller has committed.
+    partition: Partition,
+    inactive: BTreeSet<BrokerId>,
+    contacts: BTreeMap<BrokerId, i64>,
+    replica: Replica<u32, ()>,
+    log_end_offset: i64,
+    producers: u32,
+    proposal: Option<IsrProposal>,
+    reader: Session<String, ()>,
+    /// Sizes of the batches that the reader lacks; the first `sent` are under way to it.
+    batches: BTreeMap<String, VecDeque<usize>>,
+    sent: BTreeMap<String, usize>,
+}
+
+impl Story {
+    fn new() -> Self {
+        let partition = Partition {
+            id: TopicPartition::new("orders", 0),
+            replicas: vec![1, 2, 3].into(),
+            isr: vec![1, 2, 3].into(),
+            elr: Default::default(),
+            last_known_leader: None,
+            leader: None,
+            leader_epoch: 0,
+            partition_epoch: 0,
+            recovering: false,
+            adding_replicas: Default::default(),
+            removing_replicas: Default::default(),
+        };
+        Self {
+            now_ms: 0,
+            partition,
+            inactive: BTreeSet::new(),
+            contacts: BTreeMap::new(),
+            replica: Replica::new(0, 2, None),
+            log_end_offset: 0,
+            producers: 0,
+            proposal: None,
+            reader: Session::default(),
+            batches: BTreeMap::new(),
+            sent: BTreeMap::new(),
+        }
+    }
+
+    /// Does something to the replica and says what became of it.
+    fn tell<T: std::fmt::Debug>(
+        &mut self,
+        work: impl FnOnce(&mut Self, &mut dyn FnMut(Effect<'_, u32, ()>)) -> T,
+    ) -> (T, String) {
+        let before = self.replica.high_watermark();
+        let mut told = String::new();
+        let mut effects = |effect: Effect<'_, u32, ()>| match effect {
+            Effect::Settled(producer, Ok(())) => {
+                writeln!(told, "producer {producer}: acknowledged").unwrap();
+            }
+            Effect::Settled(producer, Err(refusal)) => {
+                writeln!(told, "producer {producer}: {refusal}").unwrap();
+            }
+            Effect::Moved(..) | Effect::Woken(_) => {}
+        };
+        let outcome = work(self, &mut effects);
+        let after = self.replica.high_watermark();
+        if after != before {
+            writeln!(told, "high watermark {after}").unwrap();
+        }
+        (outcome, told)
+    }
+
+    fn apply(&mut self) -> String {
+        let (applied, told) = self.tell(|it, effects| {
+            it.replica.apply(&it.partition, ME, it.log_end_offset, it.now_ms, effects)
+        });
+        let cut = match applied {
+            Applied::Following { .. } => self.replica.cut_damage(&self.partition, ME),
+            _ => None,
+        };
+        let cut = cut.map(|offset| format!("the log is cut at {offset}\n")).unwrap_or_default();
+        format!("{applied:?}\n{told}{cut}")
+    }
+
+    fn append(&mut self, count: i64, acks_all: bool) -> String {
+        if let Err(refusal) = self.replica.may_append(acks_all) {
+            return format!("refused: {refusal}\n");
+        }
+        self.log_end_offset += count;
+        self.producers += 1;
+        let producer = self.producers;
+        let (_, told) = self.tell(|it, effects| {
+            let end = it.log_end_offset;
+            match acks_all {
+                true => it.replica.wait(end, producer, &mut *effects),
+                false => it.replica.wait_for_flush(end, producer, &mut *effects),
+            }
+            it.replica.appended(end, effects);
+        });
+        let at_once = told.strip_prefix(&format!("producer {producer}: acknowledged\n"));
+        let (word, told) = match at_once.filter(|_| !acks_all) {
+            Some(rest) => ("acknowledged at once", rest),
+            None => ("waits", told.as_str()),
+        };
+        format!("producer {producer} {word}, log end {}\n{told}", self.log_end_offset)
+    }
+
+    fn fetch(&mut self, broker: BrokerId, fetch_offset: i64, broker_epoch: i64) -> String {
+        self.contacts.insert(broker, self.now_ms);
+        let fetch = Acknowledgement {
+            broker,
+            broker_epoch,
+            fetch_offset,
+            log_start_offset: 0,
+            leader_log_start_offset: 0,
+            compacted_offset: 0,
+        };
+        let (may_join, told) = self.tell(|it, effects| {
+            it.replica.acknowledge(&fetch, it.log_end_offset, it.now_ms, effects)
+        });
+        told + if may_join { "fit to join the ISR\n" } else { "" }
+    }
+
+    fn propose(&mut self) -> String {
+        let is_active = |id: BrokerId, _: i64| !self.inactive.contains(&id);
+        let silent_since_ms = |id: BrokerId| self.contacts.get(&id).copied().unwrap_or_default();
+        let peers = Peers {
+            now_ms: self.now_ms,
+            lag_max_ms: LAG_MAX_MS,
+            silence_max_ms: SILENCE_MAX_MS,
+            session_ms: SESSION_MS,
+            is_active: &is_active,
+            silent_since_ms: &silent_since_ms,
+        };
+        match self.replica.propose_isr(self.log_end_offset, &peers) {
+            Proposed::Nothing => "nothing\n".into(),
+            Proposed::Waits => "a follower waits until it is active\n".into(),
+            Proposed::Change(proposal) => {
+                let isr: Vec<BrokerId> = proposal.isr.iter().map(|(id, _)| *id).collect();
+                self.proposal = Some(proposal);
+                format!("proposes {isr:?}\n")
+            }
+        }
+    }
+
+    fn settle(&mut self, committed: bool) -> Result<String, Failure> {
+        let proposal = self.proposal.take().ok_or("nothing is proposed")?;
+        if !committed {
+            let (_, told) = self.tell(|it, effects| {
+                it.replica.withdraw_isr(&proposal, it.log_end_offset, effects);
+            });
+            return Ok(told);
+        }
+        self.partition.isr = proposal.isr.iter().map(|(id, _)| *id).collect();
+        self.partition.partition_epoch += 1;
+        if !self.partition.isr.contains(&ME) {
+            self.partition.leader = self.partition.isr.first().copied();
+            self.partition.leader_epoch += 1;
+        }
+        Ok(self.apply())
+    }
+
+    fn end(&self) -> String {
+        let high_watermark = self.replica.high_watermark();
+        match self.replica.role() {
+            Role::Leader(leader) if leader.knows_the_end(high_watermark) => {
+                format!("{high_watermark}\n")
+            }
+            Role::Leader(_) => "not known yet\n".into(),
+            _ => "ask the leader\n".into(),
+        }
+    }
+
+    /// One fetch over many partitions, as the broker answers it.
+    fn poll(&mut self, room: usize, named: Vec<String>) -> String {
+        let acknowledged = std::mem::take(&mut self.sent);
+        for (name, count) in &acknowledged {
+            self.batches.get_mut(name).expect("it was sent").drain(..*count);
+        }
+        for key in acknowledged.into_keys().chain(named) {
+            let wanted = Wanted {
+                compacted_offset: 0,
+                fetch_offset: 0,
+                max_bytes: 0,
+                current_leader_epoch: -1,
+                last_fetched_epoch: -1,
+                log_start_offset: 0,
+            };
+            self.reader.want(key, wanted, |_| ());
+        }
+        let (mut told, mut bytes) = (String::new(), 0);
+        for index in self.reader.candidates(Vec::new()) {
+            let key = self.reader.entry(index).expect("candidates exist").key.clone();
+            let batches = self.batches.entry(key.clone()).or_default();
+            let mut count = 0;
+            for batch in batches.iter() {
+                if bytes > 0 && bytes + batch > room {
+                    break;
+                }
+                (count, bytes) = (count + 1, bytes + batch);
+            }
+            let look = match (count, batches.is_empty()) {
+                (0, true) => Look::Complete,
+                (0, false) => Look::LeftOut,
+                _ => Look::Served,
+            };
+            if look != Look::Complete {
+                writeln!(told, "{key}: {look:?} {:?}", &batches.make_contiguous()[..count])
+                    .unwrap();
+            }
+            if count > 0 {
+                self.sent.insert(key, count);
+            }
+            self.reader.looked_at(index, look);
+        }
+        if told.is_empty() { "nothing\n".into() } else { told }
+    }
+}
+
+/// Brokers, separated by commas.
+fn ids(text: &str) -> Result<Vec<BrokerId>, Failure> {
+    let ids = text.split(',').filter(|it| !it.is_empty()).map(str::parse);
+    Ok(ids.collect::<Result<_, _>>()?)
+}
+
+fn rest(arguments: &mut ArgumentConsumer<'_>) -> Vec<String> {
+    std::iter::from_fn(|| arguments.next_pos().map(|it| it.to_string())).collect()
+}
+
+fn next(arguments: &mut ArgumentConsumer<'_>) -> Result<i64, Failure> {
+    Ok(arguments.next_pos().ok_or("a number is missing")?.parse()?)
+}
+
+impl goldenscript::Runner for Story {
+    type Command = goldenscript::Command;
+
+    fn run(&mut self, command: &Self::Command, _: &Context) -> Result<String, Failure> {
+        let mut arguments = command.consume_args();
+        let mut options: BTreeMap<String, String> = std::iter::from_fn(|| {
+            arguments.next_key().map(|(key, value)| (key.to_string(), value.to_string()))
+        })
+        .collect();
+        let output = match command.name.as_str() {
+            "lead" => {
+                self.partition.isr = vec![ME].into();
+                self.partition.isr.extend(ids(&options.remove("isr").unwrap_or("2,3".into()))?);
+                self.partition.elr = ids(&options.remove("elr").unwrap_or_default())?.into();
+                self.partition.leader = Some(ME);
+                self.partition.leader_epoch += 1;
+                self.partition.partition_epoch += 1;
+                let min = options.remove("min").map_or(Ok(2), |it| it.parse())?;
+                let (_, told) = self.tell(|it, effects| {
+                    it.replica.configure(min, it.log_end_offset, effects);
+                });
+                told + &self.apply()
+            }
+            "follow" => {
+                self.partition.leader = Some(next(&mut arguments)? as BrokerId);
+                self.partition.leader_epoch += 1;
+                self.partition.partition_epoch += 1;
+                self.apply()
+            }
+            "append" => {
+                let acks_all = options.remove("acks").is_none();
+                self.append(next(&mut arguments)?, acks_all)
+            }
+            "fetch" => {
+                let epoch = options.remove("epoch").map_or(Ok(1), |it| it.parse())?;
+                let broker = next(&mut arguments)? as BrokerId;
+                self.fetch(broker, next(&mut arguments)?, epoch)
+            }
+            "advance" => {
+                self.now_ms += next(&mut arguments)?;
+                for id in ids(&options.remove("fetching").unwrap_or_default())? {
+                    self.contacts.insert(id, self.now_ms);
+                }
+                String::new()
+            }
+            "inactive" => {
+                let named = rest(&mut arguments);
+                self.inactive = named.iter().map(|it| it.parse()).collect::<Result<_, _>>()?;
+                String::new()
+            }
+            "flush_limit" => {
+                let limit = rest(&mut arguments).first().map(|it| it.parse()).transpose()?;
+                self.tell(|it, effects| {
+                    it.replica.set_flush_limit(limit, it.log_end_offset, effects)
+                })
+                .1
+            }
+            "isr" => self.propose(),
+            "commit" => self.settle(true)?,
+            "refuse" => self.settle(false)?,
+            "end" => self.end(),
+            "ask" => match self.replica.leader(next(&mut arguments)? as i32) {
+                Ok(leader) => format!("leads epoch {}\n", leader.leader_epoch),
+                Err(refusal) => format!("{refusal}\n"),
+            },
+            "damage" => match self.replica.damaged_at(next(&mut arguments)?) {
+                Ok(damage) => format!("{damage:?}\n"),
+                Err(refusal) => format!("{refusal}\n"),
+            },
+            "delete" => {
+                let offset = next(&mut arguments)?;
+                self.tell(|it, effects| it.replica.log_start_moved(offset, effects)).1
+            }
+            "may_be_replaced" => match self.replica.role() {
+                Role::Leader(leader) => format!("{}\n", leader.may_be_replaced()),
+                _ => "does not lead\n".into(),
+            },
+            "write" => {
+                let name = arguments.next_pos().ok_or("a name is missing")?.to_string();
+                let sizes = rest(&mut arguments);
+                let sizes: Vec<usize> =
+                    sizes.iter().map(|it| it.parse()).collect::<Result<_, _>>()?;
+                self.batches.entry(name).or_default().extend(sizes);
+                String::new()
+            }
+            "poll" => {
+                let room = next(&mut arguments)? as usize;
+                let named = rest(&mut arguments);
+                self.poll(room, named)
+            }
+            other => return Err(format!("unknown command {other}").into()),
+        };
+        arguments.reject_next()?;
+        match options.is_empty() {
+            true => Ok(output),
+            false => Err(format!("unknown options {options:?}").into()),
+        }
+    }
+}

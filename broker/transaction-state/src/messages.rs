@@ -1,0 +1,98 @@
+//! What the broker and a shard pass to each other.
+
+use coordinator_state::Marker;
+use kafka::ErrorCode;
+
+use crate::config::Config;
+use crate::list::{Filter, Listed};
+use crate::metadata::{Metadata, Name, Partitions, Producer, Protocol};
+
+/// The longest string that the key of a record can hold.
+const ID_BYTES_MAX: usize = i16::MAX as usize;
+
+#[derive(Clone, Debug)]
+pub enum Request {
+    /// Runs after the earlier operations on this transactional id.
+    Run(Name, Operation),
+    Describe(Name),
+    List(Filter),
+}
+
+impl Request {
+    /// The checks that need no state. Their errors take precedence over NOT_COORDINATOR.
+    pub fn validate(&self, config: &Config) -> Result<(), ErrorCode> {
+        match self {
+            Self::Run(id, _) | Self::Describe(id) if id.is_empty() || id.len() > ID_BYTES_MAX => {
+                Err(ErrorCode::InvalidRequest)
+            }
+            Self::Run(_, Operation::Init { timeout_ms, .. })
+                if !(1..=config.max_timeout_ms).contains(timeout_ms) =>
+            {
+                Err(ErrorCode::InvalidTransactionTimeout)
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Operation {
+    /// InitProducerId. A producer that recovers from an error says what it holds (KIP-360).
+    Init {
+        timeout_ms: i32,
+        held: Option<Producer>,
+    },
+    Add {
+        producer: Producer,
+        partitions: Partitions,
+        protocol: Protocol,
+    },
+    /// Checks that partitions are part of the ongoing transaction.
+    Verify {
+        producer: Producer,
+        partitions: Partitions,
+    },
+    End {
+        producer: Producer,
+        commit: bool,
+        protocol: Protocol,
+    },
+    /// Aborts the ongoing transaction. The shard starts this itself.
+    TimeOut,
+}
+
+pub type Reply = Result<Response, ErrorCode>;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Response {
+    /// To `Init`, `Add` and `End`: what the producer continues with.
+    Producer(Producer),
+    /// To `Verify`: the partitions that are not part of the transaction.
+    Missing(Partitions),
+    Described(Metadata),
+    Listed(Vec<Listed>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// Allocates an unused producer id for this transactional id.
+    ProducerId(Name),
+    Markers(Markers),
+}
+
+/// Finishes when the marker is replicated in each of the partitions that still exists.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Markers {
+    pub transactional_id: Name,
+    pub marker: Marker,
+    pub partitions: Partitions,
+    /// The transaction is aborted because of its timeout.
+    pub timed_out: bool,
+}
+
+/// The result of the [`Call`] of the same name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    ProducerId(Name, Result<i64, ErrorCode>),
+    Markers(Name),
+}

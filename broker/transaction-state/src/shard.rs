@@ -1,0 +1,464 @@
+//! One shard of the coordinator: the transactional ids of one partition of `__transaction_state`.
+//!
+//! An id is *busy* while it waits for a write, for markers or for a producer id. Its operations queue up meanwhile,
+//! so a producer's next transaction starts as soon as the previous one completes, without a client backoff.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::mem::take;
+
+use coordinator_state::{
+    Batch, Marker, Moment, Record, Refusal, Replayed, ReplyToken, Shard, Write, WriteError, WriteId,
+};
+use kafka::ErrorCode;
+use mutants::Mutant;
+
+use crate::config::Config;
+use crate::messages::{Call, Markers, Operation, Outcome, Reply, Request, Response};
+use crate::metadata::{Metadata, Name, Protocol, State};
+use crate::records::{self, RecordError};
+use crate::timers::{Timer, Timers};
+use crate::transitions::{self, Decision, Inputs};
+
+const TRANSACTION_VERSION: &str = "transaction.version";
+/// How long a request waits for its own write or call. The write can still take effect later.
+const REQUEST_TIMEOUT_MS: i64 = 5_000;
+/// The pause before the abort of a timed-out transaction is retried.
+const ABORT_RETRY_MS: i64 = 1_000;
+/// Queued operations per id. Each broker can have one for the same transaction.
+const QUEUE_MAX: usize = 256;
+/// Well below the default `max.message.bytes`, so that the slightly larger Prepare record fits too.
+const ONGOING_RECORD_BYTES_MAX: usize = 512 << 10;
+/// Ids that expire in one step, and the pause before the next step if there are more.
+const EXPIRATIONS_MAX: usize = 1_000;
+const EXPIRATION_PAUSE_MS: i64 = 1_000;
+
+type Effects = coordinator_state::Effects<Reply, Call>;
+
+#[derive(Debug)]
+pub struct Coordinator {
+    config: Config,
+    ids: BTreeMap<Name, Metadata>,
+    busy: BTreeMap<Name, Busy>,
+    writes: BTreeMap<WriteId, Change>,
+    last_write: u64,
+    /// The size of the metadata in `ids` and `writes`.
+    state_bytes: usize,
+    /// The last warning, so that retries do not repeat it.
+    warned: Option<String>,
+    timers: Timers,
+    effects: Effects,
+}
+
+#[derive(Debug, Default)]
+struct Busy {
+    /// The request that gets its reply when the current write is replicated.
+    writer: Option<ReplyToken>,
+    queue: VecDeque<(Option<ReplyToken>, Operation)>,
+}
+
+/// A write that takes effect when it is replicated.
+#[derive(Debug)]
+struct Change {
+    id: Name,
+    /// `None`: the id expires.
+    next: Option<Metadata>,
+    timed_out: bool,
+}
+
+/// What a shard holds, for the metrics.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Gauges {
+    pub ids: BTreeMap<State, usize>,
+    pub state_bytes: usize,
+}
+
+impl Shard for Coordinator {
+    type Config = Config;
+    type Request = Request;
+    type Reply = Reply;
+    type Call = Call;
+    type Outcome = Outcome;
+    type ReplayError = RecordError;
+
+    /// A skipped record, or markers for a Prepare record that is truncated later, would tear a transaction.
+    const STRICT_LOAD: bool = true;
+
+    fn new(config: Config) -> Self {
+        Self {
+            config,
+            ids: BTreeMap::new(),
+            busy: BTreeMap::new(),
+            writes: BTreeMap::new(),
+            last_write: 0,
+            state_bytes: 0,
+            warned: None,
+            timers: Timers::default(),
+            effects: Effects::default(),
+        }
+    }
+
+    fn replay(&mut self, record: Replayed<'_>) -> Result<(), RecordError> {
+        let id = records::decode_key(record.key)?;
+        let metadata = record.value.map(|value| records::decode_value(&id, value)).transpose()?;
+        self.store(&id, metadata);
+        Ok(())
+    }
+
+    fn loaded(&mut self, moment: &Moment<'_>) -> Effects {
+        for (id, metadata) in &self.ids {
+            if metadata.state == State::Ongoing {
+                self.timers.set(Timer::Transaction(id.clone()), deadline_ms(metadata, moment));
+            } else if metadata.state.is_prepared() {
+                self.busy.insert(id.clone(), Busy::default());
+                if !mutants::active(Mutant::ForgetPrepareOnLoad) {
+                    self.effects.calls.push(markers(id, metadata, false, moment));
+                }
+            }
+        }
+        self.timers
+            .set(Timer::Expiration, moment.monotonic_ms + self.config.expiration_interval_ms);
+        take(&mut self.effects)
+    }
+
+    fn handle(&mut self, token: ReplyToken, request: Request, moment: &Moment<'_>) -> Effects {
+        if let Err(code) = request.validate(&self.config) {
+            return Effects { replies: vec![(token, Err(code))], ..Effects::default() };
+        }
+        match request {
+            Request::Run(id, operation) => self.enqueue(&id, token, operation, moment),
+            Request::Describe(id) => {
+                let found = self.ids.get(&id).cloned().ok_or(ErrorCode::TransactionalIdNotFound);
+                self.effects.replies.push((token, found.map(Response::Described)));
+            }
+            Request::List(filter) => {
+                let listed =
+                    self.ids.iter().filter_map(|(id, it)| filter.apply(id, it, moment.wall_ms));
+                self.effects.replies.push((token, Ok(Response::Listed(listed.collect()))));
+            }
+        }
+        take(&mut self.effects)
+    }
+
+    fn written(
+        &mut self,
+        write: WriteId,
+        result: Result<(), WriteError>,
+        moment: &Moment<'_>,
+    ) -> Effects {
+        let Some(change) = self.writes.remove(&write) else { return Effects::default() };
+        self.state_bytes -= change.next.as_ref().map_or(0, |it| it.size_bytes(&change.id));
+        match result {
+            Ok(()) => self.apply(change, moment),
+            Err(WriteError::NotLeader) => self.reject_all(&change.id, ErrorCode::NotCoordinator),
+            Err(error) => {
+                self.warn(format!("cannot write to __transaction_state: {error}"));
+                let code = match error {
+                    WriteError::NotEnoughReplicas => ErrorCode::CoordinatorNotAvailable,
+                    _ => ErrorCode::UnknownServerError,
+                };
+                self.reject_all(&change.id, code);
+            }
+        }
+        take(&mut self.effects)
+    }
+
+    fn called(&mut self, outcome: Outcome, moment: &Moment<'_>) -> Effects {
+        match outcome {
+            Outcome::ProducerId(id, Ok(producer_id)) => self.resume(&id, Some(producer_id), moment),
+            Outcome::ProducerId(id, Err(code)) => self.reject_all(&id, code),
+            Outcome::Markers(id) => self.complete(&id, moment),
+        }
+        take(&mut self.effects)
+    }
+
+    fn tick(&mut self, moment: &Moment<'_>) -> Effects {
+        while let Some(timer) = self.timers.pop_due(moment.monotonic_ms) {
+            match timer {
+                Timer::Request(token, id) => self.time_out_request(&id, token),
+                Timer::Transaction(id) => self.time_out_transaction(&id, moment),
+                Timer::Expiration => self.expire_ids(moment),
+            }
+        }
+        take(&mut self.effects)
+    }
+
+    fn next_timer_ms(&self) -> Option<i64> {
+        self.timers.next_ms()
+    }
+
+    fn unload(self) -> Vec<(ReplyToken, Reply)> {
+        let waiting = self.busy.into_values().flat_map(Busy::into_tokens);
+        waiting.map(|token| (token, Err(ErrorCode::NotCoordinator))).collect()
+    }
+
+    fn refuse(_: &Request, refusal: Refusal) -> Reply {
+        Err(match refusal {
+            Refusal::Loading => ErrorCode::CoordinatorLoadInProgress,
+            Refusal::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+            Refusal::NotCoordinator => ErrorCode::NotCoordinator,
+        })
+    }
+}
+
+impl Coordinator {
+    pub fn gauges(&self) -> Gauges {
+        let mut gauges = Gauges { state_bytes: self.state_bytes, ..Gauges::default() };
+        for metadata in self.ids.values() {
+            *gauges.ids.entry(metadata.state).or_default() += 1;
+        }
+        gauges
+    }
+
+    fn enqueue(&mut self, id: &Name, token: ReplyToken, operation: Operation, moment: &Moment<'_>) {
+        match self.busy.get_mut(id) {
+            None => self.run(id, [(Some(token), operation)].into(), None, moment),
+            Some(busy) if busy.queue.len() >= QUEUE_MAX => {
+                self.reply(id, Some(token), Err(ErrorCode::ConcurrentTransactions));
+            }
+            Some(busy) => {
+                busy.queue.push_back((Some(token), operation));
+                let deadline_ms = moment.monotonic_ms + self.config.queue_timeout_ms;
+                self.timers.set(Timer::Request(token, id.clone()), deadline_ms);
+            }
+        }
+    }
+
+    /// What the id was waiting for has finished.
+    fn resume(&mut self, id: &Name, unused_producer_id: Option<i64>, moment: &Moment<'_>) {
+        let queue = self.busy.remove(id).unwrap_or_default().queue;
+        self.run(id, queue, unused_producer_id, moment);
+    }
+
+    /// Runs operations until one of them makes the id busy.
+    fn run(
+        &mut self,
+        id: &Name,
+        mut queue: VecDeque<(Option<ReplyToken>, Operation)>,
+        unused_producer_id: Option<i64>,
+        moment: &Moment<'_>,
+    ) {
+        let protocol = Protocol::of(moment.cluster.feature(TRANSACTION_VERSION));
+        let inputs = Inputs { wall_ms: moment.wall_ms, protocol, unused_producer_id };
+        while let Some((token, operation)) = queue.pop_front() {
+            let decided = transitions::decide(self.ids.get(id), &operation, &inputs);
+            let is_final = matches!(decided, Ok(Decision::Write(_)));
+            let reply = match decided {
+                Err(code) => Some(Err(code)),
+                Ok(Decision::Respond(response)) => Some(Ok(response)),
+                Ok(Decision::Write(next) | Decision::AbortFirst(next)) => {
+                    self.write(id, next, operation == Operation::TimeOut, moment).err().map(Err)
+                }
+                Ok(Decision::NeedsProducerId) => {
+                    self.effects.calls.push(Call::ProducerId(id.clone()));
+                    None
+                }
+            };
+            if let Some(reply) = reply {
+                self.reply(id, token, reply);
+                continue;
+            }
+            if let Some(token) = token {
+                let deadline_ms = moment.monotonic_ms + REQUEST_TIMEOUT_MS;
+                self.timers.set(Timer::Request(token, id.clone()), deadline_ms);
+            }
+            if !is_final {
+                queue.push_front((token, operation));
+            }
+            self.busy.insert(id.clone(), Busy { writer: token.filter(|_| is_final), queue });
+            return;
+        }
+    }
+
+    fn write(
+        &mut self,
+        id: &Name,
+        next: Metadata,
+        timed_out: bool,
+        moment: &Moment<'_>,
+    ) -> Result<(), ErrorCode> {
+        let record = records::encode(id, &next, moment.cluster.feature(TRANSACTION_VERSION));
+        let record = record.map_err(|_| ErrorCode::InvalidRequest)?;
+        self.check_limits(id, &next, &record)?;
+        if next.state.is_prepared() && mutants::active(Mutant::MarkersBeforePrepare) {
+            self.effects.calls.push(markers(&Name::from(""), &next, timed_out, moment));
+        }
+        self.state_bytes += next.size_bytes(id);
+        let write = self.append(record);
+        self.writes.insert(write, Change { id: id.clone(), next: Some(next), timed_out });
+        Ok(())
+    }
+
+    /// Ending a transaction is never rejected. Known ids get twice the limit, so that they keep working while
+    /// new ones are rejected.
+    fn check_limits(
+        &mut self,
+        id: &Name,
+        next: &Metadata,
+        record: &Record,
+    ) -> Result<(), ErrorCode> {
+        let limit = match next.state {
+            State::Ongoing => self.config.state_bytes_max.saturating_mul(2),
+            _ if self.ids.contains_key(id) => return Ok(()),
+            _ => self.config.state_bytes_max,
+        };
+        let problem = if self.state_bytes + next.size_bytes(id) > limit {
+            "the transaction state exceeds janus.transaction.state.max.bytes; raise it, or lower \
+             transactional.id.expiration.ms"
+        } else if record.value.as_ref().is_some_and(|it| it.len() > ONGOING_RECORD_BYTES_MAX) {
+            "a transaction has too many partitions; commit more often"
+        } else {
+            return Ok(());
+        };
+        self.warn(format!("rejecting transactional requests with POLICY_VIOLATION: {problem}"));
+        Err(ErrorCode::PolicyViolation)
+    }
+
+    fn append(&mut self, record: Record) -> WriteId {
+        self.last_write += 1;
+        let id = WriteId(self.last_write);
+        self.effects.writes.push(Write { id, batch: Batch::Plain, records: vec![record] });
+        id
+    }
+
+    fn apply(&mut self, Change { id, next, timed_out }: Change, moment: &Moment<'_>) {
+        let is_prepared = next.as_ref().is_some_and(|it| it.state.is_prepared());
+        if let Some(next) = &next {
+            let writer = self.busy.get_mut(&id).and_then(|busy| busy.writer.take());
+            self.reply(&id, writer, Ok(Response::Producer(next.next_producer())));
+            let was_ongoing = self.ids.get(&id).is_some_and(|it| it.state == State::Ongoing);
+            if is_prepared {
+                self.timers.cancel(&Timer::Transaction(id.clone()));
+                self.effects.calls.push(markers(&id, next, timed_out, moment));
+            } else if next.state == State::Ongoing && !was_ongoing {
+                let deadline_ms = moment.monotonic_ms + i64::from(next.timeout_ms);
+                self.timers.set(Timer::Transaction(id.clone()), deadline_ms);
+            }
+            if timed_out {
+                tracing::info!(
+                    "aborting the transaction of {id:?} after its timeout of {} ms",
+                    next.timeout_ms
+                );
+            }
+        }
+        self.store(&id, next);
+        if !is_prepared {
+            self.resume(&id, None, moment);
+        }
+    }
+
+    /// Nothing waits for the Complete record. The next transaction starts only once a later record is replicated.
+    /// Until then, a coordinator that loads the Prepare record merely repeats the markers.
+    fn complete(&mut self, id: &Name, moment: &Moment<'_>) {
+        let Some(prepared) = self.ids.get(id) else { return };
+        let next = transitions::complete(prepared, moment.wall_ms);
+        if let Ok(record) = records::encode(id, &next, moment.cluster.feature(TRANSACTION_VERSION))
+        {
+            self.append(record);
+        }
+        self.store(id, Some(next));
+        self.resume(id, None, moment);
+    }
+
+    fn store(&mut self, id: &Name, metadata: Option<Metadata>) {
+        let replaced = match metadata {
+            Some(metadata) => {
+                self.state_bytes += metadata.size_bytes(id);
+                self.ids.insert(id.clone(), metadata)
+            }
+            None => self.ids.remove(id),
+        };
+        self.state_bytes -= replaced.map_or(0, |it| it.size_bytes(id));
+    }
+
+    fn time_out_request(&mut self, id: &Name, token: ReplyToken) {
+        let Some(busy) = self.busy.get_mut(id) else { return };
+        busy.queue.retain(|(queued, _)| *queued != Some(token));
+        let code = match busy.writer.take_if(|writer| *writer == token) {
+            Some(_) => ErrorCode::CoordinatorNotAvailable,
+            None => ErrorCode::ConcurrentTransactions,
+        };
+        self.reply(id, Some(token), Err(code));
+    }
+
+    fn time_out_transaction(&mut self, id: &Name, moment: &Moment<'_>) {
+        // The timer runs until a Prepare record is replicated.
+        self.timers.set(Timer::Transaction(id.clone()), moment.monotonic_ms + ABORT_RETRY_MS);
+        let abort = (None, Operation::TimeOut);
+        match self.busy.get_mut(id) {
+            None => self.run(id, [abort].into(), None, moment),
+            Some(busy) if busy.queue.contains(&abort) => {}
+            // At the back of the queue it could hit the next transaction.
+            Some(busy) => busy.queue.push_front(abort),
+        }
+    }
+
+    fn expire_ids(&mut self, moment: &Moment<'_>) {
+        let idle_since_ms = moment.wall_ms - self.config.id_expiration_ms;
+        let expired = self.ids.iter().filter(|(id, it)| {
+            !it.state.is_open() && it.updated_ms <= idle_since_ms && !self.busy.contains_key(*id)
+        });
+        let expired: Vec<Name> = expired.map(|(id, _)| id.clone()).take(EXPIRATIONS_MAX).collect();
+        let pause_ms = match expired.len() {
+            EXPIRATIONS_MAX => EXPIRATION_PAUSE_MS,
+            _ => self.config.expiration_interval_ms,
+        };
+        self.timers.set(Timer::Expiration, moment.monotonic_ms + pause_ms);
+        // A problem that persists is logged again after each interval.
+        self.warned = None;
+        for id in expired {
+            let Ok(record) = records::tombstone(&id) else { continue };
+            let write = self.append(record);
+            self.busy.insert(id.clone(), Busy::default());
+            self.writes.insert(write, Change { id, next: None, timed_out: false });
+        }
+    }
+
+    /// What the id was waiting for has failed.
+    fn reject_all(&mut self, id: &Name, code: ErrorCode) {
+        for token in self.busy.remove(id).unwrap_or_default().into_tokens() {
+            self.reply(id, Some(token), Err(code));
+        }
+    }
+
+    fn reply(&mut self, id: &Name, token: Option<ReplyToken>, reply: Reply) {
+        if let Some(token) = token {
+            self.timers.cancel(&Timer::Request(token, id.clone()));
+            self.effects.replies.push((token, reply));
+        }
+    }
+
+    fn warn(&mut self, message: String) {
+        if self.warned.as_ref() != Some(&message) {
+            tracing::warn!("{message}");
+            self.warned = Some(message);
+        }
+    }
+}
+
+impl Busy {
+    fn into_tokens(self) -> impl Iterator<Item = ReplyToken> {
+        self.writer.into_iter().chain(self.queue.into_iter().filter_map(|(token, _)| token))
+    }
+}
+
+/// When a loaded transaction times out. However wrong a clock is, that is within one timeout from now.
+fn deadline_ms(ongoing: &Metadata, moment: &Moment<'_>) -> i64 {
+    let timeout_ms = i64::from(ongoing.timeout_ms.max(0));
+    let elapsed_ms = moment.wall_ms.saturating_sub(ongoing.start_ms).clamp(0, timeout_ms);
+    moment.monotonic_ms + timeout_ms - elapsed_ms
+}
+
+fn markers(id: &Name, prepared: &Metadata, timed_out: bool, moment: &Moment<'_>) -> Call {
+    // Leaders would reject the markers of this mutant in the new protocol.
+    let protocol =
+        if mutants::active(Mutant::SkipEpochBump) { Protocol::Classic } else { prepared.protocol };
+    let marker = Marker {
+        producer_id: prepared.producer.id,
+        producer_epoch: prepared.producer.epoch,
+        coordinator_epoch: moment.leader_epoch,
+        commit: prepared.state == State::PrepareCommit,
+        transaction_version: protocol as i16,
+    };
+    let (transactional_id, partitions) = (id.clone(), prepared.partitions.clone());
+    Call::Markers(Markers { transactional_id, marker, partitions, timed_out })
+}

@@ -1,0 +1,346 @@
+//! Runs the scripts in `scripts/` against a shard. `UPDATE_GOLDENFILES=1` rewrites their expected output.
+//!
+//! Producers are written `ID/EPOCH` and partitions `TOPIC-INDEX`. Requests concern the transactional id `tx` unless
+//! they say `id=`, and use the new protocol if they say `v=2`. Writes and calls succeed at once, except between
+//! `hold` and `release`, where `written` and `called` finish the oldest one.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::error::Error;
+use std::fmt::Write as _;
+use std::path::Path;
+use std::str::FromStr;
+
+use bytes::Bytes;
+use coordinator_state::{
+    EffectsOf, FixedCluster, Moment, Record, Replayed, ReplyToken, Shard, Write, WriteError,
+};
+use goldenscript::{Argument, Command, Context};
+use kafka::messages::{ListTransactionsRequest, TransactionLogKey, TransactionLogValue};
+use kafka::{Data, ErrorCode};
+use transaction_state::{
+    Call, Config, Coordinator, Filter, IdPattern, Operation, Outcome, Partitions, Producer,
+    Protocol, Reply, Request, Response, State,
+};
+
+test_each_file::test_each_path! { in "broker/transaction-state/tests/scripts" => run_script }
+
+type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
+
+const CONFIG: Config = Config {
+    max_timeout_ms: 900_000,
+    id_expiration_ms: 100_000,
+    expiration_interval_ms: 50_000,
+    queue_timeout_ms: 100,
+    state_bytes_max: 1_000,
+};
+
+fn run_script(path: &Path) {
+    let mut runner = Runner::default();
+    runner.cluster.features.insert("transaction.version".into(), 2);
+    runner.reload().unwrap();
+    goldenscript::run(&mut runner, path).unwrap();
+}
+
+#[derive(Default)]
+struct Runner {
+    shard: Option<Coordinator>,
+    cluster: FixedCluster,
+    log: Vec<Record>,
+    writes: VecDeque<Write>,
+    calls: VecDeque<Call>,
+    holds: bool,
+    now_ms: i64,
+    /// How far the wall clock is ahead.
+    skew_ms: i64,
+    leader_epoch: i32,
+    last_token: u64,
+    last_producer_id: i64,
+    output: String,
+}
+
+#[derive(Default)]
+struct Args(VecDeque<String>, BTreeMap<String, String>);
+
+impl Args {
+    fn word(&mut self) -> Result<String> {
+        Ok(self.0.pop_front().ok_or("an argument is missing")?)
+    }
+
+    fn option<T: FromStr<Err: Error + 'static>>(&mut self, key: &str, default: T) -> Result<T> {
+        Ok(self.1.remove(key).map_or(Ok(default), |it| it.parse())?)
+    }
+
+    fn producer(&mut self) -> Result<Producer> {
+        let word = self.word()?;
+        let (id, epoch) = word.split_once('/').ok_or("expected ID/EPOCH")?;
+        Ok(Producer { id: id.parse()?, epoch: epoch.parse()? })
+    }
+
+    fn partitions(&mut self) -> Result<Partitions> {
+        let parse = |word: String| {
+            let (topic, index) = word.split_once('-').ok_or("expected TOPIC-INDEX")?;
+            Ok((topic.into(), index.parse()?))
+        };
+        self.0.drain(..).map(parse).collect()
+    }
+
+    fn hex(&mut self) -> Result<Bytes> {
+        let word = self.word()?.replace('_', "");
+        (0..word.len())
+            .step_by(2)
+            .map(|at| Ok(u8::from_str_radix(&word[at..at + 2], 16)?))
+            .collect()
+    }
+}
+
+impl goldenscript::Runner for Runner {
+    type Command = Command;
+
+    fn run(&mut self, command: &Command, _: &Context) -> Result<String> {
+        let mut args = Args::default();
+        for arg in &command.args {
+            match arg {
+                Argument::Positional(value) => args.0.push_back(value.clone()),
+                Argument::KeyValue(key, value) => drop(args.1.insert(key.clone(), value.clone())),
+                other => panic!("unknown argument {other}"),
+            }
+        }
+        self.dispatch(&command.name, &mut args)?;
+        assert!(args.0.is_empty() && args.1.is_empty(), "unexpected arguments of {}", command.name);
+        while !self.holds && (self.written(Ok(()))? || self.called(true)?) {}
+        Ok(std::mem::take(&mut self.output))
+    }
+}
+
+impl Runner {
+    fn dispatch(&mut self, command: &str, args: &mut Args) -> Result {
+        match command {
+            "hold" | "release" => self.holds = command == "hold",
+            "written" => assert!(self.written(Ok(()))?),
+            "write_fails" => assert!(self.written(Err(WriteError::NotEnoughReplicas))?),
+            "called" | "call_fails" => assert!(self.called(command == "called")?),
+            "reload" => self.reload()?,
+            "skew" => self.skew_ms = args.option("ms", 0)?,
+            "feature" => {
+                self.cluster.features =
+                    [("transaction.version".into(), args.word()?.parse()?)].into()
+            }
+            "advance" => {
+                self.now_ms += args.word()?.parse::<i64>()?;
+                if self.shard.as_ref().and_then(Shard::next_timer_ms) <= Some(self.now_ms) {
+                    self.step(|shard, moment| shard.tick(moment))?;
+                }
+            }
+            // Rewrites the last record, instead of running thousands of transactions.
+            "set_epoch" => {
+                let bytes =
+                    self.log.last_mut().and_then(|it| it.value.as_mut()).ok_or("no record")?;
+                let mut value = TransactionLogValue::from_versioned(bytes.clone())?;
+                value.producer_epoch = args.word()?.parse()?;
+                *bytes = value.to_versioned(1)?;
+                self.reload()?;
+            }
+            "load_bytes" => {
+                self.log = vec![Record { key: args.hex()?, value: Some(args.hex()?) }];
+                self.reload()?;
+            }
+            "last_bytes" => {
+                let Record { key, value } = self.log.last().cloned().ok_or("no record")?;
+                writeln!(self.output, "{key:x} {:x}", value.unwrap_or_default())?;
+            }
+            "gauges" => {
+                writeln!(self.output, "{:?}", self.shard.as_ref().ok_or("no shard")?.gauges())?
+            }
+            _ => {
+                let request = self.request(command, args)?;
+                self.last_token += 1;
+                let token = ReplyToken(self.last_token);
+                self.step(|shard, moment| shard.handle(token, request, moment))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn request(&mut self, command: &str, args: &mut Args) -> Result<Request> {
+        let id = args.option("id", "tx".to_owned())?.into();
+        let protocol =
+            if args.option("v", 0)? == 2 { Protocol::EpochBump } else { Protocol::Classic };
+        let operation = match command {
+            "init" => Operation::Init {
+                timeout_ms: args.option("timeout", 60_000)?,
+                held: args.producer().ok(),
+            },
+            "add" => Operation::Add {
+                producer: args.producer()?,
+                partitions: args.partitions()?,
+                protocol,
+            },
+            "verify" => {
+                Operation::Verify { producer: args.producer()?, partitions: args.partitions()? }
+            }
+            "commit" | "abort" => {
+                Operation::End { producer: args.producer()?, commit: command == "commit", protocol }
+            }
+            "describe" => return Ok(Request::Describe(id)),
+            "list" => {
+                let (filter, unknown) = Filter::new(&ListTransactionsRequest {
+                    state_filters: args.0.drain(..).map(Into::into).collect(),
+                    producer_id_filters: args
+                        .1
+                        .remove("producer")
+                        .iter()
+                        .flat_map(|it| it.parse::<i64>())
+                        .collect(),
+                    duration_filter: args.option("longer", -1)?,
+                    transactional_id_pattern: None,
+                });
+                unknown.iter().try_for_each(|it| writeln!(self.output, "unknown state {it}"))?;
+                return Ok(Request::List(filter));
+            }
+            _ => return Err(format!("unknown command {command}").into()),
+        };
+        Ok(Request::Run(id, operation))
+    }
+
+    /// A failover that loses the unreplicated writes.
+    fn reload(&mut self) -> Result {
+        let mut shard = Coordinator::new(CONFIG);
+        for (offset, record) in (0..).zip(&self.log) {
+            shard.replay(Replayed::plain(offset, &record.key, record.value.as_ref()))?;
+        }
+        let replies = self.shard.replace(shard).map(Shard::unload).unwrap_or_default();
+        self.show_replies(replies)?;
+        self.writes.clear();
+        self.calls.clear();
+        self.leader_epoch += 1;
+        self.step(|shard, moment| shard.loaded(moment))
+    }
+
+    /// Returns whether there was a write.
+    fn written(&mut self, result: std::result::Result<(), WriteError>) -> Result<bool> {
+        let Some(write) = self.writes.pop_front() else { return Ok(false) };
+        if result.is_ok() {
+            self.log.extend(write.records);
+        }
+        self.step(|shard, moment| shard.written(write.id, result, moment)).map(|()| true)
+    }
+
+    /// Returns whether there was a call.
+    fn called(&mut self, succeeds: bool) -> Result<bool> {
+        let outcome = match self.calls.pop_front() {
+            None => return Ok(false),
+            Some(Call::Markers(markers)) => Outcome::Markers(markers.transactional_id),
+            Some(Call::ProducerId(id)) if succeeds => {
+                self.last_producer_id += 1;
+                Outcome::ProducerId(id, Ok(self.last_producer_id))
+            }
+            Some(Call::ProducerId(id)) => {
+                Outcome::ProducerId(id, Err(ErrorCode::CoordinatorLoadInProgress))
+            }
+        };
+        self.step(|shard, moment| shard.called(outcome, moment)).map(|()| true)
+    }
+
+    fn step(
+        &mut self,
+        step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> EffectsOf<Coordinator>,
+    ) -> Result {
+        let moment = Moment {
+            monotonic_ms: self.now_ms,
+            wall_ms: self.now_ms + self.skew_ms,
+            leader_epoch: self.leader_epoch,
+            cluster: &self.cluster,
+        };
+        let effects = step(self.shard.as_mut().ok_or("no shard")?, &moment);
+        self.show_replies(effects.replies)?;
+        for record in effects.writes.iter().flat_map(|it| &it.records) {
+            writeln!(self.output, "write {}", show_record(record)?)?;
+        }
+        for call in &effects.calls {
+            let Call::Markers(it) = call else { continue };
+            let marker = it.marker;
+            writeln!(
+                self.output,
+                "markers {} {}/{} v={} coordinator={}{}",
+                if marker.commit { "commit" } else { "abort" },
+                marker.producer_id,
+                marker.producer_epoch,
+                marker.transaction_version,
+                marker.coordinator_epoch,
+                show_partitions(&it.partitions)
+            )?;
+        }
+        self.writes.extend(effects.writes);
+        self.calls.extend(effects.calls);
+        Ok(())
+    }
+
+    fn show_replies(&mut self, replies: Vec<(ReplyToken, Reply)>) -> Result {
+        for (token, reply) in replies {
+            let text = match reply {
+                Err(code) => code.name().to_owned(),
+                Ok(Response::Producer(it)) => format!("ok {}/{}", it.id, it.epoch),
+                Ok(Response::Missing(it)) if it.is_empty() => "verified".to_owned(),
+                Ok(Response::Missing(it)) => format!("missing{}", show_partitions(&it)),
+                Ok(Response::Described(it)) => {
+                    let (Producer { id, epoch }, partitions) =
+                        (it.producer, show_partitions(&it.partitions));
+                    format!("{:?} {id}/{epoch} start={}{partitions}", it.state, it.start_ms)
+                }
+                Ok(Response::Listed(all)) => {
+                    format!("{:?}", all.iter().map(|it| &it.transactional_id).collect::<Vec<_>>())
+                }
+            };
+            // Only replies to earlier requests say how many requests ago those came.
+            match self.last_token - token.0 {
+                0 => writeln!(self.output, "> {text}")?,
+                ago => writeln!(self.output, "> (-{ago}) {text}")?,
+            }
+        }
+        Ok(())
+    }
+}
+
+fn show_partitions(partitions: &Partitions) -> String {
+    partitions.iter().map(|(topic, index)| format!(" {topic}-{index}")).collect()
+}
+
+fn show_record(record: &Record) -> Result<String> {
+    let id = TransactionLogKey::from_versioned(record.key.clone())?.transactional_id;
+    let Some(value) = record.value.clone() else { return Ok(format!("{id} tombstone")) };
+    let value = TransactionLogValue::from_versioned(value)?;
+    let state = State::ALL[value.transaction_status as usize];
+    let mut text = format!("{id} {state:?} {}/{}", value.producer_id, value.producer_epoch);
+    for topic in value.transaction_partitions.iter().flatten() {
+        topic
+            .partition_ids
+            .iter()
+            .try_for_each(|index| write!(text, " {}-{index}", topic.topic))?;
+    }
+    if value.next_producer_id >= 0 {
+        write!(text, " next={}", value.next_producer_id)?;
+    }
+    Ok(text)
+}
+
+#[test]
+fn a_pattern_matches_whole_ids() {
+    let pattern = IdPattern::new("a|job-[0-9]+").unwrap();
+    let matches = ["a", "job-12", "ab", "my-job-1", "job-1\n"].map(|id| pattern.matches(id));
+    assert_eq!(matches, [true, true, false, false, false]);
+    for invalid in ["(", "a)(b", "(a{1000}){1000}"] {
+        assert_eq!(IdPattern::new(invalid).unwrap_err(), ErrorCode::InvalidRegularExpression);
+    }
+}
+
+#[test]
+fn a_truncated_record_is_an_error() {
+    let key = TransactionLogKey { transactional_id: "tx".into() }.to_versioned(0).unwrap();
+    let value = TransactionLogValue::default().to_versioned(1).unwrap();
+    let replays = |key: Bytes, value: Bytes| {
+        Coordinator::new(CONFIG).replay(Replayed::plain(0, &key, Some(&value))).is_ok()
+    };
+    assert!(replays(key.clone(), value.clone()));
+    assert!(!(0..key.len()).any(|end| replays(key.slice(..end), value.clone())));
+    assert!(!(0..value.len()).any(|end| replays(key.clone(), value.slice(..end))));
+}

@@ -1,0 +1,203 @@
+//! Why a cluster does not do what it is asked for, in one sentence: for commands that wait for it.
+
+use std::time::Duration;
+
+use kafka::ErrorCode;
+use kafka::messages::describe_quorum::{PartitionData, TopicData};
+use kafka::messages::metadata::{MetadataResponsePartition, MetadataResponseTopic};
+use kafka::messages::{DescribeQuorumRequest, MetadataResponse};
+
+use crate::words::plural;
+use crate::{Client, LONG_WAIT, Resource};
+
+/// The topic in which groups keep their offsets.
+const OFFSETS_TOPIC: &str = "__consumer_offsets";
+/// The topic that holds the metadata: DescribeQuorum wants its name.
+const METADATA_TOPIC: &str = "__cluster_metadata";
+/// For one question about the trouble. A broker that waits for its controller answers later than that.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const WATCH_INTERVAL: Duration = Duration::from_millis(500);
+
+/// What a full client does while this one watches over it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Work {
+    /// Records are on their way to a topic.
+    Write {
+        /// The topic.
+        topic: String,
+    },
+    /// Records of a topic are waited for.
+    Read {
+        /// The topic.
+        topic: String,
+    },
+}
+
+impl Client {
+    /// Watches over the work of another client in this process. Says what that waits for, and returns the
+    /// reason once it has waited for too long. `progress` changes with all that is done; `None`: there is
+    /// nothing to do.
+    pub async fn watch(
+        &mut self,
+        work: &Work,
+        progress: impl Fn() -> Option<u64>,
+    ) -> anyhow::Error {
+        let mut wait = self.wait_policy.wait();
+        let mut last = None;
+        loop {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            let now = progress();
+            if now.is_none() || now != last {
+                last = now;
+                wait = self.wait_policy.wait();
+            }
+            if wait.waited() < LONG_WAIT {
+                continue;
+            }
+            match self.diagnose_topic(work).await {
+                Some(reason) => {
+                    if let Err(error) = wait.still_waiting(&reason) {
+                        return error;
+                    }
+                }
+                // Nobody writes: a reader waits for that, and for as long as it takes.
+                None => wait = self.wait_policy.wait(),
+            }
+        }
+    }
+
+    async fn diagnose_topic(&mut self, work: &Work) -> Option<String> {
+        let (Work::Write { topic } | Work::Read { topic }) = work;
+        let Some(metadata) = self.metadata_now(topic).await else {
+            return Some("no broker is reachable".into());
+        };
+        let found = metadata.topics.first()?;
+        let code = ErrorCode::from(found.error_code);
+        if let Some(partition) = found.partitions.iter().find(|it| it.leader_id < 0) {
+            return Some(without_leader(topic, partition));
+        }
+        if matches!(work, Work::Read { .. }) {
+            return (code != ErrorCode::None).then(|| format!("topic '{topic}': {code}"));
+        }
+        if let Some(trouble) = self.too_few_in_sync(found).await {
+            return Some(trouble);
+        }
+        let trouble = self.diagnose_controllers().await;
+        trouble.or_else(|| {
+            Some(match code {
+                ErrorCode::None => format!("the leaders of '{topic}' are not acknowledging writes"),
+                code => format!("topic '{topic}': {code}"),
+            })
+        })
+    }
+
+    /// Why a group has no coordinator, or its coordinator writes nothing.
+    pub async fn diagnose_group(&mut self, group: &str) -> Option<String> {
+        let Some(metadata) = self.metadata_now(OFFSETS_TOPIC).await else {
+            return Some("no broker is reachable".into());
+        };
+        let brokers = metadata.brokers.len();
+        let topic = metadata.topics.into_iter().next()?;
+        if topic.error_code != 0 {
+            let key = "offsets.topic.replication.factor";
+            let resource = Resource::broker(self.brokers().next()?);
+            let wanted = self.number_of(&resource, key).await?;
+            return match brokers < wanted {
+                true => Some(format!(
+                    "group '{group}' has no coordinator: {key} is {wanted}, but the cluster has \
+                     only {}",
+                    plural(brokers, "live broker")
+                )),
+                false => self.diagnose_controllers().await,
+            };
+        }
+        let count = i32::try_from(topic.partitions.len()).ok().filter(|it| *it > 0)?;
+        let partition = partition_of(group, count);
+        let partitions = topic.partitions.into_iter().filter(|it| it.partition_index == partition);
+        let topic = MetadataResponseTopic { partitions: partitions.collect(), ..topic };
+        let trouble = match topic.partitions.first().filter(|it| it.leader_id < 0) {
+            Some(partition) => without_leader(OFFSETS_TOPIC, partition),
+            None => self.too_few_in_sync(&topic).await?,
+        };
+        Some(format!("the coordinator of group '{group}' is unavailable: {trouble}"))
+    }
+
+    async fn too_few_in_sync(&mut self, topic: &MetadataResponseTopic) -> Option<String> {
+        let name = topic.name.as_deref().unwrap_or_default();
+        let fewest = topic.partitions.iter().min_by_key(|it| it.isr_nodes.len())?;
+        let needed = self.number_of(&Resource::topic(name), "min.insync.replicas").await?;
+        let in_sync = fewest.isr_nodes.len();
+        (in_sync < needed).then(|| {
+            let replicas = if in_sync == 1 { "replica" } else { "replicas" };
+            format!(
+                "partition {} of '{name}' has {in_sync} in-sync {replicas}, but \
+                 min.insync.replicas is {needed}",
+                fewest.partition_index
+            )
+        })
+    }
+
+    async fn diagnose_controllers(&mut self) -> Option<String> {
+        let partition = PartitionData { partition_index: 0 };
+        let topic = TopicData { topic_name: METADATA_TOPIC.into(), partitions: vec![partition] };
+        let request = DescribeQuorumRequest { topics: vec![topic] };
+        let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.call_controller(&request)).await;
+        let active = match asked {
+            Ok(Ok(response)) if response.error_code == 0 => {
+                let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+                partitions.map(|it| it.leader_id).next().is_none_or(|id| id >= 0)
+            }
+            // A denial says nothing about the controllers.
+            Ok(Ok(response)) => response.error_code == ErrorCode::ClusterAuthorizationFailed.code(),
+            Err(_) => false,
+            // A cluster that does not tell.
+            Ok(Err(_)) => true,
+        };
+        (!active).then(|| "no controller is active; run `janus status` for details".into())
+    }
+
+    async fn metadata_now(&mut self, topic: &str) -> Option<MetadataResponse> {
+        let topics = [topic.to_owned()];
+        let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.metadata(Some(&topics))).await;
+        asked.ok()?.ok()
+    }
+
+    async fn number_of(&mut self, resource: &Resource, key: &str) -> Option<usize> {
+        let asked = tokio::time::timeout(ANSWER_TIMEOUT, self.describe_configs(resource)).await;
+        let configs = asked.ok()?.ok()?;
+        configs.iter().find(|it| &*it.name == key)?.value.as_deref()?.parse().ok()
+    }
+}
+
+fn without_leader(topic: &str, partition: &MetadataResponsePartition) -> String {
+    let replicas: Vec<String> = partition.replica_nodes.iter().map(i32::to_string).collect();
+    let brokers = if replicas.len() == 1 { "broker" } else { "brokers" };
+    format!(
+        "partition {} of '{topic}' has no leader; its replicas are on {brokers} {}",
+        partition.partition_index,
+        replicas.join(", ")
+    )
+}
+
+/// The partition of the offsets' topic that keeps a group: Java's `hashCode` of its name, as in Kafka.
+fn partition_of(group: &str, partitions: i32) -> i32 {
+    let hash = group
+        .encode_utf16()
+        .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
+    // As in Kafka: the smallest number has no positive counterpart.
+    (if hash == i32::MIN { 0 } else { hash.abs() }) % partitions
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_group_is_kept_where_kafka_keeps_it() {
+        // "billing".hashCode() is -109829509, "a".hashCode() is 97 in Java.
+        assert_eq!(partition_of("billing", 50), 9);
+        assert_eq!(partition_of("a", 50), 47);
+        // Its hashCode is the smallest number.
+        assert_eq!(partition_of("polygenelubricants", 50), 0);
+    }
+}

@@ -1,0 +1,115 @@
+//! Patience with a cluster: a wait says what for after three seconds, and ends when nothing moves any more.
+
+use std::fmt;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, bail};
+
+/// Shorter waits are not reported.
+const SILENCE: Duration = Duration::from_secs(3);
+
+/// How long to wait without any progress, and where the reason of a wait is reported.
+#[derive(Clone)]
+pub struct WaitPolicy {
+    limit: Duration,
+    tell: Arc<dyn Fn(&str) + Send + Sync>,
+}
+
+/// One wait.
+#[derive(Debug)]
+pub struct Wait {
+    wait_policy: WaitPolicy,
+    /// Since when nothing has moved.
+    since: Instant,
+    /// When it began, or last said something.
+    quiet_since: Instant,
+    told: String,
+}
+
+impl WaitPolicy {
+    /// `tell` gets whole sentences.
+    pub fn new(limit: Duration, tell: impl Fn(&str) + Send + Sync + 'static) -> Self {
+        Self { limit, tell: Arc::new(tell) }
+    }
+
+    /// The longest wait without progress.
+    pub fn limit(&self) -> Duration {
+        self.limit
+    }
+
+    /// Begins to wait.
+    pub fn wait(&self) -> Wait {
+        let now = Instant::now();
+        Wait { wait_policy: self.clone(), since: now, quiet_since: now, told: String::new() }
+    }
+}
+
+impl Default for WaitPolicy {
+    /// Half a minute in silence.
+    fn default() -> Self {
+        Self::new(Duration::from_secs(30), |_| {})
+    }
+}
+
+impl fmt::Debug for WaitPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Patience").field("limit", &self.limit).finish_non_exhaustive()
+    }
+}
+
+impl Wait {
+    /// Nothing has moved yet, for this reason. An error at the end of the patience.
+    pub fn still_waiting(&mut self, reason: &str) -> Result<()> {
+        if self.since.elapsed() >= self.wait_policy.limit {
+            let seconds = self.wait_policy.limit.as_secs();
+            bail!("{reason}; timed out after {seconds} s without progress (--timeout)");
+        }
+        if self.quiet_since.elapsed() >= SILENCE && self.told != reason {
+            (self.wait_policy.tell)(&format!("waiting: {reason}"));
+            self.quiet_since = Instant::now();
+            reason.clone_into(&mut self.told);
+        }
+        Ok(())
+    }
+
+    /// Something moved: there is reason to wait for more.
+    pub fn moved(&mut self) {
+        self.since = Instant::now();
+    }
+
+    /// For how long nothing has moved.
+    pub fn waited(&self) -> Duration {
+        self.since.elapsed()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Mutex;
+
+    use super::*;
+
+    #[test]
+    fn a_wait_says_each_reason_once_and_ends() {
+        let heard = Arc::new(Mutex::new(Vec::new()));
+        let hears = heard.clone();
+        let wait_policy = WaitPolicy::new(Duration::from_secs(60), move |it| {
+            hears.lock().unwrap().push(it.to_owned());
+        });
+        let mut wait = wait_policy.wait();
+        wait.still_waiting("no leader").unwrap();
+        assert!(heard.lock().unwrap().is_empty());
+        for reason in ["no leader", "no leader", "one replica"] {
+            wait.quiet_since = Instant::now().checked_sub(SILENCE).unwrap();
+            wait.still_waiting(reason).unwrap();
+        }
+        wait.still_waiting("too soon to talk again").unwrap();
+        assert_eq!(*heard.lock().unwrap(), ["waiting: no leader", "waiting: one replica"]);
+        wait.since = Instant::now().checked_sub(Duration::from_secs(60)).unwrap();
+        let error = wait.still_waiting("one replica").unwrap_err().to_string();
+        assert_eq!(error, "one replica; timed out after 60 s without progress (--timeout)");
+        wait.moved();
+        wait.still_waiting("one replica").unwrap();
+    }
+}

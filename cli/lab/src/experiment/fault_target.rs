@@ -1,0 +1,153 @@
+//! The servers that a fault hits, in words: `leader 0`, `controller active`.
+
+use std::fmt;
+use std::str::FromStr;
+
+use serde::de::{SeqAccess, Visitor, value::SeqAccessDeserializer};
+use serde::{Deserialize, Deserializer};
+
+use super::file::nearest;
+
+/// Who is hit, decided at the moment of the fault.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FaultTarget {
+    /// The broker that leads this partition.
+    Leader(i32),
+    /// A broker that follows this partition.
+    Follower(i32),
+    /// The broker with this number.
+    Broker(i32),
+    /// The active controller.
+    ActiveController,
+    /// A controller that would take over.
+    StandbyController,
+    /// The leader of the ZooKeeper ensemble.
+    ZooKeeperLeader,
+    /// Another server of it.
+    ZooKeeperFollower,
+    /// More than half of those who decide together: controllers, or the ensemble where there is one.
+    Majority,
+    /// All brokers.
+    Brokers,
+    /// All controllers.
+    Controllers,
+    /// The whole ensemble.
+    ZooKeepers,
+    /// Every server.
+    All,
+    /// The controller that was active before the switch.
+    OldController,
+    /// The controller that the switch makes active.
+    NewController,
+    /// `janus mode switch` itself.
+    Command,
+}
+
+const WORDS: &str = "leader N, follower N, broker N, brokers, controller active, controller standby, controllers, \
+                     zookeeper leader, zookeeper follower, zookeepers, majority, all, \
+                     controller old, controller new, command";
+
+impl FaultTarget {
+    /// Whether there must be a ZooKeeper ensemble.
+    pub(crate) fn is_of_the_ensemble(self) -> bool {
+        matches!(self, Self::ZooKeeperLeader | Self::ZooKeeperFollower | Self::ZooKeepers)
+    }
+
+    /// Whether that is known only while a switch goes on.
+    pub(crate) fn is_of_a_switch(self) -> bool {
+        matches!(self, Self::OldController | Self::NewController | Self::Command)
+    }
+}
+
+impl FromStr for FaultTarget {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (word, rest) = text.trim().split_once(' ').unwrap_or((text.trim(), ""));
+        let number = || {
+            let number = rest.trim().parse().ok().filter(|number| *number >= 0);
+            number.ok_or_else(|| format!("'{text}' requires a number, for example '{word} 0'"))
+        };
+        Ok(match (word, rest.trim()) {
+            ("leader", _) => Self::Leader(number()?),
+            ("follower", _) => Self::Follower(number()?),
+            ("broker", _) => Self::Broker(number()?),
+            ("brokers", "") => Self::Brokers,
+            ("controller", "active") => Self::ActiveController,
+            ("controller", "standby") => Self::StandbyController,
+            ("controllers", "") => Self::Controllers,
+            ("zookeeper", "leader") => Self::ZooKeeperLeader,
+            ("zookeeper", "follower") => Self::ZooKeeperFollower,
+            ("zookeepers", "") => Self::ZooKeepers,
+            ("majority", "") => Self::Majority,
+            ("all", "") => Self::All,
+            ("controller", "old") => Self::OldController,
+            ("controller", "new") => Self::NewController,
+            ("command", "") => Self::Command,
+            _ => {
+                let known = WORDS.split(", ").map(|word| word.trim_end_matches(" N"));
+                return Err(
+                    match nearest(text.trim_end_matches(|it: char| !it.is_alphabetic()), known) {
+                        Some(meant) => {
+                            format!("unknown target '{text}'; did you mean '{meant}'?")
+                        }
+                        None => format!("unknown target '{text}'; expected one of: {WORDS}"),
+                    },
+                );
+            }
+        })
+    }
+}
+
+impl fmt::Display for FaultTarget {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Leader(partition) => write!(f, "the leader of partition {partition}"),
+            Self::Follower(partition) => write!(f, "a follower of partition {partition}"),
+            Self::Broker(id) => write!(f, "broker {id}"),
+            Self::ActiveController => f.write_str("the active controller"),
+            Self::StandbyController => f.write_str("a standby controller"),
+            Self::ZooKeeperLeader => f.write_str("the ZooKeeper leader"),
+            Self::ZooKeeperFollower => f.write_str("a ZooKeeper follower"),
+            Self::Majority => f.write_str("a majority of the metadata quorum"),
+            Self::Brokers => f.write_str("all brokers"),
+            Self::Controllers => f.write_str("all controllers"),
+            Self::ZooKeepers => f.write_str("all ZooKeeper servers"),
+            Self::All => f.write_str("all servers"),
+            Self::OldController => f.write_str("the active controller from before the switch"),
+            Self::NewController => f.write_str("the active controller after the switch"),
+            Self::Command => f.write_str("the switch command"),
+        }
+    }
+}
+
+/// One target, or a list of them.
+pub(super) struct Servers(pub Vec<FaultTarget>);
+
+impl<'de> Deserialize<'de> for Servers {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct OneOrMore;
+        impl<'de> Visitor<'de> for OneOrMore {
+            type Value = Servers;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "a string or a list of strings, each one of: {WORDS}")
+            }
+
+            fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<Servers, E> {
+                Ok(Servers(vec![text.parse().map_err(E::custom)?]))
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Servers, A::Error> {
+                let texts = Vec::<String>::deserialize(SeqAccessDeserializer::new(list))?;
+                let whom = texts.iter().map(|text| text.parse().map_err(serde::de::Error::custom));
+                let whom: Vec<FaultTarget> = whom.collect::<Result<_, A::Error>>()?;
+                match whom.is_empty() {
+                    true => Err(serde::de::Error::custom("the list of targets is empty")),
+                    false => Ok(Servers(whom)),
+                }
+            }
+        }
+        deserializer.deserialize_any(OneOrMore)
+    }
+}

@@ -1,0 +1,223 @@
+//! Watches what brokers say of the experiment's topic: which broker leads in which epoch, and how far the
+//! group has come. What clients cannot see in their records shows here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use client::{Client, Connection};
+use kafka::messages::metadata::MetadataRequestTopic;
+use kafka::messages::offset_fetch::OffsetFetchRequestGroup;
+use kafka::messages::{MetadataRequest, OffsetFetchRequest};
+use tokio::task::JoinSet;
+
+use crate::publisher::{RunClock, lock};
+
+/// Between two questions to one broker.
+const LEADERS_INTERVAL: Duration = Duration::from_millis(100);
+/// Between two questions to the coordinator.
+const OFFSETS_INTERVAL: Duration = Duration::from_millis(250);
+/// For one answer. A broker that is paused does not answer.
+const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A change of leaders is seen within this time.
+const NOTICE_US: u64 = 2_000_000;
+
+/// A fault on one broker.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Hit {
+    pub broker: i32,
+    pub at_us: u64,
+    pub until_us: u64,
+    /// The broker only stalled.
+    pub transient: bool,
+}
+
+/// What was said so far.
+#[derive(Debug, Default)]
+pub(super) struct Said {
+    /// Partition and epoch -> who led, and since when that is known.
+    pub leaders: BTreeMap<(i32, i32), (i32, u64)>,
+    /// Partitions and epochs of which two brokers were named as leaders.
+    pub two_leaders: BTreeSet<(i32, i32)>,
+    /// The preferred leader of each partition.
+    preferred: BTreeMap<i32, i32>,
+    /// The highest committed offset of each partition.
+    committed: BTreeMap<i32, i64>,
+    /// How often one of them went back.
+    pub committed_back: u64,
+}
+
+impl Said {
+    fn leads(&mut self, partition: i32, epoch: i32, leader: i32, at_us: u64) {
+        let (known, _) = *self.leaders.entry((partition, epoch)).or_insert((leader, at_us));
+        if known != leader {
+            self.two_leaders.insert((partition, epoch));
+        }
+    }
+
+    fn committed(&mut self, partition: i32, offset: i64) {
+        let highest = self.committed.entry(partition).or_insert(offset);
+        if offset < *highest {
+            self.committed_back += 1;
+        }
+        *highest = (*highest).max(offset);
+    }
+
+    /// Whether the coordinator reported any committed offset.
+    pub(super) fn saw_offsets(&self) -> bool {
+        !self.committed.is_empty()
+    }
+
+    /// How often a broker that had not failed lost leadership; `None` if no broker reports epochs.
+    /// The partitions that a broker loses together count once.
+    pub(super) fn false_failovers(&self, hits: &[Hit]) -> Option<u64> {
+        let mut failovers = BTreeSet::new();
+        for (((partition, _), (old, _)), ((next_partition, _), (new, at_us))) in
+            self.leaders.iter().zip(self.leaders.iter().skip(1))
+        {
+            let earlier = || hits.iter().filter(|hit| hit.broker == *old && hit.at_us <= *at_us);
+            if partition != next_partition || old == new || earlier().any(|hit| !hit.transient) {
+                continue;
+            }
+            let stall = earlier().rfind(|hit| *at_us <= hit.until_us.saturating_add(NOTICE_US));
+            match stall {
+                Some(stall) => failovers.insert((*old, stall.at_us)),
+                // The cluster rebalances its leaders.
+                None if self.preferred.get(partition) == Some(new) => continue,
+                None => failovers.insert((*old, at_us / NOTICE_US)),
+            };
+        }
+        (!self.leaders.is_empty()).then_some(failovers.len() as u64)
+    }
+
+    /// Who led a partition at a moment, and in which epoch.
+    pub(super) fn leader_at(&self, partition: i32, at_us: u64) -> Option<(i32, i32)> {
+        let epochs = self.leaders.range((partition, i32::MIN)..=(partition, i32::MAX));
+        let mut before = epochs.filter(|(_, (_, since_us))| *since_us <= at_us);
+        before.next_back().map(|((_, epoch), (leader, _))| (*leader, *epoch))
+    }
+}
+
+/// Asks until it is dropped.
+#[derive(Debug)]
+pub(super) struct MetadataWatcher {
+    said: Arc<Mutex<Said>>,
+    _asking: JoinSet<()>,
+}
+
+impl MetadataWatcher {
+    pub(super) fn begin(bootstrap: &str, topic: &str, group: &str, clock: RunClock) -> Self {
+        let said = Arc::<Mutex<Said>>::default();
+        let mut asking = JoinSet::new();
+        for broker in bootstrap.split(',') {
+            let (broker, topic) = (broker.trim().to_owned(), topic.to_owned());
+            let said = said.clone();
+            asking.spawn(async move {
+                loop {
+                    // A broker that is down or hangs is asked again later.
+                    let _ = ask_for_leaders(&broker, &topic, clock, &said).await;
+                    tokio::time::sleep(LEADERS_INTERVAL).await;
+                }
+            });
+        }
+        let (bootstrap, group, noted) = (bootstrap.to_owned(), group.to_owned(), said.clone());
+        asking.spawn(async move {
+            loop {
+                let _ = ask_for_offsets(&bootstrap, &group, &noted).await;
+                tokio::time::sleep(OFFSETS_INTERVAL).await;
+            }
+        });
+        Self { said, _asking: asking }
+    }
+
+    pub(super) fn end(self) -> Said {
+        std::mem::take(&mut *lock(&self.said))
+    }
+}
+
+async fn ask_for_leaders(
+    broker: &str,
+    topic: &str,
+    clock: RunClock,
+    said: &Mutex<Said>,
+) -> anyhow::Result<()> {
+    let mut connection = Connection::open(broker, TIMEOUT).await?;
+    let wanted = MetadataRequestTopic { name: Some(topic.into()), ..Default::default() };
+    let request = MetadataRequest { topics: Some(vec![wanted]), ..Default::default() };
+    loop {
+        let metadata = connection.call(&request).await?;
+        let now_us = clock.now_us();
+        for partition in metadata.topics.iter().flat_map(|topic| &topic.partitions) {
+            // Old brokers tell no epoch.
+            if partition.leader_id >= 0 && partition.leader_epoch >= 0 {
+                let (number, epoch) = (partition.partition_index, partition.leader_epoch);
+                let mut said = lock(said);
+                said.leads(number, epoch, partition.leader_id, now_us);
+                said.preferred.extend(partition.replica_nodes.first().map(|id| (number, *id)));
+            }
+        }
+        tokio::time::sleep(LEADERS_INTERVAL).await;
+    }
+}
+
+async fn ask_for_offsets(bootstrap: &str, group: &str, said: &Mutex<Said>) -> anyhow::Result<()> {
+    let mut client = Client::connect(bootstrap).await?;
+    let wanted =
+        OffsetFetchRequestGroup { group_id: group.into(), topics: None, ..Default::default() };
+    let request = OffsetFetchRequest { groups: vec![wanted], ..Default::default() };
+    let coordinator = client.coordinator(group).await?;
+    loop {
+        let asked = client.call_broker(coordinator, &request);
+        let answer = tokio::time::timeout(TIMEOUT, asked).await??;
+        let group = answer.groups.iter().find(|group| group.error_code == 0);
+        let Some(group) = group else { return Ok(()) };
+        for partition in group.topics.iter().flat_map(|topic| &topic.partitions) {
+            if partition.error_code == 0 && partition.committed_offset >= 0 {
+                lock(said).committed(partition.partition_index, partition.committed_offset);
+            }
+        }
+        tokio::time::sleep(OFFSETS_INTERVAL).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failover_is_false_if_the_broker_had_not_failed() {
+        let mut said = Said::default();
+        assert_eq!(said.false_failovers(&[]), None);
+        let second = 1_000_000;
+        let hit = |broker, at: u64, transient| Hit {
+            broker,
+            at_us: at * second,
+            until_us: (at + 2) * second,
+            transient,
+        };
+        for partition in [0, 1] {
+            said.preferred.insert(partition, 1);
+            for (epoch, leader, at) in [(0, 1, 0), (1, 2, 11), (2, 3, 21), (3, 1, 300)] {
+                said.leads(partition, epoch, leader, at * second);
+            }
+        }
+        assert_eq!(said.false_failovers(&[hit(1, 10, false), hit(2, 20, false)]), Some(0));
+        assert_eq!(said.false_failovers(&[hit(1, 10, true), hit(2, 20, false)]), Some(1));
+        assert_eq!(said.false_failovers(&[]), Some(2));
+    }
+
+    #[test]
+    fn contradictions_are_noticed() {
+        let mut said = Said::default();
+        said.leads(0, 1, 1, 10);
+        said.leads(0, 2, 2, 20);
+        said.leads(0, 1, 1, 30);
+        assert!(said.two_leaders.is_empty());
+        said.leads(0, 2, 3, 40);
+        assert_eq!(said.two_leaders, [(0, 2)].into());
+        assert_eq!([5, 15, 50].map(|at| said.leader_at(0, at)), [None, Some((1, 1)), Some((2, 2))]);
+        [3, 5, 4, 5].into_iter().for_each(|offset| said.committed(0, offset));
+        assert_eq!(said.committed_back, 1);
+    }
+}

@@ -1,0 +1,575 @@
+//! The store that serves, whichever it is, as the rest of the controller sees it.
+
+use std::collections::BTreeSet;
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use metadata::identity::Conflict;
+use metadata::switch::{Hint, Seen};
+use metadata::target::{check_origin, is_empty};
+use metadata::{
+    BrokerId, ClusterImage, CommitError, ControllerEpoch, ControllerId, Leadership, MetadataStore,
+    ModeRecord, Offset, Position, Record, Store,
+};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::service::Routes;
+use tracing::info;
+use uuid::Uuid;
+
+use grpc::{Leases, ZnodeLease};
+
+use super::copy::{Copy, Copying};
+use super::progress::{Prepared, Progress};
+use super::{Stores, copy};
+use crate::peers::Peers;
+use crate::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
+use crate::watch::Publication;
+
+/// Rest before a failed step is tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// A controller that knows of no active one asks the others where the metadata is, so often.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
+/// The same while it knows of one. All others may have left that store: then it hears of no other.
+const DOUBT_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a controller that starts waits for the others' answer before it serves.
+const ASKED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Every store that this controller has open, as one. Clones share them.
+#[derive(Clone)]
+pub struct StoreMultiplexer(Arc<Inner>);
+
+struct Inner {
+    me: ControllerId,
+    /// `None`: there is one store for as long as the process lives.
+    stores: Option<Arc<dyn Stores>>,
+    hint: watch::Sender<Hint>,
+    /// The hint is on disk, too: a process that starts again finds the store.
+    remembered: AtomicBool,
+    home: watch::Sender<Arc<Opened>>,
+    target: watch::Sender<Option<Arc<Opened>>>,
+    leadership: watch::Sender<Leadership>,
+    witnessed: watch::Sender<Option<BTreeSet<BrokerId>>>,
+    progress: Arc<Progress>,
+    /// Whether the others have been asked since this process began where the metadata is.
+    asked: watch::Sender<bool>,
+    /// What a person said of it last.
+    told: watch::Sender<Option<Hint>>,
+}
+
+/// A store that is open.
+pub(crate) struct Opened {
+    pub(crate) store: Store,
+    /// Under which it serves, or is to.
+    pub(crate) generation: u32,
+    pub(crate) quorum: Arc<dyn Quorum>,
+    /// What the leader of the copy wrote last. If it becomes the active controller, it need not read that again.
+    pub(super) written: Mutex<Option<(ControllerEpoch, Offset, ClusterImage)>>,
+    /// Its end is meant.
+    closing: AtomicBool,
+}
+
+impl Opened {
+    fn new(store: Store, generation: u32, quorum: Arc<dyn Quorum>) -> Arc<Self> {
+        let (written, closing) = (Mutex::default(), AtomicBool::new(false));
+        Arc::new(Self { store, generation, quorum, written, closing })
+    }
+
+    fn is(&self, store: &Store, generation: u32) -> bool {
+        self.store == *store && self.generation == generation
+    }
+
+    async fn close(&self) {
+        self.closing.store(true, Ordering::Relaxed);
+        self.quorum.close().await;
+    }
+}
+
+impl StoreMultiplexer {
+    /// One store for as long as the process lives.
+    pub fn fixed(me: ControllerId, quorum: Arc<dyn Quorum>) -> Self {
+        let home = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
+        let generation = quorum.store().leadership().borrow().epoch.generation;
+        let hint = Hint { generation, home, target: None, lost_before: 0 };
+        Self::start(me, None, hint, quorum)
+    }
+
+    /// Goes with the cluster from store to store. `home` is the one that the hint names, open already.
+    pub fn new(
+        me: ControllerId,
+        stores: Arc<dyn Stores>,
+        hint: Hint,
+        home: Arc<dyn Quorum>,
+    ) -> Self {
+        Self::start(me, Some(stores), hint, home)
+    }
+
+    fn start(
+        me: ControllerId,
+        stores: Option<Arc<dyn Stores>>,
+        hint: Hint,
+        quorum: Arc<dyn Quorum>,
+    ) -> Self {
+        let leadership = *quorum.store().leadership().borrow();
+        let witnessed = quorum.witnessed().map(|live| live.borrow().clone());
+        let home = Opened::new(hint.home.clone(), hint.generation, quorum);
+        Self(Arc::new(Inner {
+            me,
+            stores,
+            hint: watch::Sender::new(hint),
+            remembered: AtomicBool::new(true),
+            home: watch::Sender::new(home),
+            target: watch::Sender::default(),
+            leadership: watch::Sender::new(leadership),
+            witnessed: watch::Sender::new(witnessed),
+            progress: Arc::default(),
+            asked: watch::Sender::default(),
+            told: watch::Sender::default(),
+        }))
+    }
+
+    pub(crate) fn progress(&self) -> &Arc<Progress> {
+        &self.0.progress
+    }
+
+    pub(crate) fn stores(&self) -> Option<&Arc<dyn Stores>> {
+        self.0.stores.as_ref()
+    }
+
+    pub(crate) fn hint(&self) -> Hint {
+        self.0.hint.borrow().clone()
+    }
+
+    /// The brokers that something beside heartbeats proves to be alive; `None`: nothing does.
+    pub(crate) fn witnesses(&self) -> watch::Receiver<Option<BTreeSet<BrokerId>>> {
+        self.0.witnessed.subscribe()
+    }
+
+    /// What brokers hold, given the newest metadata: `base`, what the store that serves wants, and what the
+    /// next one will.
+    pub(crate) fn leases(&self, base: &Leases, image: &ClusterImage) -> Leases {
+        let mut leases = Leases { znodes: self.znodes(), ..base.clone() };
+        let next = image.mode.as_ref().and_then(|mode| mode.next.as_ref());
+        if let (Some(stores), Some(next)) = (&self.0.stores, next) {
+            let ahead = |it| ZnodeLease { counts: Some(false), ..it };
+            leases.znodes.extend(stores.znodes(next).into_iter().map(ahead));
+        }
+        leases
+    }
+
+    pub(crate) fn home(&self) -> Arc<Opened> {
+        self.0.home.borrow().clone()
+    }
+
+    pub(crate) fn target(&self) -> Option<Arc<Opened>> {
+        self.0.target.borrow().clone()
+    }
+
+    /// Leaves every store that is open, for one that nobody else knows of yet.
+    pub(crate) fn go(&self, hint: Hint) {
+        self.0.told.send_replace(Some(hint));
+    }
+
+    /// Lets no store of an older generation serve here any more. It is on disk before this returns.
+    pub(crate) async fn give_up(&self, lost_before: u32) {
+        let mut hints = self.0.hint.subscribe();
+        self.go(Hint { lost_before, ..self.hint() });
+        hints
+            .wait_for(|hint| hint.lost_before >= lost_before)
+            .await
+            .expect("this holds its sender");
+    }
+
+    /// Shows the leadership of the store that serves, and the brokers that it sees. Ends when that store
+    /// has stopped.
+    pub(crate) async fn show(&self) {
+        let (mut homes, mut hints) = (self.0.home.subscribe(), self.0.hint.subscribe());
+        loop {
+            let home = homes.borrow_and_update().clone();
+            let mut leadership = home.quorum.store().leadership();
+            let mut witnessed = home.quorum.witnessed();
+            loop {
+                let mut now = *leadership.borrow_and_update();
+                if home.generation < hints.borrow_and_update().lost_before {
+                    // The store has come back, and whoever leads it does not know that it was given up.
+                    now.leader = None;
+                }
+                // The brokers first: a controller that has just been elected acts upon them.
+                let live = witnessed.as_mut().map(|live| live.borrow_and_update().clone());
+                self.0.witnessed.send_if_modified(|known| replace(known, live));
+                self.0.leadership.send_if_modified(|known| replace(known, now));
+                tokio::select! {
+                    biased;
+                    _ = homes.changed() => break,
+                    _ = hints.changed() => {}
+                    changed = leadership.changed() => if changed.is_err() {
+                        if !home.closing.load(Ordering::Relaxed) {
+                            return;
+                        }
+                        self.0.leadership.send_modify(|known| known.leader = None);
+                        homes.changed().await.ok();
+                        break;
+                    },
+                    () = next(&mut witnessed) => {}
+                }
+            }
+        }
+    }
+
+    /// Shows the brokers that the store sees which is being prepared. Never ends.
+    pub(crate) async fn show_prepared(&self) -> ! {
+        let mut targets = self.0.target.subscribe();
+        loop {
+            let target = targets.borrow_and_update().clone();
+            let mut witnessed = target.as_ref().and_then(|target| target.quorum.witnessed());
+            loop {
+                let prepared = match (&target, &mut witnessed) {
+                    (None, _) => Prepared::Unknown,
+                    (Some(_), None) => Prepared::All,
+                    (Some(_), Some(live)) => Prepared::Only(live.borrow_and_update().clone()),
+                };
+                self.0.progress.set_prepared(prepared);
+                tokio::select! {
+                    biased;
+                    _ = targets.changed() => break,
+                    () = next(&mut witnessed) => {}
+                }
+            }
+        }
+    }
+
+    /// Goes where the metadata goes: opens and closes stores, and prepares the next one while this
+    /// controller leads it. Never ends.
+    pub(crate) async fn follow(&self, peers: &Peers, publication: &Arc<Publication>) -> ! {
+        let Some(stores) = &self.0.stores else { forever().await };
+        let mut copying = Copying::default();
+        let (mut heard, mut told) = (None, self.0.told.subscribe());
+        // It goes on whatever else happens here: a controller that is busy in a store which the others have left
+        // would never get to ask.
+        let mut search = pin!(self.search(peers, publication, Duration::ZERO));
+        loop {
+            let (home, target) = (self.home(), self.target());
+            let mut home_mode = Some(home.quorum.mode());
+            let mut target_mode = target.as_ref().map(|target| target.quorum.mode());
+            let mut leadership = target.as_ref().map(|target| target.quorum.store().leadership());
+
+            let mut hint = self.hint();
+            let seen = home_mode.as_mut().and_then(|mode| mode.borrow_and_update().clone());
+            hint = seen.map_or(hint.clone(), |mode| hint.learn(Seen::Home(&mode)));
+            let seen = target_mode.as_mut().and_then(|mode| mode.borrow_and_update().clone());
+            hint = seen.map_or(hint.clone(), |mode| hint.learn(Seen::Target(&mode)));
+            // It is kept: a disk that refuses the new hint now may take it later.
+            hint = heard.as_ref().map_or(hint.clone(), |peer| hint.learn(Seen::Peer(peer)));
+            let said = told.borrow_and_update().clone();
+            hint = said.map_or(hint.clone(), |said| hint.learn(Seen::Peer(&said)));
+            match self.settle(&**stores, &hint, &mut copying).await {
+                Ok(true) => {
+                    // What stood in the way of an earlier switch says nothing about this one.
+                    self.0.progress.report().problem.clear();
+                    continue;
+                }
+                Ok(false) => {}
+                Err(reason) => {
+                    self.0.progress.object(reason.to_string());
+                    tokio::select! {
+                        () = sleep(RETRY_PAUSE) => {}
+                        Ok(()) = told.changed() => {}
+                        hint = &mut search => {
+                            heard = Some(hint);
+                            search.set(self.search(peers, publication, RETRY_PAUSE));
+                        }
+                    }
+                    continue;
+                }
+            }
+
+            let led = leadership.as_mut().map(|it| *it.borrow_and_update());
+            let epoch = led.filter(|it| it.leader == Some(self.0.me)).map(|it| it.epoch);
+            copying.lead(epoch, |epoch| Copy {
+                target: target.clone().expect("it is led"),
+                epoch,
+                source: home.clone(),
+                lost_before: hint.lost_before,
+                active: self.0.leadership.subscribe(),
+                peers: peers.clone(),
+                publication: publication.clone(),
+                progress: self.0.progress.clone(),
+            });
+            tokio::select! {
+                biased;
+                () = next(&mut home_mode) => {}
+                () = next(&mut target_mode) => {}
+                () = next(&mut leadership) => {}
+                () = copying.failed() => {}
+                hint = &mut search => {
+                    heard = Some(hint);
+                    search.set(self.search(peers, publication, RETRY_PAUSE));
+                }
+                Ok(()) = told.changed() => {}
+            }
+        }
+    }
+
+    /// Has exactly those stores open that the hint names. True: something has changed.
+    async fn settle(
+        &self,
+        stores: &dyn Stores,
+        hint: &Hint,
+        copying: &mut Copying,
+    ) -> Result<bool, StoreError> {
+        let (home, target) = (self.home(), self.target());
+        let next_generation = hint.generation + 1;
+        let (mut told, mut home_mode) = (self.0.told.subscribe(), home.quorum.mode());
+        let wanted = |opened: &Arc<Opened>| {
+            let next = hint.target.as_ref().is_some_and(|it| opened.is(it, next_generation));
+            opened.is(&hint.home, hint.generation) || next
+        };
+        let home_stays = home.is(&hint.home, hint.generation);
+        let target_stays = match (&target, &hint.target) {
+            (Some(target), Some(next)) => target.is(next, next_generation),
+            (target, next) => target.is_none() && next.is_none(),
+        };
+        let remembered = self.0.remembered.load(Ordering::Relaxed);
+        if home_stays && target_stays && *hint == self.hint() && remembered {
+            return Ok(false);
+        }
+
+        // The store that was prepared serves. It is open, so nobody waits for a disk.
+        if let Some(opened) = target.clone().filter(|it| it.is(&hint.home, hint.generation)) {
+            copying.finish().await;
+            info!(
+                "The metadata is in {} now, generation {}",
+                describe(&hint.home),
+                hint.generation
+            );
+            self.0.hint.send_replace(hint.clone());
+            self.0.target.send_replace(None);
+            self.0.home.send_replace(opened);
+            let (cleaner, generation) = (self.0.stores.clone(), hint.generation);
+            tokio::spawn(async move {
+                home.close().await;
+                if let Some(stores) = cleaner {
+                    stores.remove_credentials(&home.store, generation).await;
+                }
+            });
+            self.remember(stores, hint).await?;
+            return Ok(true);
+        }
+
+        // Its name first: after a crash it is found again.
+        self.remember(stores, hint).await?;
+        self.0.hint.send_replace(hint.clone());
+        if let Some(opened) = target.filter(|it| !wanted(it)) {
+            copying.stop().await;
+            info!("Closing {}, which is no longer needed", describe(&opened.store));
+            self.0.target.send_replace(None);
+            opened.close().await;
+        }
+        if !home_stays {
+            info!(
+                "The metadata is in {} now, generation {}",
+                describe(&hint.home),
+                hint.generation
+            );
+            // What is left of the earlier session there must be gone before the next one begins.
+            home.close().await;
+            let quorum = stores.open(&hint.home_to_open(), hint.generation).await?;
+            self.0.home.send_replace(Opened::new(hint.home.clone(), hint.generation, quorum));
+        }
+        if let Some(next) = hint.target.as_ref().filter(|_| self.target().is_none()) {
+            // An unreachable target must not delay an abort or a recovery.
+            tokio::select! {
+                biased;
+                checked = self.check_target(stores, next) => checked?,
+                Ok(()) = told.changed() => return Ok(true),
+                Ok(()) = home_mode.changed() => return Ok(true),
+            }
+            info!("Preparing {} for generation {next_generation}", describe(next));
+            let quorum = stores.open(next, next_generation).await?;
+            self.0.target.send_replace(Some(Opened::new(next.clone(), next_generation, quorum)));
+        }
+        Ok(true)
+    }
+
+    /// Checks that a target belongs to no other cluster. Opening it joins its election, and it may have
+    /// changed since the switch was planned.
+    async fn check_target(&self, stores: &dyn Stores, target: &Store) -> Result<(), StoreError> {
+        let found = stores.inspect(target).await?.image;
+        if !is_empty(&found) {
+            let (_, source) = self.read().await?;
+            check_origin(&source, &found)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the hint to the disk. Where that fails, [`Self::settle`] does it again.
+    async fn remember(&self, stores: &dyn Stores, hint: &Hint) -> Result<(), StoreError> {
+        self.0.remembered.store(false, Ordering::Relaxed);
+        stores.remember(hint).await?;
+        self.0.remembered.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Asks the other controllers where the metadata is, until one knows a newer generation, or that a store is
+    /// lost. The leader of a store asks, too: all others may have left an ensemble, which then elects the
+    /// controller that comes back to it.
+    /// `rest` comes first: what was found may not have been taken over, and would be found again at once.
+    async fn search(&self, peers: &Peers, publication: &Publication, rest: Duration) -> Hint {
+        sleep(rest).await;
+        loop {
+            if *self.0.asked.borrow() {
+                let other = self.0.leadership.borrow().leader.is_some_and(|it| it != self.0.me);
+                let believes = other || publication.current().is_some();
+                sleep(if believes { DOUBT_INTERVAL } else { SEARCH_INTERVAL }).await;
+            }
+            let known = self.hint();
+            let mut endpoints: BTreeSet<String> =
+                self.0.stores.iter().flat_map(|stores| stores.controllers()).collect();
+            for store in [Some(&known.home), known.target.as_ref()].into_iter().flatten() {
+                if let Store::Raft { voters, .. } = store {
+                    let others = voters.iter().filter(|it| it.id != self.0.me);
+                    endpoints.extend(others.map(|it| peers.address(it.id, &it.endpoint)));
+                }
+            }
+            let mut asked = JoinSet::new();
+            for endpoint in endpoints {
+                let peers = peers.clone();
+                asked.spawn(async move { copy::ask_hint(&peers, &endpoint).await });
+            }
+            while let Some(answer) = asked.join_next().await {
+                if let Ok(Some((_, hint))) = answer
+                    && (hint.generation > known.generation || hint.lost_before > known.lost_before)
+                {
+                    return hint;
+                }
+            }
+            self.0.asked.send_replace(true);
+        }
+    }
+}
+
+/// `raft`, or the ensemble's address.
+fn describe(store: &Store) -> String {
+    match store {
+        Store::Raft { group, .. } if group.is_nil() => "the first raft quorum".into(),
+        Store::Raft { group, .. } => format!("raft quorum {group}"),
+        Store::ZooKeeper { connect } => format!("ZooKeeper {connect}"),
+    }
+}
+
+async fn forever() -> ! {
+    match pending::<Infallible>().await {}
+}
+
+/// Returns when the value changes; never if there is none, or nobody can change it any more.
+async fn next<T>(value: &mut Option<watch::Receiver<T>>) {
+    if let Some(value) = value
+        && value.changed().await.is_ok()
+    {
+        return;
+    }
+    forever().await
+}
+
+fn replace<T: PartialEq>(known: &mut T, now: T) -> bool {
+    let changed = *known != now;
+    *known = now;
+    changed
+}
+
+#[async_trait]
+impl MetadataStore for StoreMultiplexer {
+    fn leadership(&self) -> watch::Receiver<Leadership> {
+        self.0.leadership.subscribe()
+    }
+
+    async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
+        if self.0.stores.is_some() {
+            // A quorum that was given up for lost may be back, and does not know that it was replaced.
+            let mut asked = self.0.asked.subscribe();
+            timeout(ASKED_WITHIN, asked.wait_for(|asked| *asked)).await.ok();
+        }
+        let home = self.home();
+        let led = home.quorum.store().leadership().borrow().epoch;
+        let written = home.written.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let (offset, image) = match written {
+            Some((epoch, offset, image)) if epoch == led => (offset, image),
+            _ => home.quorum.store().load().await?,
+        };
+        let mode = image.mode.as_deref();
+        if self.0.stores.is_some() && !self.hint().serves(mode) {
+            let generation = mode.map_or(home.generation, |mode| mode.generation);
+            let current = ControllerEpoch { generation, term: 0 };
+            return Err(CommitError::Fenced { ours: led, current });
+        }
+        Ok((offset, image))
+    }
+
+    fn conflict(&self) -> Option<Conflict> {
+        self.home().quorum.store().conflict()
+    }
+
+    fn recent(&self) -> Vec<(Offset, ClusterImage)> {
+        self.home().quorum.store().recent()
+    }
+
+    async fn commit(
+        &self,
+        epoch: ControllerEpoch,
+        records: &[Record],
+    ) -> Result<Offset, CommitError> {
+        let home = self.home();
+        home.quorum.store().commit(epoch, records).await
+    }
+}
+
+#[async_trait]
+impl Quorum for StoreMultiplexer {
+    fn store(&self) -> Arc<dyn MetadataStore> {
+        Arc::new(self.clone())
+    }
+
+    async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
+        let home = self.home();
+        home.quorum.read().await
+    }
+
+    fn state(&self) -> QuorumState {
+        self.home().quorum.state()
+    }
+
+    async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
+        let home = self.home();
+        home.quorum.transfer_leadership(to).await
+    }
+
+    async fn change(&self, change: QuorumChange) -> Result<(), StoreError> {
+        let home = self.home();
+        home.quorum.change(change).await
+    }
+
+    fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
+        self.home().quorum.mode()
+    }
+
+    fn znodes(&self) -> Vec<ZnodeLease> {
+        self.home().quorum.znodes()
+    }
+
+    fn routes(&self) -> Routes {
+        self.0.stores.as_ref().map_or_else(|| self.home().quorum.routes(), |it| it.routes())
+    }
+
+    async fn close(&self) {
+        if let Some(target) = self.target() {
+            target.close().await;
+        }
+        self.home().close().await;
+    }
+}

@@ -1,0 +1,144 @@
+//! Tombstones: the proof that a topic was deleted, a replica reassigned, or a leader elected uncleanly.
+//!
+//! They follow from the records of a decision. From feature level 2 the newest are stored with the metadata.
+
+use std::collections::BTreeSet;
+
+use crate::{ClusterImage, DeletionCause, DeletionProof, Partition, Record, Uuid};
+
+/// A broker that misses more keeps the affected logs as strays.
+pub const DELETION_PROOFS_MAX: usize = 10_000;
+
+/// Whether records can have removed replicas. Knowing that they have not saves a lookup per partition in a failover.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Assignments {
+    Unchanged,
+    MayHaveChanged,
+}
+
+impl Assignments {
+    pub fn between(before: &ClusterImage, after: &ClusterImage) -> Self {
+        match before.by_broker.ptr_eq(&after.by_broker) {
+            true => Self::Unchanged,
+            false => Self::MayHaveChanged,
+        }
+    }
+}
+
+/// The ids of the topics whose deletion an image proves.
+pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
+    let deletions =
+        image.deletion_proofs.values().filter(|it| it.cause == DeletionCause::TopicDeleted);
+    deletions.map(|it| it.topic_id).collect()
+}
+
+/// The tombstones for `records`, which one active controller must have decided starting from `before`. The difference
+/// between two arbitrary images proves nothing.
+pub fn derive(
+    before: &ClusterImage,
+    records: &[Record],
+    assignments: Assignments,
+) -> Vec<DeletionProof> {
+    let mut found = Vec::new();
+    let mut removed = BTreeSet::new();
+    for record in records {
+        match record {
+            Record::TopicRemoved(name) if removed.insert(name) => {
+                found
+                    .extend(before.topics.get(name).map(|it| (it.id, DeletionCause::TopicDeleted)));
+            }
+            Record::Partition(new) if new.recovering || assignments != Assignments::Unchanged => {
+                if let Some(old) = before.partitions.get(&new.id)
+                    && old.leader_epoch < new.leader_epoch
+                    && !removed.contains(&new.id.topic)
+                    && let Some(topic) = before.topics.get(&new.id.topic)
+                {
+                    found.extend(causes(old, new).map(|cause| (topic.id, cause)));
+                }
+            }
+            _ => {}
+        }
+    }
+    let first = before.deletion_proofs.get_max().map_or(0, |(sequence, _)| sequence + 1);
+    let numbered = (first..).zip(found);
+    numbered
+        .map(|(sequence, (topic_id, cause))| DeletionProof { sequence, topic_id, cause })
+        .collect()
+}
+
+fn causes(old: &Partition, new: &Partition) -> impl Iterator<Item = DeletionCause> {
+    let (partition, leader_epoch) = (new.id.partition, new.leader_epoch);
+    let has_others = old.replicas.len() > 1 || new.replicas.len() > 1;
+    let unclean = (new.recovering && new.leader.is_some() && has_others)
+        .then_some(DeletionCause::UncleanElection { partition, leader_epoch });
+    let removed = old.replicas.iter().copied().filter(|it| !new.replicas.contains(it));
+    let reassigned = move |broker| DeletionCause::Reassigned { partition, broker, leader_epoch };
+    unclean.into_iter().chain(removed.map(reassigned))
+}
+
+/// Appends the tombstones of a decision, and drops the oldest beyond the limit. They come last, so that a decision
+/// that is committed only in part proves nothing that did not happen.
+pub(crate) fn append(before: &ClusterImage, records: &mut Vec<Record>, assignments: Assignments) {
+    let mut new = derive(before, records, assignments);
+    new.truncate(DELETION_PROOFS_MAX);
+    let excess = (before.deletion_proofs.len() + new.len()).saturating_sub(DELETION_PROOFS_MAX);
+    records.extend(
+        before.deletion_proofs.keys().take(excess).copied().map(Record::DeletionProofRemoved),
+    );
+    records.extend(new.into_iter().map(Record::DeletionProof));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Topic;
+    use crate::contract::partition;
+
+    const ID: Uuid = Uuid::from_u128(7);
+
+    fn image() -> ClusterImage {
+        ClusterImage::from_records(&[
+            Record::from(partition("orders", 0, &[1, 2])),
+            Record::Topic(Topic { name: "orders".into(), id: ID, partitions: 1 }),
+        ])
+    }
+
+    #[test]
+    fn deletions_reassignments_and_unclean_elections_leave_tombstones() {
+        let causes = |records: &[Record]| -> Vec<DeletionCause> {
+            derive(&image(), records, Assignments::MayHaveChanged)
+                .iter()
+                .map(|it| it.cause)
+                .collect()
+        };
+        let next = |replicas: &[i32], recovering| {
+            Record::from(Partition {
+                leader_epoch: 1,
+                recovering,
+                ..partition("orders", 0, replicas)
+            })
+        };
+        assert_eq!(causes(&[next(&[2, 1], false)]), []);
+        let unclean = DeletionCause::UncleanElection { partition: 0, leader_epoch: 1 };
+        assert_eq!(causes(&[next(&[2, 1], true)]), [unclean]);
+        let moved = DeletionCause::Reassigned { partition: 0, broker: 1, leader_epoch: 1 };
+        assert_eq!(causes(&[next(&[2, 3], false)]), [moved]);
+        let recreated = [Record::TopicRemoved("orders".into()), next(&[2, 3], false)];
+        assert_eq!(causes(&recreated), [DeletionCause::TopicDeleted]);
+    }
+
+    #[test]
+    fn the_oldest_tombstone_makes_room() {
+        let mut image = image();
+        for sequence in 0..DELETION_PROOFS_MAX as u64 {
+            let (topic_id, cause) = (Uuid::from_u64_pair(1, sequence), DeletionCause::TopicDeleted);
+            image.apply(&Record::DeletionProof(DeletionProof { sequence, topic_id, cause }));
+        }
+        let mut records = vec![Record::TopicRemoved("orders".into())];
+        append(&image, &mut records, Assignments::MayHaveChanged);
+        records.iter().for_each(|record| image.apply(record));
+        assert_eq!(image.deletion_proofs.len(), DELETION_PROOFS_MAX);
+        assert!(!image.deletion_proofs.contains_key(&0));
+        assert_eq!(image.deletion_proofs[&(DELETION_PROOFS_MAX as u64)].topic_id, ID);
+    }
+}

@@ -1,0 +1,257 @@
+//! An image as records: all of them (a snapshot), those that lead to another image, and their hash.
+//!
+//! `records` and `delta` take the image apart by the names of its fields. So a new kind of metadata does not
+//! compile before snapshots and differences know it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use imbl::ordmap::DiffItem;
+use sha2::{Digest, Sha256};
+
+use crate::{
+    Broker, ClientQuota, Cluster, ClusterImage, Config, ConfigResource, Controller, Feature,
+    ModeRecord, ProducerIds, Record, ResourceAcls, Topic, UserCredential, codec,
+};
+
+impl ClusterImage {
+    /// The records that rebuild this image from an empty one. Every prefix is a valid state.
+    pub fn records(&self) -> Vec<Record> {
+        let Self {
+            features,
+            controllers,
+            brokers,
+            configs,
+            partitions,
+            topics,
+            deletion_proofs,
+            // `security_delta` has these.
+            acls: _,
+            credentials: _,
+            quotas: _,
+            // `singletons` has these.
+            cluster_id: _,
+            feature_levels: _,
+            lineage: _,
+            mode: _,
+            producer_ids: _,
+            last_broker_epoch: _,
+            copied: _,
+            // These follow from the others.
+            topic_names: _,
+            by_broker: _,
+            leaderless: _,
+            under_replicated: _,
+            fingerprint: _,
+        } = self;
+        let mut records: Vec<Record> = self.singletons().collect();
+        records.extend(Self::default().security_delta(self));
+        records.extend(features.values().map(|it| Record::Feature(Feature::clone(it))));
+        records.extend(controllers.values().map(|it| Record::Controller(Controller::clone(it))));
+        records.extend(brokers.values().map(|it| Record::Broker(Broker::clone(it))));
+        records.extend(configs.iter().map(|(resource, values)| config(resource, values)));
+        records.extend(partitions.values().map(|it| Record::Partition(it.clone())));
+        records.extend(topics.values().map(|it| Record::Topic(Topic::clone(it))));
+        records.extend(deletion_proofs.values().map(|it| Record::DeletionProof(**it)));
+        records
+    }
+
+    /// The records that turn this image into `next`, a later one of the same cluster. The cost
+    /// follows what changed. Cluster id, producer ids, features, lineage, mode, the last broker epoch and the
+    /// position of a copy are never taken back, so there is no record for that.
+    pub fn delta(&self, next: &Self) -> Vec<Record> {
+        let Self {
+            features,
+            controllers,
+            brokers,
+            configs,
+            partitions,
+            topics,
+            deletion_proofs,
+            // `security_delta` has these.
+            acls: _,
+            credentials: _,
+            quotas: _,
+            // `singletons` has these.
+            cluster_id: _,
+            feature_levels: _,
+            lineage: _,
+            mode: _,
+            producer_ids: _,
+            last_broker_epoch: _,
+            copied: _,
+            // These follow from the others.
+            topic_names: _,
+            by_broker: _,
+            leaderless: _,
+            under_replicated: _,
+            fingerprint: _,
+        } = next;
+        let reset = self.topics_to_remove(next);
+        let kept = |topic: &Arc<str>| !reset.contains(topic);
+        let mut records: Vec<Record> = reset.iter().cloned().map(Record::TopicRemoved).collect();
+
+        let singletons = next.singletons().filter(|it| !self.singletons().any(|old| old == *it));
+        records.extend(singletons);
+        records.extend(self.security_delta(next));
+        records.extend(
+            upserts(&self.features, features).map(|(_, it)| Record::Feature(Feature::clone(it))),
+        );
+        records.extend(
+            upserts(&self.controllers, controllers)
+                .map(|(_, it)| Record::Controller(Controller::clone(it))),
+        );
+        records.extend(
+            upserts(&self.brokers, brokers).map(|(_, it)| Record::Broker(Broker::clone(it))),
+        );
+
+        for item in self.configs.diff(configs) {
+            match item {
+                DiffItem::Add(resource, values)
+                | DiffItem::Update { new: (resource, values), .. } => {
+                    if topic_of(resource).is_none_or(kept) {
+                        records.push(config(resource, values));
+                    }
+                }
+                DiffItem::Remove(resource, _) => {
+                    if topic_of(resource).is_none_or(kept) {
+                        records.push(config(resource, &BTreeMap::new()));
+                    }
+                }
+            }
+        }
+        for topic in &reset {
+            let resource = ConfigResource::Topic(topic.clone());
+            records.extend(configs.get(&resource).map(|values| config(&resource, values)));
+        }
+
+        let changed = upserts(&self.partitions, partitions);
+        let changed = changed.filter(|(id, _)| kept(&id.topic)).map(|(_, it)| it);
+        let whole = reset.iter().flat_map(|topic| next.partitions_of(topic));
+        records.extend(changed.chain(whole).map(|it| Record::Partition(it.clone())));
+
+        let changed = upserts(&self.topics, topics);
+        let changed = changed.filter(|(name, _)| kept(name)).map(|(_, it)| it);
+        let whole = reset.iter().filter_map(|topic| topics.get(topic));
+        records.extend(changed.chain(whole).map(|it| Record::Topic(Topic::clone(it))));
+
+        records.extend(
+            upserts(&self.deletion_proofs, deletion_proofs)
+                .map(|(_, it)| Record::DeletionProof(**it)),
+        );
+        records.extend(
+            removals(&self.deletion_proofs, deletion_proofs)
+                .map(|it| Record::DeletionProofRemoved(*it)),
+        );
+        records.extend(removals(&self.brokers, brokers).map(|id| Record::BrokerRemoved(*id)));
+        records.extend(
+            removals(&self.controllers, controllers).map(|id| Record::ControllerRemoved(*id)),
+        );
+        records
+    }
+
+    /// The part of [`Self::delta`] that changes ACLs, credentials and quotas.
+    pub fn security_delta(&self, next: &Self) -> Vec<Record> {
+        let acls = self.acls.changed(&next.acls).into_iter().map(|pattern| {
+            Record::Acls(ResourceAcls { entries: next.acls.get(&pattern).to_vec(), pattern })
+        });
+        let credentials = changes(&self.credentials, &next.credentials).map(|(key, value)| {
+            let (user, mechanism) = key.clone();
+            Record::UserCredential(UserCredential { user, mechanism, credential: value.cloned() })
+        });
+        let quotas = changes(&self.quotas, &next.quotas).map(|(entity, values)| {
+            let values = values.map(|it| (**it).clone()).unwrap_or_default();
+            Record::ClientQuota(ClientQuota { entity: entity.clone(), values })
+        });
+        acls.chain(credentials).chain(quotas).collect()
+    }
+
+    /// A hash of everything but the lineage and the records of a switch, as 64 hexadecimal digits. Images that hold the
+    /// same have the same hash, however they came about and in whichever store they are kept.
+    pub fn hash(&self) -> String {
+        let mut hash = Sha256::new();
+        for record in self.records() {
+            if !matches!(record, Record::Mode(_) | Record::Copied(_) | Record::Lineage(_)) {
+                let bytes = codec::encode_records(std::slice::from_ref(&record));
+                hash.update((bytes.len() as u64).to_be_bytes());
+                hash.update(bytes);
+            }
+        }
+        hash.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    }
+
+    fn singletons(&self) -> impl Iterator<Item = Record> {
+        let cluster =
+            self.cluster_id.iter().map(|id| Record::Cluster(Cluster { id: id.to_string() }));
+        let mode = self.mode.iter().map(|it| Record::Mode(ModeRecord::clone(it)));
+        let ids = self.producer_ids.iter().map(|it| Record::ProducerIds(ProducerIds::clone(it)));
+        let epoch = self.last_broker_epoch.iter().map(|it| Record::LastBrokerEpoch(**it));
+        let copied = self.copied.iter().map(|it| Record::Copied(*it));
+        let levels = self.feature_levels.as_deref().cloned().map(Record::FeatureLevels);
+        let lineage = self.lineage.as_deref().cloned().map(Record::Lineage);
+        levels
+            .into_iter()
+            .chain(cluster)
+            .chain(lineage)
+            .chain(mode)
+            .chain(ids)
+            .chain(epoch)
+            .chain(copied)
+    }
+
+    /// Topics that are gone, or that are there under another id, or that lost a partition: there
+    /// is no record for the removal of one partition.
+    fn topics_to_remove(&self, next: &Self) -> BTreeSet<Arc<str>> {
+        let topics = self.topics.diff(&next.topics).filter_map(|item| match item {
+            DiffItem::Remove(name, _) => Some(name.clone()),
+            DiffItem::Update { old: (name, old), new: (_, new) } if old.id != new.id => {
+                Some(name.clone())
+            }
+            _ => None,
+        });
+        let partitions = removals(&self.partitions, &next.partitions).map(|id| id.topic.clone());
+        topics.chain(partitions).collect()
+    }
+}
+
+fn topic_of(resource: &ConfigResource) -> Option<&Arc<str>> {
+    match resource {
+        ConfigResource::Topic(name) => Some(name),
+        _ => None,
+    }
+}
+
+fn config(resource: &ConfigResource, values: &BTreeMap<String, String>) -> Record {
+    Record::Config(Config { resource: resource.clone(), values: values.clone() })
+}
+
+/// The keys that differ, with their values in `after`.
+fn changes<'a, K: Ord, V: PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = (&'a K, Option<&'a V>)> {
+    before.diff(after).map(|item| match item {
+        DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => {
+            (key, Some(value))
+        }
+        DiffItem::Remove(key, _) => (key, None),
+    })
+}
+
+fn upserts<'a, K: Ord, V: PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = (&'a K, &'a V)> {
+    changes(before, after).filter_map(|(key, value)| Some((key, value?)))
+}
+
+fn removals<'a, K: Ord, V: PartialEq>(
+    before: &'a OrdMap<K, V>,
+    after: &'a OrdMap<K, V>,
+) -> impl Iterator<Item = &'a K> {
+    before.diff(after).filter_map(|item| match item {
+        DiffItem::Remove(key, _) => Some(key),
+        _ => None,
+    })
+}
