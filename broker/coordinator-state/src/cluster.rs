@@ -13,7 +13,7 @@ pub trait Cluster {
 
     fn topics(&self) -> Box<dyn Iterator<Item = Topic> + '_>;
 
-    /// A group's own value of a configuration key, or else the broker's dynamic default for it.
+    /// The group's override of a configuration key, or else the broker's dynamic default for it.
     fn group_config(&self, group_id: &str, key: &str) -> Option<&str>;
 
     /// The finalized level of one of Kafka's features, such as `transaction.version`.
@@ -31,7 +31,7 @@ pub struct Topic {
 #[derive(Clone, Debug, Default)]
 pub struct FixedCluster {
     pub topics: Vec<Topic>,
-    /// By group id and key.
+    /// Configuration values, keyed by group id and configuration key.
     pub group_configs: BTreeMap<(String, String), String>,
     pub features: BTreeMap<String, i16>,
 }

@@ -4,15 +4,15 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 
-/// Names a request until it has a reply. The caller chooses it, and never uses it again.
+/// Identifies a request until its reply is sent. The caller chooses it, and never reuses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplyToken(pub u64);
 
-/// Names a write until its result is known. The shard chooses it.
+/// Identifies a write until its result is known. The shard chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteId(pub u64);
 
-/// What a step wants done.
+/// The actions that the broker must carry out after one step of a shard.
 #[derive(Debug, PartialEq)]
 pub struct Effects<R, C = Infallible> {
     pub replies: Vec<(ReplyToken, R)>,
@@ -45,20 +45,22 @@ pub enum Batch {
     Transactional {
         producer_id: i64,
         producer_epoch: i16,
-        /// The log's verification guard, taken before the transaction coordinator was asked.
+        /// The log's verification guard, taken before the transaction coordinator verified the
+        /// write.
         guard: u64,
     },
     Marker(Marker),
 }
 
-/// The end of a transaction in one partition.
+/// A commit or abort marker, which ends a transaction in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Marker {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub coordinator_epoch: i32,
     pub commit: bool,
-    /// From 2 on, the marker's producer epoch is higher than that of the transaction's records.
+    /// From version 2 on, the marker's producer epoch is higher than that of the transaction's
+    /// records.
     pub transaction_version: i16,
 }
 
@@ -73,22 +75,23 @@ pub struct Record {
 /// Why a write failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WriteError {
-    /// Too few replicas, or no such partition: clients retry.
+    /// Too few replicas are in sync, or the partition does not exist. Clients retry.
     #[error("the write was rejected: not enough in-sync replicas")]
     NotEnoughReplicas,
-    /// The broker no longer leads the partition, or its disk failed: clients look elsewhere.
+    /// The broker no longer leads the partition, or its disk failed. Clients must find the new
+    /// coordinator.
     #[error("this broker is no longer the leader of the partition")]
     NotLeader,
     /// The batch exceeds `max.message.bytes` of the internal topic.
     #[error("the write exceeds the maximum batch size of the topic")]
     TooLarge,
-    /// Only for transactional batches and markers.
+    /// The producer is fenced. Occurs only for transactional batches and markers.
     #[error("the producer epoch is stale")]
     InvalidProducerEpoch,
-    /// Only for markers.
+    /// The transaction coordinator is fenced. Occurs only for markers.
     #[error("the transaction coordinator's epoch is stale")]
     CoordinatorFenced,
-    /// Only for transactional batches: a marker has voided the guard.
+    /// A marker has invalidated the verification guard. Occurs only for transactional batches.
     #[error("the transaction has ended")]
     InvalidTxnState,
     #[error("the write failed")]

@@ -1,10 +1,12 @@
-//! The interface between the broker and its coordinators. A coordinator is a state machine whose state is
-//! stored in an internal topic: consumer groups in `__consumer_offsets`, transactions in `__transaction_state`.
+//! The interface between the broker and its coordinators. A coordinator is a state machine whose
+//! state is stored in an internal topic: consumer groups in `__consumer_offsets`, transactions in
+//! `__transaction_state`.
 //!
-//! Each partition of that topic has one [`Shard`], on the broker that leads the partition. The broker replays
-//! the partition's log into the shard. Then it passes in requests, finished writes and calls, time and metadata
-//! changes, and carries out the [`Effects`] that the shard returns. So a shard has no clock, no socket, no disk
-//! and no lock, and the same code runs all kinds of coordinators.
+//! Each partition of that topic has one [`Shard`], on the broker that leads the partition. The
+//! broker replays the partition's log into the shard. Then it passes in requests, finished writes
+//! and calls, time and metadata changes, and carries out the [`Effects`] that the shard returns. So
+//! a shard has no clock, no socket, no disk and no lock, and the same code runs all kinds of
+//! coordinators.
 
 mod cluster;
 mod effects;
@@ -14,33 +16,34 @@ use bytes::Bytes;
 pub use cluster::{Cluster, FixedCluster, Topic};
 pub use effects::{Batch, Effects, Marker, Record, ReplyToken, Write, WriteError, WriteId};
 
-/// One partition's share of a coordinator.
+/// The state machine of a coordinator for one partition of its internal topic.
 pub trait Shard: Sized + Send + 'static {
-    /// The same for all shards of a broker.
+    /// The configuration, which is the same for all shards of a broker.
     type Config: Clone + Send + Sync + 'static;
     type Request: Clone + Send + 'static;
     type Reply: Send + 'static;
-    /// Work that the broker does for the shard, because it needs the network or takes long.
+    /// Work that the broker does for the shard, because it needs the network or is slow.
     type Call: Send + 'static;
-    /// The result of a call. It says which call it belongs to.
+    /// The result of a call. It must identify the call that it belongs to.
     type Outcome: Send + 'static;
     /// Why a record cannot be decoded.
     type ReplayError: std::error::Error;
 
-    /// Whether the shard may serve only after its whole log is decoded and replicated. Otherwise it skips
-    /// unreadable records that no replica can supply, and waits only briefly for replication.
+    /// Whether the shard may serve only after its whole log is decoded and replicated. Otherwise it
+    /// skips unreadable records that no replica can supply, and waits only briefly for replication.
     const STRICT_LOAD: bool = false;
 
-    /// An empty shard; [`Shard::replay`] fills it.
+    /// Creates an empty shard, which [`Shard::replay`] then fills.
     fn new(config: Self::Config) -> Self;
 
-    /// Takes the next record of the log.
+    /// Applies the next record of the log.
     fn replay(&mut self, record: Replayed<'_>) -> Result<(), Self::ReplayError>;
 
-    /// Takes the next transaction marker of the log, in order with the records.
+    /// Applies the next transaction marker of the log, in order with the records.
     fn replay_marker(&mut self, _producer_id: i64, _commit: bool) {}
 
-    /// The whole log is replayed, and counts as replicated. The methods below are called only after this.
+    /// Called once the whole log is replayed and is treated as replicated. The methods below are
+    /// called only after this one.
     fn loaded(&mut self, moment: &Moment<'_>) -> EffectsOf<Self>;
 
     /// Serves a request. Its reply is among the effects of this call or of a later one; every token
@@ -52,8 +55,9 @@ pub trait Shard: Sized + Send + 'static {
         moment: &Moment<'_>,
     ) -> EffectsOf<Self>;
 
-    /// A [`Write`] is replicated, or has failed. Results come in the order of the writes. A failed write is not
-    /// in the log, unless the leadership is lost, in which case all later writes fail too.
+    /// Called when a [`Write`] is replicated or has failed. Results arrive in the order of the
+    /// writes. A failed write is not in the log, unless the leadership is lost, in which case all
+    /// later writes fail too.
     fn written(
         &mut self,
         id: WriteId,
@@ -61,30 +65,32 @@ pub trait Shard: Sized + Send + 'static {
         moment: &Moment<'_>,
     ) -> EffectsOf<Self>;
 
-    /// A call has finished. Calls finish in any order, and are cancelled when the shard is unloaded.
+    /// A call has finished. Calls finish in any order, and are cancelled when the shard is
+    /// unloaded.
     fn called(&mut self, outcome: Self::Outcome, moment: &Moment<'_>) -> EffectsOf<Self>;
 
-    /// Fires what is due. Called at [`Shard::next_timer_ms`], or later.
+    /// Fires the expired timers. Called at [`Shard::next_timer_ms`], or later.
     fn tick(&mut self, moment: &Moment<'_>) -> EffectsOf<Self>;
 
-    /// When [`Shard::tick`] has something to do next, as [`Moment::monotonic_ms`] counts.
+    /// The deadline of the next timer, on the clock of [`Moment::monotonic_ms`].
     fn next_timer_ms(&self) -> Option<i64>;
 
-    /// Topics were deleted since the last call, or since the log was replayed: those whose ids
-    /// [`Moment::cluster`] does not know any more.
+    /// Called when topics were deleted since the last call, or since the log was replayed. The
+    /// deleted topics are those whose ids are no longer in [`Moment::cluster`].
     fn topics_deleted(&mut self, _moment: &Moment<'_>) -> EffectsOf<Self> {
         Effects::default()
     }
 
-    /// Topics, partition counts, configurations or feature levels may have changed. Changes are coalesced.
+    /// Topics, partition counts, configurations or feature levels may have changed. Changes are
+    /// coalesced.
     fn metadata_changed(&mut self, _moment: &Moment<'_>) -> EffectsOf<Self> {
         Effects::default()
     }
 
-    /// Another broker leads the partition: replies to all requests that wait.
+    /// Called when this broker loses the leadership. Returns replies to all waiting requests.
     fn unload(self) -> Vec<(ReplyToken, Self::Reply)>;
 
-    /// The reply to a request that no shard serves.
+    /// Builds the error reply to a request that cannot reach a shard.
     fn refuse(request: &Self::Request, refusal: Refusal) -> Self::Reply;
 }
 
@@ -109,13 +115,13 @@ impl<'a> Replayed<'a> {
     }
 }
 
-/// What a shard is told of the world with every step.
+/// The time, leader epoch and cluster metadata that are passed to every step of a shard.
 #[derive(Clone, Copy)]
 pub struct Moment<'a> {
-    /// Never set back, and counted from an arbitrary start: for timers.
+    /// Monotonic time with an arbitrary origin, used for timers.
     pub monotonic_ms: i64,
-    /// Since 1970: for times that are written into records, or compared with those. An administrator may set
-    /// this clock to anything.
+    /// Unix time, used for timestamps that are stored in records or compared with stored ones. An
+    /// administrator can set this clock to any value.
     pub wall_ms: i64,
     /// The leader epoch of the shard's partition, which Kafka calls the coordinator epoch.
     pub leader_epoch: i32,
@@ -125,10 +131,11 @@ pub struct Moment<'a> {
 /// Why a request does not reach a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Its log is being replayed: retry.
+    /// The shard is still replaying its log. The client should retry.
     Loading,
-    /// The topic is not there yet, or too many requests wait: retry.
+    /// The internal topic does not exist yet, or the request queue is full. The client should
+    /// retry.
     NotAvailable,
-    /// Another broker leads the partition: look for the coordinator again.
+    /// Another broker leads the partition. The client should look up the coordinator again.
     NotCoordinator,
 }

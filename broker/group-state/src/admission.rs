@@ -1,4 +1,4 @@
-//! What is refused before a group is even looked at: what is impossible, unbounded or unaffordable.
+//! Rejects requests that are invalid, too large or over a limit, before any group is accessed.
 
 use crate::Name;
 use crate::config::Config;
@@ -7,13 +7,13 @@ use crate::request::{
     CommitOffsets, ConsumerHeartbeat, JOIN_EPOCH, Join, Request, STATIC_LEAVE_EPOCH, Sync,
 };
 
-/// Names are stored with two bytes of length, and a member id is a name and a UUID.
+/// Names are stored with a two-byte length, and a member id is a name followed by a UUID.
 pub(crate) const NAME_BYTES_MAX: usize =
     i16::MAX as usize - "-01234567-89ab-cdef-0123-456789abcdef".len();
 /// From this version on, SyncGroup must name its protocol (KIP-559).
 const PROTOCOL_REQUIRED_VERSION: i16 = 5;
 
-/// Whether the request can be served at all.
+/// Validates a request and checks it against the shard's limits.
 pub(crate) fn admit(
     request: &Request,
     config: &Config,
@@ -117,7 +117,7 @@ fn admit_heartbeat(request: &ConsumerHeartbeat, config: &Config) -> Result<(), G
 }
 
 fn admit_commit(commit: &CommitOffsets) -> Result<(), GroupError> {
-    // Kafka has always let commits name the empty group, where old clients keep offsets.
+    // Kafka has always accepted commits with an empty group id, which old clients use.
     if commit.group_id.len() > NAME_BYTES_MAX {
         return Err(GroupError::InvalidGroupId);
     }

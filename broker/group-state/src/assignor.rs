@@ -35,7 +35,7 @@ pub(crate) struct MemberSpec {
     pub(crate) instance_id: Option<Name>,
     pub(crate) named_topics: TopicNames,
     pub(crate) matched_topics: TopicNames,
-    /// Its previous target assignment.
+    /// The member's previous target assignment.
     pub(crate) target: Arc<Partitions>,
 }
 

@@ -1,9 +1,9 @@
-//! What the coordinator is told about itself: Kafka's `group.*` and `offset*` settings, and the
-//! bounds Kafka does not have.
+//! The coordinator's configuration: Kafka's `group.*` and `offset*` settings, and additional limits
+//! that Kafka does not have.
 
 use crate::assignor::Assignor;
 
-/// The keys of a group's own configuration.
+/// The keys of the per-group configuration.
 pub(crate) const SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 pub(crate) const HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";
 pub(crate) const ASSIGNMENT_INTERVAL: &str = "consumer.assignment.interval.ms";
@@ -15,9 +15,9 @@ pub struct Config {
     pub group_min_session_timeout_ms: i32,
     /// `group.max.session.timeout.ms`.
     pub group_max_session_timeout_ms: i32,
-    /// `group.initial.rebalance.delay.ms`: how long the first rebalance of a group waits for more.
+    /// `group.initial.rebalance.delay.ms`: how long the first rebalance waits for more members.
     pub group_initial_rebalance_delay_ms: i32,
-    /// `group.max.size`: members of one group.
+    /// `group.max.size`: the maximum number of members in a classic group.
     pub group_max_size: usize,
     /// `offset.metadata.max.bytes`: counted, as Kafka does, in UTF-16 code units.
     pub offset_metadata_max_bytes: usize,
@@ -25,18 +25,20 @@ pub struct Config {
     pub offsets_retention_ms: i64,
     /// `offsets.retention.check.interval.ms`, at least 1.
     pub offsets_retention_check_interval_ms: i64,
-    /// `offsets.commit.timeout.ms`: how long an answer waits for its write to be replicated.
+    /// `offsets.commit.timeout.ms`: how long a response waits for its write to be replicated.
     pub offsets_commit_timeout_ms: i64,
-    /// A new member that waits in a join longer than this is dropped (five minutes in Kafka, where
-    /// it is not configurable): its client has probably gone, and would come back as another one.
+    /// A new member whose JoinGroup waits longer than this is removed: its client has probably
+    /// disconnected, and would rejoin as a different member. Kafka hard-codes five minutes.
     pub new_member_join_timeout_ms: i64,
-    /// Groups this shard holds at most; a join or commit that would create one more is refused.
+    /// The maximum number of groups in a shard. A join or commit that would exceed it is rejected.
     pub groups_max: usize,
-    /// Members of one group that were given an id and have not joined with it yet (KIP-394).
+    /// The maximum number of pending members per group. They have received a member id but have not
+    /// joined with it yet (KIP-394).
     pub pending_members_max: usize,
-    /// Protocol names and metadata of one member, in bytes: more could never be persisted.
+    /// The maximum size of one member's protocol names and metadata. More could not be persisted.
     pub member_metadata_bytes_max: usize,
-    /// Writes that may wait for replication; beyond it, requests that write are refused.
+    /// The maximum number of writes awaiting replication. At the limit, requests that write are
+    /// rejected.
     pub writes_in_flight_max: usize,
     /// Size above which a write that need not be atomic (expiry, topic deletion) is split.
     pub write_bytes_max: usize,
@@ -51,12 +53,12 @@ pub struct ConsumerConfig {
     /// The minimum time between two target assignments.
     pub assignment_interval_ms: Bounded,
     pub max_size: usize,
-    /// The first one is the default.
+    /// The enabled assignors. The first one is the default.
     pub assignors: Vec<Assignor>,
     pub allows_upgrade: bool,
     pub allows_downgrade: bool,
     pub regex_refresh_interval_ms: i64,
-    /// Different regular expressions in one group.
+    /// The maximum number of distinct regular expressions in one group.
     pub patterns_max: usize,
     /// A group with more partitions and subscriptions than this is assigned in the background.
     pub inline_assignment_max: usize,
@@ -81,7 +83,8 @@ pub enum GroupConfigError {
 }
 
 impl Bounded {
-    /// The value for a group. The range may have changed since the group's own value was validated.
+    /// The effective value for a group. Its override is clamped, because the range may have changed
+    /// since the override was validated.
     pub(crate) fn resolve(self, own: Option<&str>) -> i32 {
         parse(own).map_or(self.default, |value| value.max(self.min).min(self.max))
     }
@@ -92,7 +95,8 @@ fn parse(value: Option<&str>) -> Option<i32> {
 }
 
 impl ConsumerConfig {
-    /// Checks a change of a group's configuration against the broker's limits. Both functions look up a key.
+    /// Checks a change of a group's configuration against the broker's limits. `old` and `new` look
+    /// up a key before and after the change.
     pub fn validate_change<'a>(
         &self,
         old: impl Fn(&str) -> Option<&'a str>,

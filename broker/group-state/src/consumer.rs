@@ -1,12 +1,14 @@
 //! Groups that use the consumer protocol (KIP-848).
 //!
-//! The group epoch rises when members, subscriptions or topics change. An assignor then computes a target
-//! assignment (`target`), and each member converges to it with its own heartbeats (`heartbeat`, `reconcile`). A
-//! member receives a partition only after the previous owner has revoked it or was removed.
+//! The group epoch rises when members, subscriptions or topics change. An assignor then computes a
+//! target assignment (`target`), and each member converges to it with its own heartbeats
+//! (`heartbeat`, `reconcile`). A member receives a partition only after the previous owner has
+//! revoked it or was removed.
 //!
-//! All persistent state (`state`) changes through [`Change`]s, each of which is one record (`records`). The
-//! `journal` writes them, holds responses until they are replicated, and undoes them if a write fails. Members that
-//! use the classic protocol are served by `classic`, and `migration` converts a group in both directions.
+//! All persistent state (`state`) changes through [`Change`]s, each of which is one record
+//! (`records`). The `journal` writes them, holds responses until they are replicated, and undoes
+//! them if a write fails. Members that use the classic protocol are served by `classic`, and
+//! `migration` converts a group in both directions.
 
 mod classic;
 mod describe;
@@ -42,26 +44,27 @@ pub(crate) struct ConsumerGroup {
     journal: Journal,
     pub(crate) origin: Origin,
     pub(crate) downgrade: Option<Downgrade>,
-    /// The shard's metadata version at which the subscribed topics were last compared with the cluster.
+    /// The shard's metadata version at which the subscribed topics were last compared with the
+    /// cluster.
     checked_version: Option<u64>,
     /// The job that is computing the next target assignment.
     assigning: Option<JobId>,
     /// Monotonic time of the last target assignment.
     assigned_ms: Option<i64>,
-    /// By regular expression.
+    /// The latest evaluation of each regular expression.
     refreshes: BTreeMap<Name, Refresh>,
     /// Wall-clock time at which a member was last removed, if that happened on this coordinator.
     member_removed_ms: Option<i64>,
 }
 
-/// What remains of a group if its next write fails.
+/// Determines what a group reverts to if its next write fails.
 #[derive(Debug)]
 pub(crate) enum Origin {
-    /// The group is in the log.
+    /// The group is in the log, and reverts to its replicated state.
     Stored,
-    /// Nothing.
+    /// The group is not in the log yet, and is removed.
     New,
-    /// The classic group that it replaces.
+    /// The group reverts to this classic group, which it replaces.
     Upgraded(Box<Group>),
 }
 

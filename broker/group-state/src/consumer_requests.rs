@@ -75,7 +75,8 @@ impl Coordinator {
             (JOIN_EPOCH, None) if self.is_full() => return Err(GroupError::GroupMaxSizeReached),
             (JOIN_EPOCH, _) => {}
             (_, None) => return Err(GroupError::GroupIdNotFound),
-            // The group was downgraded when this member timed out. GROUP_ID_NOT_FOUND would be fatal to the client.
+            // The group was downgraded when this member timed out. GROUP_ID_NOT_FOUND would be
+            // fatal to the client.
             (1.., Some(_)) => return Err(GroupError::UnknownMemberId),
             (_, Some(_)) => return Err(GroupError::NotAConsumerGroup),
         }
@@ -95,7 +96,7 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Runs an operation that no request waits for.
+    /// Runs an operation that is not triggered by a request, such as a timeout.
     pub(crate) fn with_consumer_group(
         &mut self,
         id: &Name,

@@ -1,5 +1,5 @@
-//! What the groups of a shard share while a step runs: the time, the settings, the timers, and
-//! where effects are gathered.
+//! The state that all groups of a shard share: the time, the configuration, the timers, and the
+//! effects of the current step.
 
 use std::collections::BTreeMap;
 
@@ -21,31 +21,32 @@ const JOBS_MAX: usize = 256;
 /// A write that waits for replication, and what depends on it.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
-    /// Answers that say what the write made true.
+    /// Responses to send once the write is replicated.
     pub(crate) replies: Vec<(ReplyToken, Reply)>,
-    /// Those who want stable offsets. They are looked up once the write has its outcome: an earlier
-    /// write may fail until then, though this one succeeds.
+    /// OffsetFetch requests with `require_stable`. Their offsets are read only when this write
+    /// completes, because until then an earlier write can fail even if this one succeeds.
     pub(crate) fetches: Vec<(ReplyToken, FetchOffsets)>,
-    /// Offsets that it sets or removes.
+    /// The offsets that the write sets or deletes.
     pub(crate) offsets: Vec<OffsetKey>,
     /// Set for a transactional batch and for a marker.
     pub(crate) transaction: Option<Batch>,
-    /// What else its outcome decides.
+    /// The group transition that depends on the result of the write.
     pub(crate) outcome: Option<Outcome>,
 }
 
-/// A decision that waits for a write.
+/// A group transition that is deferred until a write completes.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// The group becomes stable with this assignment, if it still awaits it.
+    /// The group becomes stable with this assignment, if it is still completing this generation.
     Assigned { group_id: Name, generation_id: i32, assignments: BTreeMap<Name, Bytes> },
-    /// A static member that returned without a rebalance is told so, or its predecessor put back.
+    /// A static member rejoined without a rebalance. It gets its JoinGroup response, or the member
+    /// that it replaced is restored.
     Replaced(Replacement),
     /// The changes of this consumer group take effect, or are undone.
     ConsumerGroup(Name),
 }
 
-/// A static member that took its predecessor's place without a rebalance.
+/// A static member that replaced its previous incarnation without a rebalance.
 #[derive(Debug)]
 pub(crate) struct Replacement {
     pub(crate) group_id: Name,
@@ -53,19 +54,19 @@ pub(crate) struct Replacement {
     pub(crate) predecessor: Member,
     pub(crate) member_id: Name,
     pub(crate) token: ReplyToken,
-    /// The leader's id before the replacement, told to clients that cannot skip the assignment: it
-    /// keeps them from taking up the leader's work without the list of members.
+    /// The leader's id before the replacement. It is returned to clients that do not support
+    /// `skip_assignment`, so that they do not act as the leader without the member list.
     pub(crate) previous_leader: Name,
     pub(crate) can_skip_assignment: bool,
 }
 
-/// See the module's description.
+/// The time, configuration, timers and effects that all groups of a shard share.
 #[derive(Debug)]
 pub(crate) struct Context {
     pub(crate) config: Config,
-    /// For timers; never set back.
+    /// Monotonic time, used for timers.
     pub(crate) monotonic_ms: i64,
-    /// For what is written into records, and compared with records.
+    /// Wall-clock time, used for timestamps that are stored in records or compared with them.
     pub(crate) wall_ms: i64,
     pub(crate) timers: Timers,
     /// Incremented when topics, configurations or ACLs may have changed.
@@ -93,13 +94,13 @@ impl Context {
         }
     }
 
-    /// Takes over the time of a step.
+    /// Updates the clocks at the start of a step.
     pub(crate) fn advance(&mut self, moment: &Moment<'_>) {
         self.monotonic_ms = self.monotonic_ms.max(moment.monotonic_ms);
         self.wall_ms = moment.wall_ms;
     }
 
-    /// Answers a request.
+    /// Queues the response to a request.
     pub(crate) fn reply(&mut self, token: ReplyToken, reply: Reply) {
         self.effects.replies.push((token, reply));
     }
@@ -114,7 +115,7 @@ impl Context {
         WriteId(self.last_write_id.0 + 1)
     }
 
-    /// Appends records; what depends on them happens in [`Context::take_write`]'s caller.
+    /// Queues a batch for appending. [`Context::take_write`] returns `in_flight` on completion.
     pub(crate) fn write(&mut self, records: Vec<Record>, in_flight: InFlight) -> WriteId {
         let id = self.next_write_id();
         self.last_write_id = id;
@@ -132,13 +133,14 @@ impl Context {
         self.last_job_id
     }
 
-    pub(crate) fn has_room_for_job(&self) -> bool {
+    pub(crate) fn can_start_job(&self) -> bool {
         self.jobs_running < JOBS_MAX
     }
 
-    /// Fetches when the write is replicated, or refuses at once if that is overdue already.
+    /// Defers an OffsetFetch until the write is replicated. Rejects it immediately if the write has
+    /// already timed out.
     pub(crate) fn fetch_after(&mut self, write: WriteId, token: ReplyToken, fetch: FetchOffsets) {
-        // An overdue write has lost its timer, so nothing would bound the wait for it.
+        // A write that has timed out has no timer any more, so the wait would be unbounded.
         if !self.timers.is_armed(&Timer::Write(write)) {
             let request = Request::FetchOffsets(fetch);
             return self.reply(token, request.refuse(GroupError::CoordinatorNotAvailable));
@@ -154,7 +156,8 @@ impl Context {
         self.writes.remove(&id)
     }
 
-    /// Takes from an overdue write what cannot wait any longer; its offsets still may.
+    /// Takes the waiting requests and the outcome from a write that timed out. Its offsets stay
+    /// staged until the write completes.
     pub(crate) fn expire_write(&mut self, id: WriteId) -> InFlight {
         let Some(write) = self.writes.get_mut(&id) else { return InFlight::default() };
         let outcome = match &write.outcome {
@@ -170,7 +173,7 @@ impl Context {
         }
     }
 
-    /// Removes every write, when the shard is given up.
+    /// Removes all writes in flight, when the shard is unloaded.
     pub(crate) fn take_writes(&mut self) -> Vec<InFlight> {
         std::mem::take(&mut self.writes).into_values().collect()
     }
@@ -180,7 +183,7 @@ impl Context {
         self.writes.len()
     }
 
-    /// What the steps so far want done.
+    /// Takes the effects that have accumulated since the last call.
     pub(crate) fn take_effects(&mut self) -> Effects {
         std::mem::take(&mut self.effects)
     }

@@ -18,7 +18,7 @@ use crate::request::{Join, Leave, Request, Sync};
 use crate::timers::Timer;
 use crate::{Effects, Moment, Name, ReplyToken, Shard, WriteError, WriteId, records};
 
-/// See the crate's description for how it is driven.
+/// One shard of the group coordinator. The crate documentation describes how it is driven.
 #[derive(Debug)]
 pub struct Coordinator {
     /// The classic groups, including those that only store offsets. No id is in both maps.
@@ -38,7 +38,7 @@ pub(crate) enum DeletedGroup {
     Consumer(Box<ConsumerGroup>),
 }
 
-/// What a shard holds, for the metrics.
+/// The sizes of a shard's state, for the metrics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Gauges {
     /// Groups by state (`NumGroups`, `NumGroupsStable` and so on).
@@ -92,8 +92,8 @@ impl Shard for Coordinator {
         self.context.take_effects()
     }
 
-    /// A write whose replication is slow has no outcome yet: the shard itself refuses those who wait
-    /// for it after `offsets.commit.timeout.ms`, and still takes its outcome later.
+    /// This is not called for a write that is merely slow. The shard itself fails the waiting
+    /// requests after `offsets.commit.timeout.ms`, and still applies the result when it arrives.
     fn written(
         &mut self,
         id: WriteId,
@@ -124,14 +124,19 @@ impl Shard for Coordinator {
                 deleted.into_iter().for_each(|group| self.undelete(group));
             }
         }
-        // Clients try again ten times a second each: the first failure says it for all that follow.
+        // Log only the first of consecutive failures, because each client retries ten times a
+        // second.
         let failed_before = std::mem::replace(&mut self.writes_fail, result.is_err());
         if let Err(error) = result
             && !failed_before
         {
             warn!(?id, %error, "failed to write to the offsets topic");
         }
-        self.settle(write, result.map_err(|error| Unwritten::Refused(error.into())), moment);
+        self.complete_write(
+            write,
+            result.map_err(|error| WriteFailure::Failed(error.into())),
+            moment,
+        );
         self.context.take_effects()
     }
 
@@ -180,7 +185,7 @@ impl Shard for Coordinator {
                 Timer::Write(id) => {
                     warn!(?id, "a write to the offsets topic timed out");
                     let overdue = self.context.expire_write(id);
-                    self.settle(overdue, Err(Unwritten::Overdue), moment);
+                    self.complete_write(overdue, Err(WriteFailure::TimedOut), moment);
                 }
                 Timer::OffsetExpiry => self.expire_offsets(),
             }
@@ -188,18 +193,18 @@ impl Shard for Coordinator {
         self.context.take_effects()
     }
 
-    /// There always is something to do: offsets expire.
+    /// Never `None` in a loaded shard, because the offset expiry timer is always armed.
     fn next_timer_ms(&self) -> Option<i64> {
         self.context.timers.next_ms()
     }
 
     fn topics_deleted(&mut self, moment: &Moment<'_>) -> Effects {
         self.context.advance(moment);
-        self.forget_topics(moment.cluster);
+        self.delete_offsets_of_deleted_topics(moment.cluster);
         self.metadata_changed(moment)
     }
 
-    /// Each consumer group looks at the metadata with its next heartbeat.
+    /// Each consumer group checks the new metadata on its next heartbeat.
     fn metadata_changed(&mut self, _: &Moment<'_>) -> Effects {
         self.context.metadata_version += 1;
         self.context.take_effects()
@@ -207,7 +212,7 @@ impl Shard for Coordinator {
 
     fn unload(mut self) -> Vec<(ReplyToken, Reply)> {
         for group in self.groups.values_mut() {
-            group.refuse_all(&mut self.context, GroupError::NotCoordinator);
+            group.reject_all_waiting(&mut self.context, GroupError::NotCoordinator);
         }
         for group in self.consumer_groups.values_mut() {
             group.reject_waiting(&mut self.context, GroupError::NotCoordinator);
@@ -230,7 +235,7 @@ impl Shard for Coordinator {
 }
 
 impl Coordinator {
-    /// What the shard holds.
+    /// Counts the shard's groups, offsets and writes in flight.
     pub fn gauges(&self) -> Gauges {
         let mut groups = BTreeMap::new();
         for group in self.all_groups() {
@@ -248,7 +253,7 @@ impl Coordinator {
         self.groups.len() + self.consumer_groups.len() >= self.context.config.groups_max
     }
 
-    /// Offsets that belong to no group get an empty classic one.
+    /// Creates an empty classic group for offsets whose group does not exist.
     pub(crate) fn ensure_group(&mut self, id: &Name, created_ms: Option<i64>) {
         if !self.has_group(id) {
             let mut group = Group::new(id.clone(), 0);
@@ -259,7 +264,7 @@ impl Coordinator {
 
     pub(crate) fn serve(&mut self, token: ReplyToken, mut request: Request, moment: &Moment<'_>) {
         if let Request::Join(join) = &mut request {
-            normalise(join);
+            normalize(join);
         }
         let Some(request) = self.serve_consumer_group(token, request, moment.cluster) else {
             return;
@@ -299,23 +304,23 @@ impl Coordinator {
         if let Some(group) = self.groups.get_mut(&join.group_id) {
             return group.join(&mut self.context, join, token);
         }
-        let refused = if !join.member_id.is_empty() {
+        let rejection = if !join.member_id.is_empty() {
             Some(GroupError::UnknownMemberId)
         } else if self.is_full() {
             Some(GroupError::GroupMaxSizeReached)
         } else {
             None
         };
-        if let Some(error) = refused {
+        if let Some(error) = rejection {
             let reply = JoinReply::failed(join.member_id, error);
             return self.context.reply(token, Reply::Join(reply));
         }
         let mut group = Group::new(join.group_id.clone(), self.context.wall_ms);
-        // The log learns of the group before its first generation, so that it is known, if not
-        // remembered in detail, wherever the shard moves. Nothing depends on that write.
+        // Write an empty group record before the first generation, so that the group still exists
+        // after a coordinator failover. No response depends on this write.
         let record = records::new_group(&group);
         group.join(&mut self.context, join, token);
-        if !group.is_vacant() {
+        if !group.is_unused() {
             self.context.write(vec![record], InFlight::default());
             self.groups.insert(group.id.clone(), group);
         }
@@ -337,19 +342,24 @@ impl Coordinator {
         self.context.reply(token, Reply::Leave(Ok(left)));
     }
 
-    /// Does what depended on a write.
-    fn settle(&mut self, write: InFlight, result: Result<(), Unwritten>, moment: &Moment<'_>) {
+    /// Completes the requests and the group transition that waited for a write.
+    fn complete_write(
+        &mut self,
+        write: InFlight,
+        result: Result<(), WriteFailure>,
+        moment: &Moment<'_>,
+    ) {
         for (token, reply) in write.replies {
             let reply = match &result {
                 Ok(()) => reply,
-                Err(unwritten) => reply.fail(unwritten.reason()),
+                Err(failure) => reply.fail(failure.reason()),
             };
             self.context.reply(token, reply);
         }
         for (token, fetch) in write.fetches {
             let reply = match &result {
                 Ok(()) => self.committed_offsets(&fetch),
-                Err(unwritten) => Request::FetchOffsets(fetch).refuse(unwritten.reason()),
+                Err(failure) => Request::FetchOffsets(fetch).refuse(failure.reason()),
             };
             self.context.reply(token, reply);
         }
@@ -362,9 +372,9 @@ impl Coordinator {
                 });
             }
             Some(Outcome::Replaced(replacement)) => {
-                let result = result.map_err(|unwritten| match unwritten {
-                    Unwritten::Refused(error) => ReplaceError::Refused(error),
-                    Unwritten::Overdue => ReplaceError::Overdue,
+                let result = result.map_err(|failure| match failure {
+                    WriteFailure::Failed(error) => ReplaceError::Failed(error),
+                    WriteFailure::TimedOut => ReplaceError::TimedOut,
                 });
                 let group_id = replacement.group_id.clone();
                 self.with_group(&group_id, |group, context| {
@@ -373,10 +383,10 @@ impl Coordinator {
             }
             Some(Outcome::ConsumerGroup(id)) => match result {
                 Ok(()) => self.consumer_write_succeeded(&id, moment),
-                Err(Unwritten::Refused(error)) => {
+                Err(WriteFailure::Failed(error)) => {
                     self.consumer_write_failed(&id, error, moment.cluster)
                 }
-                Err(Unwritten::Overdue) => {
+                Err(WriteFailure::TimedOut) => {
                     if let Some(group) = self.consumer_groups.get_mut(&id) {
                         group.write_timed_out(&mut self.context);
                     }
@@ -393,32 +403,32 @@ impl Coordinator {
 
     /// Undoes the creation of a group by a commit that failed.
     fn remove_if_unused(&mut self, group_id: &Name) {
-        let is_vacant = self.groups.get(group_id).is_some_and(Group::is_vacant);
-        if is_vacant && self.offsets.keys_of(group_id).is_empty() {
+        let is_unused = self.groups.get(group_id).is_some_and(Group::is_unused);
+        if is_unused && self.offsets.keys_of(group_id).is_empty() {
             self.groups.remove(group_id);
         }
     }
 }
 
-/// Why those who wait for a write are refused.
-enum Unwritten {
-    /// It is not in the log.
-    Refused(GroupError),
-    /// It may or may not be replicated later.
-    Overdue,
+/// Why the requests that wait for a write fail.
+enum WriteFailure {
+    /// The write failed and is not in the log.
+    Failed(GroupError),
+    /// The write timed out. It may or may not be replicated later.
+    TimedOut,
 }
 
-impl Unwritten {
+impl WriteFailure {
     fn reason(&self) -> GroupError {
         match self {
-            Self::Refused(error) => *error,
-            Self::Overdue => GroupError::CoordinatorNotAvailable,
+            Self::Failed(error) => *error,
+            Self::TimedOut => GroupError::CoordinatorNotAvailable,
         }
     }
 }
 
-/// Evens out what clients may say in odd ways.
-fn normalise(join: &mut Join) {
+/// Clamps a negative rebalance timeout, and removes duplicate protocols.
+fn normalize(join: &mut Join) {
     join.rebalance_timeout_ms = join.rebalance_timeout_ms.max(0);
     let mut names = std::collections::BTreeSet::new();
     join.protocols.retain(|protocol| names.insert(protocol.name.clone()));

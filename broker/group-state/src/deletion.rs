@@ -32,7 +32,7 @@ impl Coordinator {
         let (classic, consumer) = (self.groups.get(group_id), self.consumer_groups.get(group_id));
         let error = match classic {
             None if consumer.is_none() => Some(GroupError::GroupIdNotFound),
-            // Only the subscriptions of consumers are known.
+            // The coordinator can parse subscriptions only for the `consumer` protocol type.
             Some(it) if it.state != State::Empty && !it.is_consumer_group() => {
                 Some(GroupError::NonEmptyGroup)
             }
@@ -94,7 +94,7 @@ impl Coordinator {
                 && let Ok(group) = self.remove_empty_group(&group_id)
             {
                 let bytes = group.tombstones().len() * (group_id.len() + TOMBSTONE_OVERHEAD);
-                self.make_room(&mut tombstones, bytes);
+                self.flush_if_full(&mut tombstones, bytes);
                 tombstones.groups.push(group);
             }
         }
@@ -117,7 +117,7 @@ impl Coordinator {
     }
 
     /// Deletes the offsets of deleted topics, even if new topics have their names.
-    pub(crate) fn forget_topics(&mut self, cluster: &dyn Cluster) {
+    pub(crate) fn delete_offsets_of_deleted_topics(&mut self, cluster: &dyn Cluster) {
         let mut tombstones = Tombstones::default();
         for group_id in self.offsets.group_ids() {
             let mut keys = self.offsets.keys_of(&group_id);
@@ -165,13 +165,16 @@ impl Coordinator {
 
     fn add_offsets(&mut self, tombstones: &mut Tombstones, keys: Vec<OffsetKey>) {
         for key in keys {
-            self.make_room(tombstones, key.group_id.len() + key.topic.len() + TOMBSTONE_OVERHEAD);
+            self.flush_if_full(
+                tombstones,
+                key.group_id.len() + key.topic.len() + TOMBSTONE_OVERHEAD,
+            );
             tombstones.offsets.push(key);
         }
     }
 
     /// Splits deletions that need not be atomic into batches of bounded size.
-    fn make_room(&mut self, tombstones: &mut Tombstones, bytes: usize) {
+    fn flush_if_full(&mut self, tombstones: &mut Tombstones, bytes: usize) {
         if tombstones.bytes + bytes > self.context.config.write_bytes_max {
             self.write_tombstones(std::mem::take(tombstones), Vec::new());
         }

@@ -64,7 +64,7 @@ impl Coordinator {
 }
 
 fn describe_group(group: &Group) -> DescribedGroup {
-    // While a group rebalances, what its members support and what it uses are two things.
+    // During a rebalance, the members' protocols may no longer match the selected protocol.
     let protocol_name = group.protocol_name.clone().filter(|_| group.state == State::Stable);
     let members = group.members.values();
     DescribedGroup {
@@ -86,7 +86,7 @@ fn describe_member(member: &Member, protocol_name: Option<&Name>) -> DescribedMe
     }
 }
 
-/// An empty filter lets everything through; case and spaces around do not matter.
+/// An empty filter matches every value. Case and surrounding whitespace are ignored.
 fn matches(filter: &[Name], value: &str) -> bool {
     filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
 }

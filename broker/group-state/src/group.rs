@@ -1,13 +1,13 @@
-//! A classic group: its members, and what they have agreed upon.
+//! A classic group: its members, generation, leader and selected protocol.
 //!
-//! The bookkeeping of membership is here; `rebalance` moves the group through its states and
+//! This module tracks the membership. `rebalance` moves the group through its states, and
 //! `membership` serves its members' requests.
 //!
 //! ```text
-//!            first member                all joined, or time is up
+//!            first member                all joined, or timeout
 //!   Empty ------------------> Preparing ---------------------------> Completing
 //!     ^                        ^  |  ^                                   |
-//!     |   nobody joined        |  |  |  a member joins, leaves, fails    | leader's assignment
+//!     |   no member joined     |  |  |  a member joins, leaves, fails    | leader's assignment
 //!     +------------------------+--+  |  or does not sync                 | is replicated
 //!                              |     +-----------------------------------+
 //!                              +--------------------- Stable <-----------+
@@ -22,21 +22,21 @@ use crate::request::Protocol;
 use crate::timers::Timer;
 use crate::{Name, ReplyToken};
 
-/// The protocol type whose metadata the coordinator looks into.
+/// The protocol type whose member metadata the coordinator parses.
 pub(crate) const CONSUMER: &str = "consumer";
 
-/// Where a group is in its life.
+/// The state of a classic group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// Without members; it may have offsets.
+    /// The group has no members, but may have offsets.
     Empty,
     /// Waiting for members to join the next generation.
     PreparingRebalance,
     /// Waiting for the leader's assignment.
     CompletingRebalance,
-    /// At work.
+    /// The rebalance is complete, and the assignment is replicated.
     Stable,
-    /// Does not exist; only ever seen in descriptions.
+    /// The group does not exist. Used only in DescribeGroups responses.
     Dead,
 }
 
@@ -53,7 +53,7 @@ impl State {
     }
 }
 
-/// The first rebalance of a group waits for more members, as long as more keep coming.
+/// The delay of a group's first rebalance, which is extended while new members keep joining.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct InitialDelay {
     pub(crate) delay_ms: i64,
@@ -61,39 +61,40 @@ pub(crate) struct InitialDelay {
     pub(crate) member_added: bool,
 }
 
-/// A group. Its fields are plain: this crate keeps the invariants that `check` spells out.
+/// A classic group. The crate accesses its fields directly, and must keep the invariants that
+/// `check` asserts.
 #[derive(Debug)]
 pub(crate) struct Group {
     pub(crate) id: Name,
     pub(crate) state: State,
-    /// When it entered the state; unknown in records older than value version 2.
+    /// When the group entered its state. Unknown for records older than value version 2.
     pub(crate) state_timestamp_ms: Option<i64>,
     pub(crate) generation_id: i32,
-    /// Absent from groups that only ever committed offsets.
+    /// `None` for a group that has only ever committed offsets.
     pub(crate) protocol_type: Option<Name>,
     pub(crate) protocol_name: Option<Name>,
     pub(crate) leader: Option<Name>,
     pub(crate) members: BTreeMap<Name, Member>,
     /// Member ids by group instance id.
     pub(crate) static_members: BTreeMap<Name, Name>,
-    /// Given an id, not joined yet (KIP-394).
+    /// Members that have received an id but have not joined with it yet (KIP-394).
     pub(crate) pending_members: BTreeSet<Name>,
-    /// Told of the generation, not asked for their share yet.
+    /// Members of the current generation that have not sent SyncGroup yet.
     pub(crate) pending_sync: BTreeSet<Name>,
-    /// Topics the members subscribe to; absent when the coordinator cannot know.
+    /// The topics that the members subscribe to; `None` if the coordinator cannot parse them.
     pub(crate) subscribed_topics: Option<BTreeSet<Name>>,
-    /// Set while the first rebalance of the group is prepared.
+    /// Set while the group waits out the delay of its first rebalance.
     pub(crate) initial_delay: Option<InitialDelay>,
     /// The assignment of this generation is being written.
     pub(crate) is_assigning: bool,
     /// How many members support each protocol.
     protocol_counts: BTreeMap<Name, usize>,
-    /// How many members wait in a join.
+    /// The number of members that await a JoinGroup response.
     joined: usize,
 }
 
 impl Group {
-    /// A group without members, protocol or past.
+    /// Creates an empty group in generation 0.
     pub(crate) fn new(id: Name, now_ms: i64) -> Self {
         Self {
             id,
@@ -115,8 +116,8 @@ impl Group {
         }
     }
 
-    /// Whether nothing is known of it but its name, and perhaps offsets.
-    pub(crate) fn is_vacant(&self) -> bool {
+    /// Whether the group has never had a member and has no pending one. It may have offsets.
+    pub(crate) fn is_unused(&self) -> bool {
         self.state == State::Empty
             && self.protocol_type.is_none()
             && self.pending_members.is_empty()
@@ -136,7 +137,7 @@ impl Group {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Consumers whose subscription cannot be read are taken to subscribe to everything.
+    /// If the consumers' subscriptions cannot be parsed, every topic counts as subscribed.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
@@ -144,7 +145,7 @@ impl Group {
         }
     }
 
-    /// The longest time that any member asks a rebalance to wait for it.
+    /// The largest rebalance timeout among the members.
     pub(crate) fn rebalance_timeout_ms(&self) -> i64 {
         self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0).into()
     }
@@ -157,7 +158,7 @@ impl Group {
         self.joined
     }
 
-    /// Whether somebody with these protocols can be a member.
+    /// Whether a member with these protocols is compatible with the group.
     pub(crate) fn supports(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
         if self.state == State::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -169,7 +170,7 @@ impl Group {
             && protocols.iter().any(|protocol| supported_by_all(&protocol.name))
     }
 
-    /// The protocol that most members want most, of those that all support.
+    /// Selects, among the protocols that all members support, the one that most members prefer.
     pub(crate) fn vote(&self) -> Option<Name> {
         let is_candidate = |name: &Name| self.protocol_counts[name] == self.members.len();
         let mut votes: BTreeMap<&Name, usize> = BTreeMap::new();
@@ -182,7 +183,7 @@ impl Group {
         winner.map(|(name, _)| name.clone())
     }
 
-    /// Checks that a request comes from who is a member now.
+    /// Checks that the sender of a request is a current member and is not fenced.
     pub(crate) fn validate_member(
         &self,
         member_id: &str,
@@ -200,7 +201,7 @@ impl Group {
         if self.members.contains_key(member_id) { Ok(()) } else { Err(GroupError::UnknownMemberId) }
     }
 
-    /// Adds a member; the first one decides the protocol type, and leads.
+    /// Adds a member. The first member sets the protocol type and becomes the leader.
     pub(crate) fn insert(&mut self, member: Member, protocol_type: &Name) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.clone());
@@ -216,7 +217,7 @@ impl Group {
         assert!(previous.is_none(), "member ids are fresh");
     }
 
-    /// Removes a member, pending ones included, and refuses what it waits for.
+    /// Removes a member or a pending member, and fails its waiting JoinGroup or SyncGroup.
     pub(crate) fn remove(&mut self, context: &mut Context, member_id: &str) {
         let timer = Timer::Session { group_id: self.id.clone(), member_id: member_id.into() };
         context.timers.cancel(&timer);
@@ -224,7 +225,12 @@ impl Group {
         self.pending_sync.remove(member_id);
         let Some(mut member) = self.members.remove(member_id) else { return };
         self.discount_protocols(&member.protocols);
-        self.refuse_waiting(context, &mut member, GroupError::UnknownMemberId, Name::default());
+        self.reject_member_requests(
+            context,
+            &mut member,
+            GroupError::UnknownMemberId,
+            Name::default(),
+        );
         if let Some(instance_id) = &member.group_instance_id {
             self.static_members.remove(instance_id);
         }
@@ -233,13 +239,13 @@ impl Group {
         }
     }
 
-    /// Gives a static member's place to another member id, and fences the old one.
+    /// Moves a static member to a new member id and fences the old id. Returns the old member.
     pub(crate) fn replace(&mut self, context: &mut Context, old_id: &str, new_id: Name) -> Member {
         let mut old = self.members.remove(old_id).expect("static members are members");
         let timer = Timer::Session { group_id: self.id.clone(), member_id: old.id.clone() };
         context.timers.cancel(&timer);
         let fenced_id = old.id.clone();
-        self.refuse_waiting(context, &mut old, GroupError::FencedInstanceId, fenced_id);
+        self.reject_member_requests(context, &mut old, GroupError::FencedInstanceId, fenced_id);
         if self.is_leader(old_id) {
             self.leader = Some(new_id.clone());
         }
@@ -254,7 +260,7 @@ impl Group {
         old
     }
 
-    /// Takes over what a member says when it joins again.
+    /// Updates the protocols and timeouts of a member that rejoins.
     pub(crate) fn update(
         &mut self,
         member_id: &str,
@@ -270,12 +276,13 @@ impl Group {
         self.count_protocols(&protocols);
     }
 
-    /// Lets a member's join wait for the rebalance.
+    /// Defers a member's JoinGroup response until the rebalance completes.
     pub(crate) fn park_join(&mut self, context: &mut Context, member_id: &str, token: ReplyToken) {
         let member = self.members.get_mut(member_id).expect("only members wait");
         match member.join.replace(token) {
             None => self.joined += 1,
-            // The same member asked twice: the first connection is likely gone, but is answered.
+            // The member sent JoinGroup again. The first connection is probably closed, but every
+            // request needs a response.
             Some(previous) => {
                 let reply = JoinReply::failed(member.id.clone(), GroupError::RebalanceInProgress);
                 context.reply(previous, Reply::Join(reply));
@@ -283,14 +290,14 @@ impl Group {
         }
     }
 
-    /// Takes a waiting join, to be answered now.
+    /// Takes the token of a member's waiting JoinGroup. The caller must respond to it.
     pub(crate) fn take_join(&mut self, member_id: &str) -> Option<ReplyToken> {
         let token = self.members.get_mut(member_id)?.join.take()?;
         self.joined -= 1;
         Some(token)
     }
 
-    /// Lets a member's sync wait for the assignment.
+    /// Defers a member's SyncGroup response until the assignment is replicated.
     pub(crate) fn park_sync(&mut self, context: &mut Context, member_id: &str, token: ReplyToken) {
         let member = self.members.get_mut(member_id).expect("only members wait");
         if let Some(previous) = member.sync.replace(token) {
@@ -298,13 +305,13 @@ impl Group {
         }
     }
 
-    /// Expects to hear from a member within its session timeout.
+    /// Restarts a member's session timer with its session timeout.
     pub(crate) fn renew_session(&self, context: &mut Context, member_id: &str) {
         let Some(member) = self.members.get(member_id) else { return };
         self.schedule_session(context, &member.id, member.session_timeout_ms.into());
     }
 
-    /// Expects to hear from a member within some time.
+    /// Restarts a member's session timer with the given timeout.
     pub(crate) fn schedule_session(
         &self,
         context: &mut Context,
@@ -315,10 +322,10 @@ impl Group {
         context.schedule(timer, timeout_ms);
     }
 
-    /// Refuses everything that members wait for.
-    pub(crate) fn refuse_all(&mut self, context: &mut Context, error: GroupError) {
+    /// Fails the waiting JoinGroup and SyncGroup requests of all members.
+    pub(crate) fn reject_all_waiting(&mut self, context: &mut Context, error: GroupError) {
         for (id, mut member) in std::mem::take(&mut self.members) {
-            self.refuse_waiting(context, &mut member, error, id.clone());
+            self.reject_member_requests(context, &mut member, error, id.clone());
             self.members.insert(id, member);
         }
     }
@@ -326,7 +333,7 @@ impl Group {
     /// Stops a group that is being deleted or upgraded. It is resumed if that write fails.
     pub(crate) fn suspend(&mut self, context: &mut Context) {
         let is_interrupted = self.joined > 0 || self.state == State::CompletingRebalance;
-        self.refuse_all(context, GroupError::RebalanceInProgress);
+        self.reject_all_waiting(context, GroupError::RebalanceInProgress);
         self.cancel_timers(context);
         self.pending_members.clear();
         if is_interrupted {
@@ -353,7 +360,7 @@ impl Group {
         }
     }
 
-    fn refuse_waiting(
+    fn reject_member_requests(
         &mut self,
         context: &mut Context,
         member: &mut Member,
@@ -389,7 +396,7 @@ impl Group {
 
 #[cfg(test)]
 impl Group {
-    /// What holds between steps, whatever the requests.
+    /// Asserts the invariants that hold between steps, for any sequence of requests.
     pub(crate) fn check(&self) {
         let members = self.members.values();
         assert_eq!(self.joined, members.clone().filter(|member| member.join.is_some()).count());

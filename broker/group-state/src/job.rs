@@ -41,7 +41,8 @@ impl Job {
                 Output::Assigned { epoch, targets: assignor.assign(&spec) }
             }
             Input::Resolve { pattern, search } => {
-                // Requests are validated, but a log that Kafka wrote can hold a pattern that exceeds the limits.
+                // Requests are validated, but a log that Kafka wrote can hold a pattern that
+                // exceeds the limits.
                 let compiled = TopicPattern::compile(&pattern).inspect_err(|error| {
                     let error = error.to_string();
                     tracing::warn!(group = &*group_id, error, "cannot refresh a subscription");

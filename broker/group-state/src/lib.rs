@@ -1,13 +1,14 @@
-//! The group coordinator as a pure state machine: classic groups, consumer groups (KIP-848) and their offsets.
+//! The group coordinator as a pure state machine: classic groups, consumer groups (KIP-848) and
+//! their offsets.
 //!
-//! One [`Coordinator`] is one [`Shard`]: the groups and offsets of one partition of `__consumer_offsets`, which
-//! [`partition_for`] finds. It has no clock, socket, disk or lock. The broker passes in requests, time and the
-//! results of writes, and carries out the [`Effects`].
+//! One [`Coordinator`] is one [`Shard`]: the groups and offsets of one partition of
+//! `__consumer_offsets`, which [`partition_for`] finds. It has no clock, socket, disk or lock. The
+//! broker passes in requests, time and the results of writes, and carries out the [`Effects`].
 //!
 //! ```
-//! use coordinator::FixedCluster;
-//! use group::request::Heartbeat;
-//! use group::{Config, Coordinator, GroupError, Moment, Reply, ReplyToken, Request, Shard};
+//! use coordinator_state::FixedCluster;
+//! use group_state::request::Heartbeat;
+//! use group_state::{Config, Coordinator, GroupError, Moment, Reply, ReplyToken, Request, Shard};
 //!
 //! let cluster = FixedCluster::default();
 //! let moment = Moment { monotonic_ms: 0, wall_ms: 0, leader_epoch: 0, cluster: &cluster };
@@ -21,11 +22,12 @@
 //!     group_instance_id: None,
 //! };
 //! let effects = shard.handle(ReplyToken(7), Request::Heartbeat(heartbeat), &moment);
-//! assert_eq!(effects.replies, [(ReplyToken(7), Reply::Heartbeat(Err(GroupError::UnknownMemberId)))]);
+//! let expected = Reply::Heartbeat(Err(GroupError::UnknownMemberId));
+//! assert_eq!(effects.replies, [(ReplyToken(7), expected)]);
 //! ```
 //!
-//! Every token gets exactly one reply, in the effects of the same call or of a later one. A reply never precedes the
-//! replication of the write that it depends on.
+//! Every token gets exactly one reply, in the effects of the same call or of a later one. A reply
+//! never precedes the replication of the write that it depends on.
 //!
 //! | Subject | Modules |
 //! |---|---|
@@ -35,8 +37,9 @@
 //! | Offsets | `offsets`, `offset_requests`, `deletion` |
 //! | The log | `records`, `load` |
 //!
-//! [`Config`] bounds the state. The broker checks authorization and feature levels, verifies transactions, and bounds
-//! the requests that wait in a shard. Share groups and streams groups are not supported.
+//! [`Config`] bounds the state. The broker checks authorization and feature levels, verifies
+//! transactions, and bounds the requests that wait in a shard. Share groups and streams groups are
+//! not supported.
 
 pub mod reply;
 pub mod request;
@@ -82,10 +85,10 @@ pub use records::RecordError;
 pub use reply::{GroupError, Reply};
 pub use request::Request;
 
-/// An id or a name: of a group, a member, a topic, a protocol. Cheap to copy.
+/// The id or name of a group, member, topic or protocol. Cheap to clone.
 pub type Name = Arc<str>;
 
-/// What a call wants done.
+/// The replies, writes and jobs that one step of the coordinator produces.
 pub type Effects = ::coordinator_state::Effects<Reply, Job>;
 
 /// A topic id and a partition index.
@@ -105,36 +108,36 @@ fn by_topic<'a>(
     })
 }
 
-/// Something about several partitions of one topic.
+/// Per-partition data for one topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicPartitions<P> {
     /// The topic's name.
     pub topic: Name,
-    /// Its id, or zero when that is not known.
+    /// The topic id, or zero if it is unknown.
     pub topic_id: Uuid,
-    /// One for each partition.
+    /// One entry per partition.
     pub partitions: Vec<P>,
 }
 
 impl<P> TopicPartitions<P> {
-    /// The same partitions with something else about each.
-    pub(crate) fn map<Q>(&self, about: impl FnMut(&P) -> Q) -> TopicPartitions<Q> {
+    /// Maps each partition's entry, and keeps the topic name and id.
+    pub(crate) fn map<Q>(&self, convert: impl FnMut(&P) -> Q) -> TopicPartitions<Q> {
         TopicPartitions {
             topic: self.topic.clone(),
             topic_id: self.topic_id,
-            partitions: self.partitions.iter().map(about).collect(),
+            partitions: self.partitions.iter().map(convert).collect(),
         }
     }
 }
 
-/// The partition of `__consumer_offsets` that a group belongs to; there are `partitions` of them.
+/// The partition of `__consumer_offsets` that stores a group, given the topic's partition count.
 ///
-/// Every client and tool may compute it, so it is Java's `hashCode` of the id without its sign.
+/// Clients and tools may compute it too, so it uses the absolute value of Java's `hashCode`.
 pub fn partition_for(group_id: &str, partitions: i32) -> i32 {
     let hash = group_id
         .encode_utf16()
         .fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    // Kafka's own `abs`: the one number without a positive counterpart becomes zero.
+    // As in Kafka's `Utils.abs`, `i32::MIN` becomes zero.
     hash.checked_abs().unwrap_or(0) % partitions
 }
 
@@ -143,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn groups_are_where_java_clients_look_for_them() {
+    fn partition_for_matches_java_hash_code() {
         // Computed with "...".hashCode() in Java 17.
         assert_eq!(partition_for("", 50), 0);
         assert_eq!(partition_for("my-group", 50), 12);

@@ -1,4 +1,4 @@
-//! How a shard comes to be: the log of its partition is replayed into it, from the start.
+//! Loads a shard by replaying the log of its partition from the start.
 
 use std::collections::BTreeSet;
 
@@ -19,7 +19,7 @@ use crate::{Moment, Name, WriteId, subscription};
 const REPLAYED: WriteId = WriteId(0);
 
 impl Coordinator {
-    /// The records of share groups and streams groups are skipped.
+    /// Replays one record. The records of share groups and streams groups are skipped.
     pub(crate) fn restore(&mut self, record: Replayed<'_>) -> Result<(), RecordError> {
         match records::decode(record.key, record.value)? {
             Some(Entry::Offset(key, value)) => {
@@ -48,7 +48,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Compaction can remove any earlier record, so any value creates the group and determines its type.
+    /// Compaction can remove any earlier record, so any value creates the group and determines its
+    /// type.
     fn restore_change(&mut self, id: Name, change: Change) {
         if change == Change::GroupEpoch(None) {
             self.consumer_groups.remove(&id);
@@ -67,7 +68,8 @@ impl Coordinator {
         self.offsets.end_transaction(REPLAYED, producer_id, commit);
     }
 
-    /// Gives every member a full session, and catches up with the topics that were deleted meanwhile.
+    /// Starts a full session timeout for every member, and deletes the offsets of topics that were
+    /// deleted while the shard was not loaded.
     pub(crate) fn finish_loading(&mut self, moment: &Moment<'_>) {
         // A group that Kafka converted to an unsupported type keeps its offsets.
         for group_id in self.offsets.group_ids() {
@@ -92,11 +94,11 @@ impl Coordinator {
         let interval_ms = context.config.offsets_retention_check_interval_ms;
         context.schedule(Timer::OffsetExpiry, interval_ms);
         offsets.assign_topic_ids(&|name| moment.cluster.topic(name).map(|it| it.id));
-        self.forget_topics(moment.cluster);
+        self.delete_offsets_of_deleted_topics(moment.cluster);
     }
 }
 
-/// A group as its record says. Its members are known by what they use, not by all they support.
+/// Rebuilds a group from its record, which stores only the selected protocol of each member.
 fn restored(group_id: &Name, metadata: GroupMetadata) -> Group {
     let mut group = Group::new(group_id.clone(), 0);
     group.state_timestamp_ms = metadata.state_timestamp_ms;
@@ -105,9 +107,9 @@ fn restored(group_id: &Name, metadata: GroupMetadata) -> Group {
     group.protocol_name = metadata.protocol_name.clone();
     let mut instance_ids = BTreeSet::new();
     for loaded in metadata.members {
-        let is_twin =
+        let is_duplicate_instance =
             loaded.group_instance_id.as_ref().is_some_and(|id| !instance_ids.insert(id.clone()));
-        if is_twin || group.members.contains_key(&loaded.member_id) {
+        if is_duplicate_instance || group.members.contains_key(&loaded.member_id) {
             warn!(
                 group = &**group_id,
                 member = &*loaded.member_id,

@@ -1,11 +1,11 @@
-//! One member of a group: what it told when it joined, and the answers it waits for.
+//! A member of a classic group: its JoinGroup data, and the responses that it awaits.
 
 use bytes::Bytes;
 
 use crate::request::Protocol;
 use crate::{Name, ReplyToken};
 
-/// A member.
+/// A member of a classic group.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Member {
     pub(crate) id: Name,
@@ -16,27 +16,28 @@ pub(crate) struct Member {
     pub(crate) rebalance_timeout_ms: i32,
     pub(crate) protocols: Vec<Protocol>,
     pub(crate) assignment: Bytes,
-    /// It has not yet been told that it is a member: it cannot send heartbeats, and a join of its
-    /// that waits too long is given up.
+    /// The member has not received its first successful JoinGroup response. It cannot send
+    /// heartbeats yet, and is removed if its JoinGroup waits too long.
     pub(crate) is_new: bool,
-    /// The join that waits for the rebalance.
+    /// The JoinGroup request that waits for the rebalance.
     pub(crate) join: Option<ReplyToken>,
-    /// The sync that waits for the assignment.
+    /// The SyncGroup request that waits for the assignment.
     pub(crate) sync: Option<ReplyToken>,
 }
 
 impl Member {
-    /// Static members keep their place while they restart.
+    /// A static member keeps its membership across restarts (KIP-345).
     pub(crate) fn is_static(&self) -> bool {
         self.group_instance_id.is_some()
     }
 
-    /// Whether its silence is excused: it waits for us, not we for it.
+    /// Whether the member awaits a JoinGroup or SyncGroup response, which keeps its session from
+    /// expiring. Always false for a new member.
     pub(crate) fn is_waiting(&self) -> bool {
         !self.is_new && (self.join.is_some() || self.sync.is_some())
     }
 
-    /// Its data for a protocol.
+    /// The member's metadata for a protocol; empty if it does not support the protocol.
     pub(crate) fn metadata(&self, protocol_name: &str) -> Bytes {
         let protocol = self.protocols.iter().find(|protocol| &*protocol.name == protocol_name);
         protocol.map(|protocol| protocol.metadata.clone()).unwrap_or_default()

@@ -1,4 +1,4 @@
-//! What members ask of their group: to join, to get their share, to stay, to leave.
+//! Handles JoinGroup, SyncGroup, Heartbeat and LeaveGroup for a classic group.
 
 use std::collections::BTreeMap;
 
@@ -12,19 +12,19 @@ use crate::reply::{GroupError, JoinReply, LeftMember, Reply, Synced};
 use crate::request::{Heartbeat, Join, LeavingMember, Protocol, Sync};
 use crate::{Name, ReplyToken, records, subscription};
 
-/// From this version on, members are first given an id, and join with it (KIP-394).
+/// From this version on, a new member first receives an id and then joins with it (KIP-394).
 pub(crate) const MEMBER_ID_REQUIRED_VERSION: i16 = 4;
-/// From this version on, the leader can be told to keep the present assignment (KIP-814).
+/// From this version on, the leader can be told to keep the current assignment (KIP-814).
 const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 
 impl Group {
-    /// Serves a join.
+    /// Handles JoinGroup.
     pub(crate) fn join(&mut self, context: &mut Context, join: Join, token: ReplyToken) {
         let refuse = |context: &mut Context, member_id: Name, error: GroupError| {
             context.reply(token, Reply::Join(JoinReply::failed(member_id, error)));
         };
-        if !self.has_room_for(context, &join.member_id) {
-            // After `group.max.size` was lowered, the last to come back go.
+        if !self.has_capacity_for(context, &join.member_id) {
+            // After `group.max.size` was lowered, the members that rejoin last are removed.
             self.remove(context, &join.member_id);
             refuse(context, Name::default(), GroupError::GroupMaxSizeReached);
             return self.complete_if_all_joined(context);
@@ -42,12 +42,13 @@ impl Group {
         {
             refuse(context, join.member_id, error);
         } else {
-            self.join_again(context, join, token);
+            self.rejoin(context, join, token);
         }
     }
 
-    /// An existing member always has a place, except that a rebalance counts those who came back.
-    fn has_room_for(&self, context: &Context, member_id: &str) -> bool {
+    /// Checks `group.max.size`. An existing member is always accepted, except during a rebalance,
+    /// where only the members that have already rejoined count.
+    fn has_capacity_for(&self, context: &Context, member_id: &str) -> bool {
         let size_max = context.config.group_max_size;
         match self.state {
             State::Empty | State::Dead => true,
@@ -65,14 +66,14 @@ impl Group {
         let member_id = join.new_member_id();
         let known = join.group_instance_id.as_ref().and_then(|id| self.static_members.get(id));
         if let Some(old_id) = known.cloned() {
-            return self.take_over(context, &old_id, member_id, join, token);
+            return self.rejoin_static_member(context, &old_id, member_id, join, token);
         }
         let is_static = join.group_instance_id.is_some();
         if is_static || join.api_version < MEMBER_ID_REQUIRED_VERSION {
             return self.add(context, member_id, join, token);
         }
-        // Clients that gave up on an earlier answer must not leave a member behind each time, so
-        // the member only counts once it has come back with its id.
+        // A new member stays pending until it rejoins with its id. Otherwise a client that times
+        // out and retries would leave an orphaned member behind each time.
         let error = if self.pending_members.len() < context.config.pending_members_max {
             info!(group = &*self.id, member = &*member_id, "assigned a member id to a new member");
             self.schedule_session(context, &member_id, join.session_timeout_ms.into());
@@ -107,7 +108,7 @@ impl Group {
         self.rebalance_or_complete(context, &reason);
     }
 
-    fn join_again(&mut self, context: &mut Context, join: Join, token: ReplyToken) {
+    fn rejoin(&mut self, context: &mut Context, join: Join, token: ReplyToken) {
         let member = &self.members[&join.member_id];
         let is_unchanged = member.protocols == join.protocols;
         let needs_rebalance = match self.state {
@@ -123,7 +124,7 @@ impl Group {
             }
         };
         if !needs_rebalance {
-            // It has probably not received the answer to its last join.
+            // The member probably missed the response to its last JoinGroup.
             let mut reply = self.joined_reply(&join.member_id);
             if self.state == State::Stable
                 && let Ok(joined) = &mut reply.result
@@ -132,13 +133,14 @@ impl Group {
             }
             return context.reply(token, Reply::Join(reply));
         }
-        self.take_in(context, &join.member_id, &join.protocols, &join, token);
+        self.update_and_park_join(context, &join.member_id, &join.protocols, &join, token);
         let reason = reason("a member rejoined", join.reason.as_ref());
         self.rebalance_or_complete(context, &reason);
     }
 
-    /// A static member came back without its id: it takes its own place, under a new id.
-    fn take_over(
+    /// Handles a static member that rejoins without a member id: it replaces its previous
+    /// incarnation under a new id.
+    fn rejoin_static_member(
         &mut self,
         context: &mut Context,
         old_id: &Name,
@@ -155,10 +157,10 @@ impl Group {
         let previous_leader = self.leader_id();
         let predecessor = self.replace(context, old_id, member_id.clone());
         self.renew_session(context, &member_id);
-        self.take_in(context, &member_id, &join.protocols, &join, token);
+        self.update_and_park_join(context, &member_id, &join.protocols, &join, token);
         match self.state {
-            // It may have been a member that the leader is just now assigning work to, under its
-            // old id; only another rebalance gets it any.
+            // The leader may be assigning partitions to the old member id, so the new id needs
+            // another rebalance to receive any.
             State::CompletingRebalance => {
                 let reason = reason("a static member rejoined", join.reason.as_ref());
                 self.prepare_rebalance(context, &reason);
@@ -199,7 +201,7 @@ impl Group {
         }
     }
 
-    fn take_in(
+    fn update_and_park_join(
         &mut self,
         context: &mut Context,
         member_id: &str,
@@ -212,7 +214,7 @@ impl Group {
         self.park_join(context, member_id, token);
     }
 
-    /// Serves a sync.
+    /// Handles SyncGroup.
     pub(crate) fn sync(&mut self, context: &mut Context, sync: Sync, token: ReplyToken) {
         if let Err(error) = self.validate_sync(&sync) {
             return context.reply(token, Reply::Sync(Err(error)));
@@ -230,7 +232,7 @@ impl Group {
             return context.reply(token, Reply::Sync(Ok(synced)));
         }
         self.park_sync(context, &sync.member_id, token);
-        // A leader that asks again while its assignment is being written waits for that one.
+        // If the leader retries while its assignment is being written, it waits for that write.
         if self.is_leader(&sync.member_id) && !self.is_assigning {
             self.assign(context, sync.assignments);
         }
@@ -254,7 +256,7 @@ impl Group {
         }
     }
 
-    /// Persists the leader's assignment. Members it forgot get nothing to do.
+    /// Persists the leader's assignment. Members that it omits get an empty assignment.
     fn assign(&mut self, context: &mut Context, assignments: Vec<(Name, Bytes)>) {
         let mut assignments: BTreeMap<Name, Bytes> = assignments.into_iter().collect();
         assignments.retain(|member_id, _| self.members.contains_key(member_id));
@@ -266,7 +268,7 @@ impl Group {
         self.is_assigning = true;
     }
 
-    /// Serves a heartbeat.
+    /// Handles Heartbeat.
     pub(crate) fn heartbeat(
         &self,
         context: &mut Context,
@@ -283,7 +285,7 @@ impl Group {
         }
     }
 
-    /// Serves a leave.
+    /// Handles LeaveGroup.
     pub(crate) fn leave(
         &mut self,
         context: &mut Context,
@@ -306,7 +308,7 @@ impl Group {
     ) -> Result<(), GroupError> {
         let instance_id = leaving.group_instance_id.as_ref();
         let member_id = if leaving.member_id.is_empty() {
-            // An administrator removes static members, whose member ids nobody needs to know.
+            // An admin client can remove a static member by its instance id alone.
             let member_id = instance_id.and_then(|id| self.static_members.get(id));
             member_id.cloned().ok_or(GroupError::UnknownMemberId)?
         } else {
@@ -322,7 +324,7 @@ impl Group {
     }
 }
 
-/// What happened, with the client's own words for it (KIP-800).
+/// Formats the reason for a rebalance, including the client's own reason (KIP-800).
 fn reason(what: &str, client_reason: Option<&Name>) -> String {
     format!("{what}; client reason: {}", client_reason.map_or("not provided", |reason| &**reason))
 }

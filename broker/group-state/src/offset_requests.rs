@@ -11,7 +11,7 @@ use crate::reply::{FetchedOffset, GroupError, PartitionResult, Reply};
 use crate::request::{CommitOffsets, CommitPartition, FetchOffsets, Request};
 use crate::{Moment, ReplyToken, TopicPartitions, records};
 
-/// From this version on, a commit to an unknown group is told so.
+/// From this version on, a commit to an unknown group fails with GROUP_ID_NOT_FOUND.
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
 
 impl Coordinator {
@@ -25,7 +25,7 @@ impl Coordinator {
             let reply = Request::CommitOffsets(commit).refuse(error);
             return self.context.reply(token, reply);
         }
-        // A member that commits lives, wherever its heartbeats are.
+        // A commit renews the member's session, like a heartbeat.
         if let Some(group) = self.groups.get(&commit.group_id)
             && commit.producer_id().is_none()
             && matches!(group.state, State::Stable | State::PreparingRebalance)
@@ -39,14 +39,14 @@ impl Coordinator {
         let mut keys = Vec::new();
         let mut results = Vec::with_capacity(commit.topics.len());
         for topic in &commit.topics {
-            // It may have been deleted since the request came in, and created again: this offset
-            // must not replace one of the new topic.
-            let is_there = moment
+            // The topic may have been deleted and recreated since the request arrived. This offset
+            // must not overwrite an offset of the new topic.
+            let topic_exists = moment
                 .cluster
                 .topic(&topic.topic)
                 .is_some_and(|it| is_same_topic(it.id, topic.topic_id));
             results.push(topic.map(|partition| {
-                let result = match is_there && partition.exists {
+                let result = match topic_exists && partition.exists {
                     true => self.check_metadata(partition),
                     false => Err(GroupError::UnknownTopic),
                 };
@@ -90,7 +90,8 @@ impl Coordinator {
         );
     }
 
-    /// The transaction's outcome is already decided, so the state of its groups does not matter.
+    /// Appends a transaction marker. The transaction's outcome is already decided, so the state of
+    /// its groups does not matter.
     pub(crate) fn write_marker(&mut self, marker: Marker, token: ReplyToken) {
         let replies = vec![(token, Reply::WriteMarker(Ok(())))];
         let transaction = Some(Batch::Marker(marker));
@@ -136,7 +137,8 @@ impl Coordinator {
 
     fn check_metadata(&self, partition: &CommitPartition) -> Result<(), GroupError> {
         let bytes_max = self.context.config.offset_metadata_max_bytes;
-        // No string has more UTF-16 code units than UTF-8 bytes; a record holds 32767 of these.
+        // A string never has more UTF-16 code units than UTF-8 bytes, so the byte length is checked
+        // first. A record can store at most 32767 bytes of metadata.
         let length = partition.metadata.len();
         let is_too_large =
             length > bytes_max && partition.metadata.encode_utf16().count() > bytes_max;
@@ -163,7 +165,7 @@ impl Coordinator {
         }
     }
 
-    /// What is replicated now.
+    /// Builds the OffsetFetch reply from the offsets that are replicated now.
     pub(crate) fn committed_offsets(&self, fetch: &FetchOffsets) -> Reply {
         let group_id = &*fetch.group_id;
         let is_known = self.has_group(group_id);

@@ -1,8 +1,8 @@
-//! Committed offsets, and those on their way to be.
+//! Committed offsets, and offset commits that are not replicated yet.
 //!
-//! A commit is validated against what is *latest* (appended, perhaps not replicated yet) and seen
-//! by readers once it is *committed* (replicated). So each partition has a committed value and,
-//! while writes are in flight, a queue of staged ones, in the order of the log.
+//! A commit is validated against the *latest* value (appended, perhaps not replicated yet), and
+//! becomes visible to readers once it is *committed* (replicated). So each partition has a
+//! committed value and, while writes are in flight, a queue of staged values in log order.
 
 mod pending;
 
@@ -14,7 +14,7 @@ use uuid::Uuid;
 use crate::{Name, WriteId};
 use pending::Pending;
 
-/// A group's position in one partition.
+/// A group's committed offset for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct CommittedOffset {
     pub(crate) offset: i64,
@@ -22,13 +22,14 @@ pub(crate) struct CommittedOffset {
     pub(crate) leader_epoch: i32,
     pub(crate) metadata: String,
     pub(crate) commit_timestamp_ms: i64,
-    /// Asked for by clients before OffsetCommit version 5.
+    /// Set if the client requested a retention time, which is possible before OffsetCommit version
+    /// 5.
     pub(crate) expire_timestamp_ms: Option<i64>,
     /// Zero in records of Kafka before 4.1, and in those with an expiry time.
     pub(crate) topic_id: Uuid,
 }
 
-/// Names the position of one group in one partition.
+/// Identifies the offset of one group for one partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct OffsetKey {
     pub(crate) group_id: Name,
@@ -36,8 +37,8 @@ pub(crate) struct OffsetKey {
     pub(crate) partition: i32,
 }
 
-/// Whether two ids of topics with one name are of one topic, not of a deleted one and its successor.
-/// An id that is not known matches every other.
+/// Whether two ids for the same topic name refer to the same topic, rather than to a deleted topic
+/// and a recreated one. An unknown (zero) id matches any id.
 pub(crate) fn is_same_topic(one: Uuid, other: Uuid) -> bool {
     one == other || one.is_nil() || other.is_nil() || mutants::active(Mutant::KeepOffsetsByName)
 }
@@ -48,16 +49,16 @@ type Partitions<V> = BTreeMap<i32, V>;
 #[derive(Debug)]
 struct OffsetMap<V>(BTreeMap<Name, BTreeMap<Name, Partitions<V>>>);
 
-/// A staged value; absent values remove the offset.
+/// The staged values of one offset, in log order. `None` is a tombstone.
 type Staged = Vec<(WriteId, Option<CommittedOffset>)>;
 
-/// See the module's description.
+/// The committed, staged and transactional offsets of all groups of a shard.
 #[derive(Debug)]
 pub(crate) struct Offsets {
     committed: OffsetMap<CommittedOffset>,
     staged: OffsetMap<Staged>,
     pending: OffsetMap<Vec<Pending>>,
-    /// By producer id: the keys of its open transaction's replicated records.
+    /// The keys of the replicated records of each open transaction, by producer id.
     transactions: BTreeMap<i64, BTreeSet<OffsetKey>>,
     count: usize,
 }
@@ -119,7 +120,7 @@ impl Offsets {
         self.committed.get(group_id, topic, partition)
     }
 
-    /// The appended value.
+    /// The latest appended value, which may not be replicated yet.
     pub(crate) fn latest(
         &self,
         group_id: &str,
@@ -140,7 +141,7 @@ impl Offsets {
         self.committed.group(group_id)
     }
 
-    /// The appended value, and those that open transactions may commit.
+    /// The latest appended value, and the values that open transactions may still commit.
     pub(crate) fn values(&self, key: &OffsetKey) -> impl Iterator<Item = &CommittedOffset> {
         let OffsetKey { group_id, topic, partition } = key;
         let pending = self.pending.get(group_id, topic, *partition).into_iter().flatten();
@@ -208,7 +209,7 @@ impl Offsets {
         self.count -= usize::from(previous.is_some());
     }
 
-    /// Offsets whose records name no topic id are taken to be of the topic that has the name now.
+    /// Gives each offset without a topic id the id of the topic that currently has its name.
     pub(crate) fn assign_topic_ids(&mut self, topic_id: &dyn Fn(&str) -> Option<Uuid>) {
         for (topic, partitions) in self.committed.0.values_mut().flatten() {
             for offset in partitions.values_mut().filter(|it| it.topic_id.is_nil()) {
@@ -223,7 +224,7 @@ impl Offsets {
         }
     }
 
-    /// Stores a value that the write appends.
+    /// Stages a value until its write is replicated.
     pub(crate) fn stage(
         &mut self,
         write: WriteId,
@@ -233,14 +234,14 @@ impl Offsets {
         self.staged.entry(key).or_default().push((write, value));
     }
 
-    /// The write is replicated, and so are those before it.
+    /// Commits the staged values of `write` and of earlier writes, once `write` is replicated.
     pub(crate) fn commit(&mut self, write: WriteId, key: &OffsetKey) {
         for (_, value) in self.unstage(key, |staged| staged <= write) {
             self.apply(write, key, value);
         }
     }
 
-    /// The write never reached the log.
+    /// Discards the staged values of a write that never reached the log.
     pub(crate) fn abort(&mut self, write: WriteId, key: &OffsetKey) {
         self.unstage(key, |staged| staged == write);
         self.discard_pending(write, key);

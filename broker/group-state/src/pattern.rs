@@ -1,4 +1,5 @@
-//! Subscriptions by regular expression: RE2 syntax, matched against the whole topic name in linear time.
+//! Subscriptions by regular expression: RE2 syntax, matched against the whole topic name in linear
+//! time.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -23,7 +24,7 @@ pub enum PatternError {
     Invalid(#[from] regex::Error),
 }
 
-/// The other lines of the message repeat the whole pattern.
+/// Returns the last line of the error message. The other lines repeat the whole pattern.
 fn reason(error: &regex::Error) -> String {
     error.to_string().lines().last().unwrap_or_default().trim_start_matches("error: ").to_owned()
 }
@@ -45,7 +46,8 @@ impl TopicPattern {
     }
 }
 
-/// Topic names are ASCII, and `\w` is far smaller without Unicode. Only classes such as `\pL` need it.
+/// Topic names are ASCII, and `\w` is far smaller without Unicode. Only classes such as `\pL` need
+/// it.
 fn build(pattern: &str) -> Result<Regex, regex::Error> {
     let mut builder = RegexBuilder::new(pattern);
     builder.size_limit(COMPILED_BYTES_MAX).octal(true);
@@ -74,7 +76,8 @@ fn expand_quotes(mut rest: &str) -> String {
 
 type Search = dyn Fn(&TopicPattern) -> BTreeSet<Name> + Send + Sync;
 
-/// Finds the topics that match a pattern and that the sender of a heartbeat is authorized to describe.
+/// Finds the topics that match a pattern and that the sender of a heartbeat is authorized to
+/// describe.
 #[derive(Clone)]
 pub struct TopicSearch(pub Arc<Search>);
 

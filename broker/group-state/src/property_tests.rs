@@ -1,9 +1,9 @@
 //! Properties of a shard under random requests, failures and restarts.
 //!
-//! After every event: every token is answered once, nothing is answered that the log does not hold,
-//! a round of joins agrees on its generation, nobody waits without a timer, and no offset of a
-//! deleted topic is seen in another one of its name. Where no write is lost, a shard loaded from the
-//! log equals the one that wrote it.
+//! After every event: every token gets one reply, no reply reports data that is not in the log, the
+//! JoinGroup responses of one rebalance have the same generation, every wait has a timer, and no
+//! offset of a deleted topic is visible in a recreated topic. If no write is lost, a shard loaded
+//! from the log equals the shard that wrote it.
 
 mod world;
 
@@ -15,7 +15,7 @@ use proptest::sample::select;
 use crate::WriteError;
 use world::World;
 
-/// What may happen. The world resolves numbers: groups, partitions, one of the known members.
+/// A random test event. `World` maps the numbers to groups, partitions and known members.
 #[derive(Clone, Debug)]
 enum Event {
     JoinNew {
@@ -25,12 +25,12 @@ enum Event {
         version: i16,
         protocols: u8,
     },
-    Rally {
+    RebalanceAll {
         group: u8,
     },
     Member {
         choice: usize,
-        act: Act,
+        act: Action,
     },
     CommitSimple {
         group: u8,
@@ -49,10 +49,10 @@ enum Event {
     DeleteGroups {
         group: u8,
     },
-    /// It is deleted, and created again under another id. A shard that is not told hears of it when
-    /// it is loaded.
+    /// The topic is deleted and recreated with a new id. A shard that is not notified detects this
+    /// on its next load.
     TopicReplaced {
-        is_told: bool,
+        is_notified: bool,
     },
     Advance {
         by_ms: i64,
@@ -69,23 +69,23 @@ enum Event {
     },
 }
 
-/// What a member does.
+/// A request that a known member sends.
 #[derive(Clone, Debug)]
-enum Act {
-    JoinAgain { protocols: u8 },
+enum Action {
+    Rejoin { protocols: u8 },
     Sync,
     Heartbeat,
     Leave,
     Commit { partition: i32 },
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn act() -> impl Strategy<Value = Action> {
     prop_oneof![
-        6 => (1..8_u8).prop_map(|protocols| Act::JoinAgain { protocols }),
-        6 => Just(Act::Sync),
-        2 => Just(Act::Heartbeat),
-        1 => Just(Act::Leave),
-        3 => (0..2_i32).prop_map(|partition| Act::Commit { partition }),
+        6 => (1..8_u8).prop_map(|protocols| Action::Rejoin { protocols }),
+        6 => Just(Action::Sync),
+        2 => Just(Action::Heartbeat),
+        1 => Just(Action::Leave),
+        3 => (0..2_i32).prop_map(|partition| Action::Commit { partition }),
     ]
 }
 
@@ -100,7 +100,7 @@ fn event() -> impl Strategy<Value = Event> {
                 group, client, is_static, version, protocols
             }
         ),
-        8 => group.clone().prop_map(|group| Event::Rally { group }),
+        8 => group.clone().prop_map(|group| Event::RebalanceAll { group }),
         40 => (0..100_usize, act()).prop_map(|(choice, act)| Event::Member { choice, act }),
         6 => (group.clone(), partition.clone(), option::of(0..900_000_i64)).prop_map(
             |(group, partition, retention_ms)| Event::CommitSimple {
@@ -113,7 +113,7 @@ fn event() -> impl Strategy<Value = Event> {
         2 => (group.clone(), partition)
             .prop_map(|(group, partition)| Event::DeleteOffsets { group, partition }),
         2 => group.prop_map(|group| Event::DeleteGroups { group }),
-        2 => any::<bool>().prop_map(|is_told| Event::TopicReplaced { is_told }),
+        2 => any::<bool>().prop_map(|is_notified| Event::TopicReplaced { is_notified }),
         12 => steps_ms.prop_map(|by_ms| Event::Advance { by_ms }),
         1 => (-900_000_i64..900_000).prop_map(|by_ms| Event::SetClock { by_ms }),
         30 => option::weighted(0.1, errors).prop_map(|error| Event::Written { error }),
@@ -125,7 +125,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
     #[test]
-    fn nobody_is_forgotten_or_told_too_early(events in vec(event(), 1..150)) {
+    fn every_request_gets_one_reply_after_its_write(events in vec(event(), 1..150)) {
         let mut world = World::new();
         for event in events {
             world.step(event);
@@ -134,14 +134,14 @@ proptest! {
     }
 
     #[test]
-    fn a_shard_is_what_its_log_says(events in vec(event(), 1..150)) {
+    fn replaying_the_log_reproduces_the_shard(events in vec(event(), 1..150)) {
         let mut world = World::new();
         for event in events {
             if matches!(
                 event,
                 Event::Written { .. }
                     | Event::Reload { .. }
-                    | Event::TopicReplaced { is_told: false }
+                    | Event::TopicReplaced { is_notified: false }
             ) {
                 continue;
             }

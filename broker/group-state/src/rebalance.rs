@@ -1,4 +1,4 @@
-//! How a group moves from one generation to the next: preparing, completing, giving up on members.
+//! The rebalance of a classic group: starting it, completing it, and expiring members.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,12 @@ use crate::reply::{GroupError, JoinReply, Joined, JoinedMember, Reply, Synced};
 use crate::timers::Timer;
 use crate::{Name, records, subscription};
 
-/// Shortest time between two looks at a rebalance that nobody joined: a client may ask for none.
+/// The minimum delay before a rebalance that no member joined is checked again. Clients can set a
+/// rebalance timeout of zero.
 const POSTPONED_REBALANCE_MS: i64 = 100;
 
 impl Group {
-    /// Starts a rebalance, or completes the one under way when this was the last it waited for.
+    /// Starts a rebalance, or completes the one in progress if all members have joined.
     pub(crate) fn rebalance_or_complete(&mut self, context: &mut Context, reason: &str) {
         match self.state {
             State::PreparingRebalance | State::Dead => self.complete_if_all_joined(context),
@@ -25,7 +26,7 @@ impl Group {
         }
     }
 
-    /// Makes everybody join again.
+    /// Starts a rebalance, in which all members must rejoin.
     pub(crate) fn prepare_rebalance(&mut self, context: &mut Context, reason: &str) {
         if self.state == State::CompletingRebalance {
             self.drop_assignment(context, GroupError::RebalanceInProgress);
@@ -38,7 +39,8 @@ impl Group {
         self.enter(context, State::PreparingRebalance);
         info!(group = &*self.id, generation = self.generation_id, reason, "preparing to rebalance");
         if is_initial {
-            // Most groups start all their members at once: waiting saves a rebalance for each.
+            // Most groups start all their members at once, so the delay saves one rebalance per
+            // member.
             let delay_ms = i64::from(context.config.group_initial_rebalance_delay_ms);
             let remaining_ms = (self.rebalance_timeout_ms() - delay_ms).max(0);
             let delay = InitialDelay { delay_ms, remaining_ms, member_added: false };
@@ -52,7 +54,8 @@ impl Group {
         }
     }
 
-    /// Completes the rebalance if it waits for nobody; the first one always lasts its delay.
+    /// Completes the join phase if all members have joined. The first rebalance always waits for
+    /// its initial delay.
     pub(crate) fn complete_if_all_joined(&mut self, context: &mut Context) {
         let is_preparing = self.state == State::PreparingRebalance;
         if is_preparing && self.initial_delay.is_none() && self.has_all_joined() {
@@ -60,7 +63,7 @@ impl Group {
         }
     }
 
-    /// The rebalance has waited long enough.
+    /// Handles the expiry of the join timer: extends the initial delay or completes the join phase.
     pub(crate) fn join_timed_out(&mut self, context: &mut Context) {
         if self.state != State::PreparingRebalance {
             return;
@@ -77,7 +80,7 @@ impl Group {
         }
     }
 
-    /// Starts the next generation with those who joined, and static members who did not.
+    /// Starts the next generation with the members that rejoined and all static members.
     pub(crate) fn complete_join(&mut self, context: &mut Context) {
         context.timers.cancel(&Timer::Join { group_id: self.id.clone() });
         let absent = self.members.values().filter(|member| member.join.is_none());
@@ -88,7 +91,8 @@ impl Group {
             self.remove(context, &member_id);
         }
         if !self.members.is_empty() && !self.elect_leader() {
-            // Static members only, all absent: they keep their place until their sessions end.
+            // Only static members remain, and none has rejoined. They stay in the group until their
+            // sessions expire.
             warn!(group = &*self.id, "no member rejoined; postponing the rebalance");
             let timeout_ms = self.rebalance_timeout_ms().max(POSTPONED_REBALANCE_MS);
             return context.schedule(Timer::Join { group_id: self.id.clone() }, timeout_ms);
@@ -101,8 +105,8 @@ impl Group {
         if self.members.is_empty() {
             self.enter(context, State::Empty);
             info!(group = &*self.id, generation = self.generation_id, "the group is now empty");
-            // If this is lost, the members of the last generation come back with the next load,
-            // and time out: so nothing depends on it.
+            // No response depends on this write. If it is lost, the next load restores the members
+            // of the previous generation, and their sessions expire.
             let record = records::group_metadata(self, &BTreeMap::new());
             context.write(vec![record], InFlight::default());
         } else {
@@ -111,7 +115,7 @@ impl Group {
         }
     }
 
-    /// Tells everybody who joined, and expects everybody to ask for an assignment.
+    /// Sends the JoinGroup responses, and starts the timer within which all members must sync.
     fn announce_generation(&mut self, context: &mut Context) {
         info!(
             group = &*self.id,
@@ -135,7 +139,7 @@ impl Group {
         context.schedule(Timer::Sync { group_id: self.id.clone() }, timeout_ms);
     }
 
-    /// The present generation, as a member is told it.
+    /// Builds a member's JoinGroup response for the current generation.
     pub(crate) fn joined_reply(&self, member_id: &Name) -> JoinReply {
         let members = if self.is_leader(member_id) { self.joined_members() } else { Vec::new() };
         let joined = Joined {
@@ -159,7 +163,7 @@ impl Group {
         members.collect()
     }
 
-    /// Members that were told of the generation did not ask for their assignment.
+    /// Removes the members that did not send SyncGroup in time, and starts a rebalance.
     pub(crate) fn sync_timed_out(&mut self, context: &mut Context) {
         let awaits_sync = matches!(self.state, State::CompletingRebalance | State::Stable);
         if !awaits_sync || self.pending_sync.is_empty() {
@@ -172,10 +176,10 @@ impl Group {
         self.prepare_rebalance(context, "members did not sync in time");
     }
 
-    /// A member was not heard of within its session timeout.
+    /// Handles the expiry of a member's session timer.
     pub(crate) fn session_timed_out(&mut self, context: &mut Context, member_id: &str) {
         let is_pending = self.pending_members.contains(member_id);
-        // Who waits for us is excused; its session starts anew with our answer.
+        // Do not expire a member that awaits a response. Its session restarts with the response.
         let has_failed = self.members.get(member_id).is_some_and(|member| !member.is_waiting());
         if !is_pending && !has_failed {
             return;
@@ -191,14 +195,15 @@ impl Group {
         }
     }
 
-    /// The leader's assignment is replicated, or could not be.
+    /// Called when the write of the leader's assignment is replicated or has failed.
     pub(crate) fn assigned(
         &mut self,
         context: &mut Context,
         generation_id: i32,
         result: Result<BTreeMap<Name, Bytes>, GroupError>,
     ) {
-        // The group may have moved on meanwhile; then whoever waited was answered by that.
+        // If another rebalance has started meanwhile, it has already failed the waiting SyncGroup
+        // requests.
         if self.state != State::CompletingRebalance || self.generation_id != generation_id {
             return;
         }
@@ -219,7 +224,7 @@ impl Group {
         }
     }
 
-    /// A static member's replacement is replicated, or could not be.
+    /// Called when the write of a static member's replacement is replicated or has failed.
     pub(crate) fn replaced(
         &mut self,
         context: &mut Context,
@@ -229,7 +234,8 @@ impl Group {
         let Replacement { generation_id, member_id, token, predecessor, .. } = replacement;
         let waits = self.members.get(&member_id).is_some_and(|it| it.join == Some(token));
         if self.state != State::Stable || self.generation_id != generation_id || !waits {
-            // A rebalance has begun meanwhile: the join takes part in it, or has been answered.
+            // A rebalance has started meanwhile. The JoinGroup takes part in it, or already has its
+            // response.
             return;
         }
         self.take_join(&member_id);
@@ -250,7 +256,7 @@ impl Group {
             Err(error) => {
                 let reply = JoinReply::failed(Name::default(), error.reason());
                 context.reply(token, Reply::Join(reply));
-                if let ReplaceError::Refused(_) = error {
+                if let ReplaceError::Failed(_) = error {
                     debug!(
                         group = &*self.id,
                         member = &*predecessor.id,
@@ -269,14 +275,15 @@ impl Group {
         }
     }
 
-    /// Moves to another state, and notes when.
+    /// Transitions to another state, and records the time.
     pub(crate) fn enter(&mut self, context: &Context, state: State) {
         self.state = state;
         self.state_timestamp_ms = Some(context.wall_ms);
         self.initial_delay = None;
     }
 
-    /// The leader stays if it joined; otherwise one that did takes over. False if nobody did.
+    /// Keeps the leader if it rejoined, and otherwise elects a member that did. Returns false if no
+    /// member rejoined.
     fn elect_leader(&mut self) -> bool {
         let has_joined = |id: &Name| self.members.get(id).is_some_and(|it| it.join.is_some());
         if !self.leader.as_ref().is_some_and(has_joined) {
@@ -292,13 +299,13 @@ impl Group {
         for member in self.members.values_mut() {
             member.assignment = Bytes::new();
         }
-        self.answer_syncs(context, |_| Err(error));
+        self.complete_syncs(context, |_| Err(error));
     }
 
     fn send_assignments(&mut self, context: &mut Context) {
         let protocol_type = self.protocol_type.clone();
         let protocol_name = self.protocol_name.clone();
-        self.answer_syncs(context, |assignment| {
+        self.complete_syncs(context, |assignment| {
             Ok(Synced {
                 protocol_type: protocol_type.clone(),
                 protocol_name: protocol_name.clone(),
@@ -307,20 +314,21 @@ impl Group {
         });
     }
 
-    /// Answers every sync that waits. Sessions start anew: those that ended meanwhile were excused.
-    fn answer_syncs(
+    /// Responds to every waiting SyncGroup, and restarts the sessions of those members, whose
+    /// timers may have expired without effect while they waited.
+    fn complete_syncs(
         &mut self,
         context: &mut Context,
-        answer: impl Fn(&Bytes) -> Result<Synced, GroupError>,
+        response: impl Fn(&Bytes) -> Result<Synced, GroupError>,
     ) {
-        let mut answered = Vec::new();
+        let mut responded = Vec::new();
         for member in self.members.values_mut() {
             if let Some(token) = member.sync.take() {
-                context.reply(token, Reply::Sync(answer(&member.assignment)));
-                answered.push(member.id.clone());
+                context.reply(token, Reply::Sync(response(&member.assignment)));
+                responded.push(member.id.clone());
             }
         }
-        for member_id in answered {
+        for member_id in responded {
             self.renew_session(context, &member_id);
         }
     }
@@ -328,17 +336,18 @@ impl Group {
 
 /// Why a static member's replacement is not confirmed.
 pub(crate) enum ReplaceError {
-    /// It is not in the log: the predecessor is still the member.
-    Refused(GroupError),
-    /// It is in the log, but not replicated in time: the client will come back as yet another.
-    Overdue,
+    /// The write is not in the log, so the replaced member is restored.
+    Failed(GroupError),
+    /// The write is in the log, but was not replicated in time. The client rejoins and gets another
+    /// member id.
+    TimedOut,
 }
 
 impl ReplaceError {
     fn reason(&self) -> GroupError {
         match self {
-            Self::Refused(error) => *error,
-            Self::Overdue => GroupError::CoordinatorNotAvailable,
+            Self::Failed(error) => *error,
+            Self::TimedOut => GroupError::CoordinatorNotAvailable,
         }
     }
 }

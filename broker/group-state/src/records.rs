@@ -20,31 +20,32 @@ use crate::{Name, Record};
 const OFFSET_VALUE_VERSION: i16 = 4;
 const EXPIRING_OFFSET_VALUE_VERSION: i16 = 1;
 const GROUP_VALUE_VERSION: i16 = 3;
-/// Up to this size every string of a record can be encoded again. Decoding turns an invalid byte into three.
+/// Up to this size every string of a record can be encoded again. Decoding turns an invalid byte
+/// into three.
 const ALWAYS_WRITABLE_BYTES: usize = i16::MAX as usize / 3;
 
-/// Why a record cannot be replayed: it is damaged, or was written by something newer.
+/// Why a record cannot be replayed: it is corrupt, or a newer version wrote it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// The key.
+    /// The key cannot be decoded.
     #[error("cannot decode the key of a __consumer_offsets record: {0}")]
     Key(DecodeError),
-    /// The value; the key says what it should be.
+    /// The value cannot be decoded as the type that the key indicates.
     #[error("cannot decode the value of a __consumer_offsets record: {0}")]
     Value(DecodeError),
-    /// It could not be written again, for example as a tombstone.
+    /// The record could not be encoded again, for example as a tombstone.
     #[error("a __consumer_offsets record has a string that is too long: {0}")]
     Oversized(EncodeError),
 }
 
-/// What a record says; an absent value deletes.
+/// A decoded record. A value of `None` is a tombstone.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Entry {
     Offset(OffsetKey, Option<CommittedOffset>),
     Group(Name, Option<GroupMetadata>),
 }
 
-/// A group's last generation.
+/// The stored metadata of a classic group's last generation.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct GroupMetadata {
     pub(crate) protocol_type: Name,
@@ -55,7 +56,7 @@ pub(crate) struct GroupMetadata {
     pub(crate) members: Vec<LoadedMember>,
 }
 
-/// A member of that generation.
+/// A member as stored in the group metadata.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct LoadedMember {
     pub(crate) member_id: Name,
@@ -68,7 +69,7 @@ pub(crate) struct LoadedMember {
     pub(crate) assignment: Bytes,
 }
 
-/// Sets an offset.
+/// The record that commits an offset.
 pub(crate) fn offset_commit(key: &OffsetKey, value: &CommittedOffset) -> Record {
     let version = match value.expire_timestamp_ms {
         Some(_) => EXPIRING_OFFSET_VALUE_VERSION,
@@ -85,12 +86,12 @@ pub(crate) fn offset_commit(key: &OffsetKey, value: &CommittedOffset) -> Record 
     Record { key: offset_key(key), value: Some(encode(&body, version)) }
 }
 
-/// Removes an offset.
+/// The record that deletes an offset.
 pub(crate) fn offset_tombstone(key: &OffsetKey) -> Record {
     Record { key: offset_key(key), value: None }
 }
 
-/// Says that a group exists, before it has had a generation.
+/// The record of a new group that has no generation yet.
 pub(crate) fn new_group(group: &Group) -> Record {
     let body = GroupMetadataValue {
         protocol_type: Str::new(),
@@ -103,7 +104,8 @@ pub(crate) fn new_group(group: &Group) -> Record {
     Record { key: group_key(&group.id), value: Some(encode(&body, GROUP_VALUE_VERSION)) }
 }
 
-/// Stores the group's present generation with the assignments; members without one get none.
+/// The record of the group's current generation. Members that are missing from `assignments` get an
+/// empty assignment.
 pub(crate) fn group_metadata(group: &Group, assignments: &BTreeMap<Name, Bytes>) -> Record {
     let protocol_name = group.protocol_name.clone().unwrap_or_default();
     let members = group.members.values().map(|member| MemberMetadata {
@@ -127,7 +129,7 @@ pub(crate) fn group_metadata(group: &Group, assignments: &BTreeMap<Name, Bytes>)
     Record { key: group_key(&group.id), value: Some(encode(&body, GROUP_VALUE_VERSION)) }
 }
 
-/// Removes a group.
+/// The record that deletes a group.
 pub(crate) fn group_tombstone(group_id: &Name) -> Record {
     Record { key: group_key(group_id), value: None }
 }
@@ -195,7 +197,7 @@ fn loaded_member(member: MemberMetadata) -> LoadedMember {
         group_instance_id: member.group_instance_id.as_ref().map(name),
         client_id: name(&member.client_id),
         client_host: name(&member.client_host),
-        // Version 0 knew one timeout for both.
+        // Version 0 has no rebalance timeout, so the session timeout is used.
         rebalance_timeout_ms: match member.rebalance_timeout {
             -1 => member.session_timeout,
             timeout_ms => timeout_ms,

@@ -1,4 +1,4 @@
-//! What a shard answers, and the errors it answers with.
+//! The replies of a shard, and their errors.
 
 use bytes::Bytes;
 use coordinator_state::Refusal;
@@ -7,28 +7,28 @@ use kafka::messages::consumer_group_describe;
 use crate::request::LeavingMember;
 use crate::{Name, Partitions, TopicPartitions, WriteError};
 
-/// The answer to the [`Request`](crate::Request) of the same name.
+/// The reply to the [`Request`](crate::Request) of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// See [`JoinReply`].
     Join(JoinReply),
-    /// The member's share.
+    /// The member's assignment.
     Sync(Result<Synced, GroupError>),
-    /// Alive and in the right generation, or not.
+    /// Succeeds if the member is in the current generation and need not rejoin.
     Heartbeat(Result<(), GroupError>),
-    /// What became of each member.
+    /// The result for each member.
     Leave(Result<Vec<LeftMember>, GroupError>),
-    /// What became of each partition.
+    /// The result for each partition.
     CommitOffsets(Vec<TopicPartitions<PartitionResult>>),
-    /// The positions.
+    /// The committed offsets.
     FetchOffsets(Result<Vec<TopicPartitions<FetchedOffset>>, GroupError>),
-    /// What became of each partition.
+    /// The result for each partition.
     DeleteOffsets(Result<Vec<TopicPartitions<PartitionResult>>, GroupError>),
-    /// What became of each group.
+    /// The result for each group.
     DeleteGroups(Vec<(Name, Result<(), GroupError>)>),
-    /// Each group that was asked for.
+    /// The description of each requested group.
     DescribeGroups(Vec<(Name, Result<DescribedGroup, GroupError>)>),
-    /// This shard's groups that match.
+    /// The groups of this shard that match the filters.
     ListGroups(Result<Vec<ListedGroup>, GroupError>),
     ConsumerHeartbeat(Result<MemberStatus, GroupError>),
     DescribeConsumerGroups(
@@ -47,86 +47,86 @@ pub struct MemberStatus {
     pub assignment: Option<Partitions>,
 }
 
-/// The answer to a join: the new generation, or an error together with the member id to use next.
+/// The reply to JoinGroup: the new generation, or an error together with the member id to use next.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinReply {
-    /// Given to new members here, with [`GroupError::MemberIdRequired`] as well.
+    /// The member's id. A new member also receives it with [`GroupError::MemberIdRequired`].
     pub member_id: Name,
-    /// The generation.
+    /// The generation that the member has joined.
     pub result: Result<Joined, GroupError>,
 }
 
-/// A generation, as told to one member.
+/// The contents of a successful JoinGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Joined {
-    /// Counts rebalances.
+    /// Incremented by every completed rebalance.
     pub generation_id: i32,
-    /// What the members have in common.
+    /// The group's protocol type, such as `consumer`.
     pub protocol_type: Option<Name>,
-    /// The protocol that was voted for.
+    /// The selected protocol.
     pub protocol_name: Option<Name>,
-    /// Who shares the work out.
+    /// The id of the member that computes the assignment.
     pub leader: Name,
-    /// The leader keeps the present assignment instead of making one (KIP-814).
+    /// Tells the leader to keep the current assignment instead of computing one (KIP-814).
     pub skip_assignment: bool,
-    /// Everybody, for the leader; nobody, for the others.
+    /// All members in the leader's response; empty for the other members.
     pub members: Vec<JoinedMember>,
 }
 
-/// A member, as told to the leader.
+/// A member as listed in the leader's JoinGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct JoinedMember {
-    /// Its id.
+    /// The member id.
     pub member_id: Name,
     /// Set for static members.
     pub group_instance_id: Option<Name>,
-    /// Its data for the protocol that was voted for.
+    /// The member's metadata for the selected protocol.
     pub metadata: Bytes,
 }
 
-/// A member's share of the work.
+/// The contents of a successful SyncGroup response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Synced {
-    /// What the members have in common.
+    /// The group's protocol type, such as `consumer`.
     pub protocol_type: Option<Name>,
-    /// The protocol that was voted for.
+    /// The selected protocol.
     pub protocol_name: Option<Name>,
-    /// Opaque to the coordinator.
+    /// The member's assignment, which is opaque to the coordinator.
     pub assignment: Bytes,
 }
 
-/// What became of a member that was to leave.
+/// The result of LeaveGroup for one member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LeftMember {
-    /// As in the request.
+    /// Copied from the request.
     pub member_id: Name,
-    /// As in the request.
+    /// Copied from the request.
     pub group_instance_id: Option<Name>,
-    /// Gone, or why not.
+    /// `Ok` if the member was removed.
     pub result: Result<(), GroupError>,
 }
 
-/// What became of one partition.
+/// The result of an offset commit or deletion for one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub struct PartitionResult {
     /// The partition's index.
     pub partition: i32,
-    /// Done, or why not.
+    /// `Ok` if the offset was committed or deleted.
     pub result: Result<(), GroupError>,
 }
 
-/// A position.
+/// The committed offset of one partition, as OffsetFetch returns it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchedOffset {
     /// The partition's index.
     pub partition: i32,
-    /// The next offset to read, -1 when none is known.
+    /// The next offset to read, or -1 if none is committed.
     pub offset: i64,
     /// Epoch of the last record read, -1 when unknown.
     pub leader_epoch: i32,
-    /// What the client kept with it.
+    /// The metadata that the client committed with the offset.
     pub metadata: String,
-    /// An open transaction may change it, so it is withheld.
+    /// An open transaction may change the offset, so it is not returned.
     pub is_unstable: bool,
 }
 
@@ -137,101 +137,101 @@ pub struct DescribedGroup {
     pub state: &'static str,
     /// Empty when unknown.
     pub protocol_type: Name,
-    /// The protocol in use, known while the group is stable.
+    /// The selected protocol; empty unless the group is stable.
     pub protocol_name: Name,
-    /// Its members.
+    /// The group's members.
     pub members: Vec<DescribedMember>,
 }
 
 /// A member, for DescribeGroups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribedMember {
-    /// Its id.
+    /// The member id.
     pub member_id: Name,
     /// Set for static members.
     pub group_instance_id: Option<Name>,
-    /// The client's name for itself.
+    /// The member's `client.id`.
     pub client_id: Name,
     /// The client's address.
     pub client_host: Name,
-    /// Known while the group is stable.
+    /// The member's metadata for the selected protocol; empty unless the group is stable.
     pub metadata: Bytes,
-    /// Its share of the work.
+    /// The member's assignment.
     pub assignment: Bytes,
 }
 
 /// A group, for ListGroups.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListedGroup {
-    /// Its id.
+    /// The group id.
     pub group_id: Name,
     /// Empty when unknown.
     pub protocol_type: Name,
     /// `classic` or `consumer`.
     pub group_type: &'static str,
-    /// The two types have different states.
+    /// The name of the state. Classic groups and consumer groups have different states.
     pub state: &'static str,
 }
 
-/// Why a request is refused. Each stands for the Kafka error of the same name; the texts say what
-/// a client does about it.
+/// Why a request is rejected. Most variants map to the Kafka error of the same name. The messages
+/// describe how a client should react.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
-    /// Retry: the shard replays its log.
+    /// The shard is replaying its log. The client should retry.
     #[error("the coordinator is loading the group: retry")]
     CoordinatorLoadInProgress,
-    /// Retry: a write was not replicated in time, or too many wait.
+    /// A write was not replicated in time, or too many are in flight. The client should retry.
     #[error("the coordinator cannot persist changes at the moment: retry")]
     CoordinatorNotAvailable,
-    /// Ask again who coordinates the group.
+    /// The client must look up the group's coordinator again.
     #[error("this broker does not coordinate the group: look the coordinator up again")]
     NotCoordinator,
-    /// Give a group id.
+    /// The group id is empty or too long.
     #[error("the group id must not be empty")]
     InvalidGroupId,
-    /// Configure a session timeout within the broker's bounds.
+    /// The session timeout must be within the broker's limits.
     #[error("the session timeout is outside the range allowed by the broker")]
     InvalidSessionTimeout,
-    /// Agree on a protocol with the other members.
+    /// The member must support a protocol that all other members support.
     #[error("the member shares no protocol with the group")]
     InconsistentGroupProtocol,
-    /// Join again without a member id.
+    /// The member must rejoin without a member id.
     #[error("unknown member id: rejoin the group")]
     UnknownMemberId,
-    /// Join again with the member id that comes with this error.
+    /// The member must rejoin with the member id that is returned with this error.
     #[error("rejoin with the assigned member id")]
     MemberIdRequired,
-    /// Join again.
+    /// The generation is stale, so the member must rejoin.
     #[error("the generation id is stale: rejoin the group")]
     IllegalGeneration,
-    /// Join again.
+    /// The member must rejoin to take part in the rebalance.
     #[error("the group is rebalancing: rejoin the group")]
     RebalanceInProgress,
-    /// Stop: another member has taken this instance id.
+    /// Fatal: another member has taken over this instance id.
     #[error("another member took over this group instance id")]
     FencedInstanceId,
-    /// Stop: the group (or the shard) is full.
+    /// Fatal: the group has too many members, or the shard has too many groups.
     #[error("the group has reached its maximum size")]
     GroupMaxSizeReached,
     /// The group does not exist.
     #[error("the group does not exist")]
     GroupIdNotFound,
-    /// Stop the group's members first.
+    /// The group's members must be stopped first.
     #[error("the group still has members")]
     NonEmptyGroup,
-    /// Stop the group's consumers of this topic first.
+    /// The group's consumers of this topic must be stopped first.
     #[error("a consumer of the group is subscribed to the topic")]
     GroupSubscribedToTopic,
-    /// The topic is gone, or another one has its name: look at the metadata again.
+    /// The topic was deleted or recreated. The client should refresh its metadata.
     #[error("the topic does not exist any more")]
     UnknownTopic,
-    /// Commit less metadata.
+    /// The client must commit less metadata.
     #[error("the metadata of an offset is too large")]
     OffsetMetadataTooLarge,
-    /// Send less: it could not be persisted.
+    /// The request is too large to be persisted.
     #[error("the request exceeds the maximum record batch size")]
     MessageTooLarge,
-    /// The log failed in a way that has no other name.
+    /// A write failed for a reason that has no specific error code.
     #[error("the coordinator failed to persist a change")]
     UnknownServerError,
     #[error("invalid request: {0}")]
@@ -302,7 +302,7 @@ impl LeftMember {
 }
 
 impl Reply {
-    /// This answer as it must be when the write it depended on failed.
+    /// Converts this reply into an error reply, because the write that it depends on failed.
     pub(crate) fn fail(self, error: GroupError) -> Self {
         match self {
             Self::Join(join) => Self::Join(JoinReply::failed(join.member_id, error)),
@@ -328,7 +328,7 @@ impl Reply {
     }
 }
 
-/// Partitions that were refused for a reason of their own keep it.
+/// Fails all partitions. A partition that already has an error keeps it.
 fn fail_partitions(
     topics: &[TopicPartitions<PartitionResult>],
     error: GroupError,

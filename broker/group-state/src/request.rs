@@ -1,4 +1,4 @@
-//! What a shard is asked. Plain values: `wire` makes them from the requests of the Kafka protocol.
+//! The requests that a shard serves. `wire` builds them from the messages of the Kafka protocol.
 
 use bytes::Bytes;
 use coordinator_state::{Batch, Marker};
@@ -18,25 +18,27 @@ pub const STATIC_LEAVE_EPOCH: i32 = -2;
 /// A request to one shard: every group it names belongs to that shard.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Request {
-    /// JoinGroup; answered when the rebalance completes.
+    /// JoinGroup; the reply waits until the join phase of the rebalance completes.
     Join(Join),
-    /// SyncGroup; answered when the leader's assignment is replicated.
+    /// SyncGroup; the reply waits until the leader's assignment is replicated.
     Sync(Sync),
-    /// Heartbeat; answered at once.
+    /// Heartbeat; a classic group replies immediately.
     Heartbeat(Heartbeat),
-    /// LeaveGroup; answered at once.
+    /// LeaveGroup; a classic group replies immediately.
     Leave(Leave),
-    /// OffsetCommit and TxnOffsetCommit; answered when the offsets are replicated.
+    /// OffsetCommit and TxnOffsetCommit; the reply waits until the offsets are replicated.
     CommitOffsets(CommitOffsets),
-    /// One group of OffsetFetch; answered at once, or after the writes it must not overtake.
+    /// One group of an OffsetFetch. With `require_stable`, the reply waits for the group's offset
+    /// writes in flight.
     FetchOffsets(FetchOffsets),
-    /// OffsetDelete; answered when the tombstones are replicated.
+    /// OffsetDelete; the reply waits until the tombstones are replicated.
     DeleteOffsets(DeleteOffsets),
-    /// DeleteGroups, those groups that belong to this shard; answered when replicated.
+    /// DeleteGroups, for the groups of this shard; the reply waits until the tombstones are
+    /// replicated.
     DeleteGroups(Vec<Name>),
-    /// DescribeGroups, those groups that belong to this shard; answered at once.
+    /// DescribeGroups, for the groups of this shard; the reply is immediate.
     DescribeGroups(DescribeGroups),
-    /// ListGroups; answered at once with this shard's share.
+    /// ListGroups; the reply is immediate, and lists the groups of this shard.
     ListGroups(ListGroups),
     /// ConsumerGroupHeartbeat; the reply waits until the group's changes are replicated.
     ConsumerHeartbeat(ConsumerHeartbeat),
@@ -58,7 +60,8 @@ pub struct ConsumerHeartbeat {
     pub client_host: Name,
     pub rebalance_timeout_ms: Option<i32>,
     pub topics: Option<TopicNames>,
-    /// A regular expression that the broker has validated. The empty string removes the previous one.
+    /// A regular expression that the broker has validated. The empty string removes the previous
+    /// one.
     pub pattern: Option<Name>,
     pub assignor: Option<Name>,
     /// The partitions that the member is consuming.
@@ -75,33 +78,33 @@ impl ConsumerHeartbeat {
     }
 }
 
-/// A consumer (or Connect worker, or anything else) asks to take part in the next generation.
+/// A JoinGroup request, from a consumer, a Connect worker or any other kind of member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Join {
-    /// The group.
+    /// The group id.
     pub group_id: Name,
     /// Empty when the member does not have an id yet.
     pub member_id: Name,
     /// Set by static members (KIP-345).
     pub group_instance_id: Option<Name>,
-    /// The client's name for itself.
+    /// The member's `client.id`.
     pub client_id: Name,
     /// The client's address as Kafka writes it, with a leading slash: `/127.0.0.1`.
     pub client_host: Name,
-    /// A fresh random id: the member id that a new member is given ends with it.
+    /// A random UUID, used as the suffix of the member id if the member is new.
     pub new_member_uuid: Uuid,
-    /// How long the member may be silent.
+    /// The member is removed if it sends no heartbeat for this long.
     pub session_timeout_ms: i32,
     /// How long a rebalance waits for the member; the session timeout in version 0.
     pub rebalance_timeout_ms: i32,
     /// `consumer`, `connect`, or anything else.
     pub protocol_type: Name,
-    /// What the member speaks, most wanted first.
+    /// The protocols that the member supports, in order of preference.
     pub protocols: Vec<Protocol>,
-    /// Why the member joins, for the log (KIP-800).
+    /// The client's reason for joining, which is logged (KIP-800).
     pub reason: Option<Name>,
-    /// Version 4 and later must first be given a member id (KIP-394); version 9 and later can be
-    /// told to keep the present assignment (KIP-814).
+    /// From version 4 on, a new member must first obtain a member id (KIP-394). From version 9 on,
+    /// the leader can be told to keep the current assignment (KIP-814).
     pub api_version: i16,
 }
 
@@ -123,55 +126,55 @@ impl Join {
     }
 }
 
-/// One way of sharing the work out, with the member's own data for it.
+/// A protocol that a member supports, with the member's metadata for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
     /// The assignor's name.
     pub name: Name,
-    /// Opaque to the coordinator, except for the topics of consumers.
+    /// Opaque to the coordinator, except for the subscribed topics of consumers.
     pub metadata: Bytes,
 }
 
-/// A member asks for its share; the leader brings everybody's.
+/// A SyncGroup request. The leader's request carries the assignments of all members.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sync {
-    /// The group.
+    /// The group id.
     pub group_id: Name,
-    /// The generation that the member was told when it joined.
+    /// The generation from the member's JoinGroup response.
     pub generation_id: i32,
-    /// The member.
+    /// The member id.
     pub member_id: Name,
     /// Set by static members.
     pub group_instance_id: Option<Name>,
-    /// Compulsory from version 5 on (KIP-559).
+    /// Required from version 5 on (KIP-559).
     pub protocol_type: Option<Name>,
-    /// Compulsory from version 5 on (KIP-559).
+    /// Required from version 5 on (KIP-559).
     pub protocol_name: Option<Name>,
-    /// Shares by member id; empty unless the member leads.
+    /// The assignments by member id; empty unless the member is the leader.
     pub assignments: Vec<(Name, Bytes)>,
     /// The request's version.
     pub api_version: i16,
 }
 
-/// A member says that it lives.
+/// A Heartbeat request of the classic protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Heartbeat {
-    /// The group.
+    /// The group id.
     pub group_id: Name,
     /// The generation the member is in.
     pub generation_id: i32,
-    /// The member.
+    /// The member id.
     pub member_id: Name,
     /// Set by static members.
     pub group_instance_id: Option<Name>,
 }
 
-/// Members leave, by themselves or by an administrator's hand.
+/// A LeaveGroup request, from a member or from an admin client.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Leave {
-    /// The group.
+    /// The group id.
     pub group_id: Name,
-    /// Who leaves.
+    /// The members to remove.
     pub members: Vec<LeavingMember>,
 }
 
@@ -182,11 +185,11 @@ pub struct LeavingMember {
     pub member_id: Name,
     /// Set by static members.
     pub group_instance_id: Option<Name>,
-    /// Why, for the log (KIP-800).
+    /// The client's reason for leaving, which is logged (KIP-800).
     pub reason: Option<Name>,
 }
 
-/// Positions to keep.
+/// An OffsetCommit or TxnOffsetCommit request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct CommitOffsets {
     /// The group; may be the empty string, as in Kafka.
@@ -197,7 +200,7 @@ pub struct CommitOffsets {
     pub member_id: Name,
     /// Set by static members.
     pub group_instance_id: Option<Name>,
-    /// Versions 2 to 4 may say how long to keep the offsets; afterwards the broker decides.
+    /// The retention time that versions 2 to 4 can request. Otherwise the broker's setting applies.
     pub retention_time_ms: Option<i64>,
     /// The offsets.
     pub topics: Vec<TopicPartitions<CommitPartition>>,
@@ -221,68 +224,70 @@ impl CommitOffsets {
     }
 }
 
-/// One position to keep.
+/// The offset to commit for one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommitPartition {
     /// The partition's index.
     pub partition: i32,
-    /// Whether its topic has such a partition.
+    /// Whether the partition exists in the cluster metadata.
     pub exists: bool,
     /// The next offset to read.
     pub offset: i64,
     /// Epoch of the last record read, -1 when unknown.
     pub leader_epoch: i32,
-    /// Whatever the client wants to keep with it.
+    /// Arbitrary client metadata that is stored with the offset.
     pub metadata: String,
 }
 
-/// Positions to look up.
+/// One group of an OffsetFetch request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct FetchOffsets {
     /// The group; may be the empty string, as in Kafka.
     pub group_id: Name,
-    /// `None` asks for everything the group has.
+    /// The partitions to fetch; `None` requests all offsets of the group.
     pub topics: Option<Vec<TopicPartitions<i32>>>,
-    /// Wait for commits in flight, and report the offsets of open transactions as unstable (KIP-447).
+    /// Wait for commits in flight, and report the offsets of open transactions as unstable
+    /// (KIP-447).
     pub require_stable: bool,
     /// The member id and epoch, from a member that uses the consumer protocol.
     pub member: Option<(Name, i32)>,
 }
 
-/// Positions to forget.
+/// An OffsetDelete request.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DeleteOffsets {
-    /// The group.
+    /// The group id.
     pub group_id: Name,
-    /// The partitions.
+    /// The partitions whose offsets are deleted.
     pub topics: Vec<TopicPartitions<i32>>,
 }
 
 /// Groups to describe.
 #[derive(Clone, Debug, PartialEq)]
 pub struct DescribeGroups {
-    /// The groups.
+    /// The group ids.
     pub group_ids: Vec<Name>,
-    /// From version 6 on an unknown group is an error, before it is described as dead (KIP-1043).
+    /// From version 6 on, an unknown group is an error. Earlier versions describe it as `Dead`
+    /// (KIP-1043).
     pub api_version: i16,
 }
 
 /// Groups to list.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ListGroups {
-    /// State names in any case; empty means all (KIP-518).
+    /// The states to list, case-insensitive; empty means all (KIP-518).
     pub states: Vec<Name>,
-    /// Type names in any case; empty means all (KIP-848).
+    /// The group types to list, case-insensitive; empty means all (KIP-848).
     pub types: Vec<Name>,
 }
 
 impl Request {
-    /// The answer that refuses this request with one error.
+    /// Builds the reply that rejects this request with `error`.
     ///
-    /// For the broker too, when it has no shard to ask: while one is loading
-    /// ([`GroupError::CoordinatorLoadInProgress`], which heartbeats are spared: a member must not
-    /// lose its session because its coordinator moved) or when it does not have it
-    /// ([`GroupError::NotCoordinator`]).
+    /// The broker also uses it while the shard is loading
+    /// ([`GroupError::CoordinatorLoadInProgress`]) or is on another broker
+    /// ([`GroupError::NotCoordinator`]). A classic heartbeat succeeds during a load, because a
+    /// member must not lose its session when its coordinator moves.
     pub fn refuse(&self, error: GroupError) -> Reply {
         match self {
             Self::Join(join) => Reply::Join(JoinReply::failed(join.member_id.clone(), error)),
@@ -291,21 +296,24 @@ impl Request {
                 Reply::Heartbeat(Ok(()))
             }
             Self::Heartbeat(_) => Reply::Heartbeat(Err(error)),
-            // Kafka answers for each member when the group is unknown, and as a whole otherwise.
+            // Kafka returns an error per member if the group is unknown, and a top-level error
+            // otherwise.
             Self::Leave(leave) if error == GroupError::UnknownMemberId => {
                 let left = leave.members.iter().map(|member| LeftMember::new(member, Err(error)));
                 Reply::Leave(Ok(left.collect()))
             }
             Self::Leave(_) => Reply::Leave(Err(error)),
             Self::CommitOffsets(commit) => {
-                let refused = |partition: &CommitPartition| PartitionResult {
+                let rejected = |partition: &CommitPartition| PartitionResult {
                     partition: partition.partition,
                     result: Err(if partition.exists { error } else { GroupError::UnknownTopic }),
                 };
-                Reply::CommitOffsets(commit.topics.iter().map(|topic| topic.map(refused)).collect())
+                Reply::CommitOffsets(
+                    commit.topics.iter().map(|topic| topic.map(rejected)).collect(),
+                )
             }
-            // Consumers before 3.9 give up on COORDINATOR_NOT_AVAILABLE here; the other makes them
-            // look for the coordinator and come back.
+            // Consumers before 3.9 treat COORDINATOR_NOT_AVAILABLE as fatal here. NOT_COORDINATOR
+            // makes them look up the coordinator and retry.
             Self::FetchOffsets(_) if error == GroupError::CoordinatorNotAvailable => {
                 Reply::FetchOffsets(Err(GroupError::NotCoordinator))
             }
@@ -340,7 +348,7 @@ impl Request {
         }
     }
 
-    /// Whether serving it may append to the log.
+    /// Whether serving the request may append to the log.
     pub(crate) fn may_write(&self) -> bool {
         match self {
             Self::Join(_)
@@ -349,9 +357,10 @@ impl Request {
             | Self::DeleteOffsets(_)
             | Self::WriteMarker(_)
             | Self::DeleteGroups(_) => true,
-            // Existing members must keep their sessions, and their group has at most one write in flight.
+            // Existing members must keep their sessions, and their group has at most one write in
+            // flight.
             Self::ConsumerHeartbeat(heartbeat) => heartbeat.member_epoch == JOIN_EPOCH,
-            // Leaving frees what the bound protects, so it is always let through.
+            // LeaveGroup frees resources, so the limit on writes in flight never rejects it.
             Self::Leave(_)
             | Self::Heartbeat(_)
             | Self::FetchOffsets(_)

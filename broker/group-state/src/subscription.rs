@@ -1,4 +1,4 @@
-//! The one thing the coordinator reads in members' metadata: what topics consumers subscribe to.
+//! Parses the subscribed topics, the only part of the member metadata that a classic group reads.
 //! Offsets of a topic that a consumer of the group subscribes to do not expire.
 
 use std::collections::BTreeSet;
@@ -7,7 +7,7 @@ use crate::Name;
 use crate::group::Group;
 use crate::member::Member;
 
-/// Topics of all members; `None` when the coordinator cannot know (KIP-211).
+/// The subscribed topics of all members; `None` if they cannot be determined (KIP-211).
 pub(crate) fn topics(group: &Group) -> Option<BTreeSet<Name>> {
     if !group.is_consumer_group() {
         return None;
@@ -23,15 +23,16 @@ pub(crate) fn topics(group: &Group) -> Option<BTreeSet<Name>> {
     Some(topics)
 }
 
-/// Whether two consumers subscribe to different topics. The rest of the metadata changes with every restart.
+/// Whether two consumers subscribe to different topics. The rest of the metadata changes with every
+/// restart.
 pub(crate) fn differs(group: &Group, old: &Member, new: &Member) -> bool {
     let protocol_name = group.protocol_name.as_deref().unwrap_or_default();
     let topics = |member: &Member| parse(&member.metadata(protocol_name)).map(BTreeSet::from_iter);
     group.is_consumer_group() && topics(old) != topics(new)
 }
 
-/// Reads the start of a `ConsumerProtocolSubscription`: all versions begin with a version and the
-/// topics, and whatever follows does not matter here.
+/// Parses the start of a `ConsumerProtocolSubscription`. All versions begin with the version number
+/// and the topics; the remaining fields are ignored.
 fn parse(metadata: &[u8]) -> Option<Vec<Name>> {
     let (version, rest) = metadata.split_first_chunk()?;
     if i16::from_be_bytes(*version) < 0 {
@@ -60,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_subscription_is_not_read() {
+    fn malformed_subscriptions_are_rejected() {
         for metadata in [
             &b""[..],
             b"\x00",

@@ -1,23 +1,23 @@
-//! Deadlines of a shard, in a fixed order: two runs with the same inputs fire them alike.
+//! The timers of a shard. They are totally ordered, so the same inputs fire them in the same order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{Name, WriteId};
 
-/// What falls due. At most one deadline is set for each value.
+/// Identifies a timer. Each value has at most one deadline.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// The rebalance of a group has waited long enough for members to join.
+    /// The time for a group's members to join a rebalance has expired.
     Join { group_id: Name },
-    /// The members of a group have had long enough to fetch their assignment.
+    /// The time for a group's members to send SyncGroup has expired.
     Sync { group_id: Name },
-    /// A member, pending ones included, has not been heard of.
+    /// The session of a member or a pending member has expired.
     Session { group_id: Name, member_id: Name },
-    /// A member of a consumer group has not revoked its partitions, rejoined or synced.
+    /// A member of a consumer group has not revoked its partitions, rejoined or synced in time.
     Rebalance { group_id: Name, member_id: Name },
     /// A write has not been replicated in time.
     Write(WriteId),
-    /// Expired offsets and empty groups are looked for.
+    /// The periodic check for expired offsets and empty groups.
     OffsetExpiry,
 }
 
@@ -53,7 +53,7 @@ impl Timers {
         Some(timer)
     }
 
-    /// When the earliest timer falls due.
+    /// The deadline of the earliest timer.
     pub(crate) fn next_ms(&self) -> Option<i64> {
         self.by_deadline.first().map(|(deadline_ms, _)| *deadline_ms)
     }

@@ -1,4 +1,4 @@
-//! From the messages of the Kafka protocol to requests, and from replies back.
+//! Converts Kafka protocol messages to shard requests, and shard replies to Kafka responses.
 
 mod consumer;
 mod offsets;
@@ -30,10 +30,10 @@ pub use offsets::{
 };
 pub use transactions::{txn_commit_offsets, txn_commit_offsets_response};
 
-/// Who sent a request.
+/// The client that sent a request.
 #[derive(Clone, Copy, Debug)]
 pub struct Client<'a> {
-    /// From the request's header; empty when it has none.
+    /// The client id from the request header; empty if the header has none.
     pub id: &'a str,
     /// The peer's address with a leading slash, as Kafka writes it: `/127.0.0.1`.
     pub host: &'a str,
@@ -77,7 +77,7 @@ impl From<GroupError> for ErrorCode {
     }
 }
 
-/// JoinGroup. `new_member_uuid` is drawn afresh for each request.
+/// Converts a JoinGroup request. `new_member_uuid` must be newly generated for each request.
 pub fn join(
     request: &JoinGroupRequest,
     api_version: i16,
@@ -86,7 +86,7 @@ pub fn join(
 ) -> Join {
     let protocols = request.protocols.iter().map(|protocol| Protocol {
         name: name(&protocol.name),
-        metadata: kept(&protocol.metadata),
+        metadata: detached_copy(&protocol.metadata),
     });
     Join {
         group_id: name(&request.group_id),
@@ -96,7 +96,7 @@ pub fn join(
         client_host: Name::from(client.host),
         new_member_uuid,
         session_timeout_ms: request.session_timeout_ms,
-        // Version 0 knew one timeout for both.
+        // Version 0 has no rebalance timeout, so the session timeout is used.
         rebalance_timeout_ms: match api_version {
             0 => request.session_timeout_ms,
             _ => request.rebalance_timeout_ms,
@@ -108,7 +108,7 @@ pub fn join(
     }
 }
 
-/// The answer to JoinGroup.
+/// Builds the JoinGroup response.
 pub fn join_response(reply: &JoinReply, api_version: i16) -> JoinGroupResponse {
     let mut response =
         JoinGroupResponse { member_id: string(&reply.member_id), ..Default::default() };
@@ -137,7 +137,7 @@ pub fn join_response(reply: &JoinReply, api_version: i16) -> JoinGroupResponse {
     response
 }
 
-/// SyncGroup.
+/// Converts a SyncGroup request.
 pub fn sync(request: &SyncGroupRequest, api_version: i16) -> Sync {
     let assignments = request.assignments.iter();
     Sync {
@@ -148,13 +148,13 @@ pub fn sync(request: &SyncGroupRequest, api_version: i16) -> Sync {
         protocol_type: request.protocol_type.as_ref().map(name),
         protocol_name: request.protocol_name.as_ref().map(name),
         assignments: assignments
-            .map(|assignment| (name(&assignment.member_id), kept(&assignment.assignment)))
+            .map(|assignment| (name(&assignment.member_id), detached_copy(&assignment.assignment)))
             .collect(),
         api_version,
     }
 }
 
-/// The answer to SyncGroup.
+/// Builds the SyncGroup response.
 pub fn sync_response(reply: &Result<Synced, GroupError>) -> SyncGroupResponse {
     match reply {
         Err(error) => SyncGroupResponse { error_code: code(Err(*error)), ..Default::default() },
@@ -167,7 +167,7 @@ pub fn sync_response(reply: &Result<Synced, GroupError>) -> SyncGroupResponse {
     }
 }
 
-/// Heartbeat.
+/// Converts a Heartbeat request.
 pub fn heartbeat(request: &HeartbeatRequest) -> Heartbeat {
     Heartbeat {
         group_id: name(&request.group_id),
@@ -177,12 +177,12 @@ pub fn heartbeat(request: &HeartbeatRequest) -> Heartbeat {
     }
 }
 
-/// The answer to Heartbeat.
+/// Builds the Heartbeat response.
 pub fn heartbeat_response(reply: Result<(), GroupError>) -> HeartbeatResponse {
     HeartbeatResponse { error_code: code(reply), ..Default::default() }
 }
 
-/// LeaveGroup; until version 2 it was about one member.
+/// Converts a LeaveGroup request. Versions 0 to 2 name a single member.
 pub fn leave(request: &LeaveGroupRequest, api_version: i16) -> Leave {
     let members = match api_version {
         ..=2 => vec![LeavingMember {
@@ -202,7 +202,7 @@ pub fn leave(request: &LeaveGroupRequest, api_version: i16) -> Leave {
     Leave { group_id: name(&request.group_id), members }
 }
 
-/// The answer to LeaveGroup.
+/// Builds the LeaveGroup response.
 pub fn leave_response(
     reply: &Result<Vec<LeftMember>, GroupError>,
     api_version: i16,
@@ -225,7 +225,7 @@ pub fn leave_response(
     response
 }
 
-/// One group of the answer to DeleteGroups.
+/// Builds one group of the DeleteGroups response.
 pub fn deleted_group(
     group_id: &Name,
     result: Result<(), GroupError>,
@@ -233,7 +233,7 @@ pub fn deleted_group(
     delete_groups::DeletableGroupResult { group_id: string(group_id), error_code: code(result) }
 }
 
-/// One group of the answer to DescribeGroups; what the client may do to it is the broker's to say.
+/// Builds one group of the DescribeGroups response. The broker adds the authorized operations.
 pub fn described_group(
     group_id: &Name,
     result: &Result<DescribedGroup, GroupError>,
@@ -265,12 +265,12 @@ pub fn described_group(
     response
 }
 
-/// The ids in a DescribeGroups, to be dealt out to their shards.
+/// The group ids of a DescribeGroups request, which the broker routes to their shards.
 pub fn described_group_ids(request: &DescribeGroupsRequest) -> Vec<Name> {
     request.groups.iter().map(name).collect()
 }
 
-/// ListGroups, for every shard.
+/// Converts a ListGroups request, which is sent to every shard.
 pub fn list_groups(request: &ListGroupsRequest) -> ListGroups {
     ListGroups {
         states: request.states_filter.iter().map(name).collect(),
@@ -278,7 +278,7 @@ pub fn list_groups(request: &ListGroupsRequest) -> ListGroups {
     }
 }
 
-/// The answer to ListGroups, from the shares of all shards of this broker.
+/// Builds the ListGroups response from the groups of all shards of this broker.
 pub fn list_groups_response(groups: &[ListedGroup]) -> ListGroupsResponse {
     let groups = groups.iter().map(|group| WireListedGroup {
         group_id: string(&group.group_id),
@@ -289,9 +289,9 @@ pub fn list_groups_response(groups: &[ListedGroup]) -> ListGroupsResponse {
     ListGroupsResponse { groups: groups.collect(), ..Default::default() }
 }
 
-/// Tools match on these texts.
+/// The error message for a group. Tools match on these texts.
 fn error_message(group_id: &Name, error: GroupError) -> Str {
-    // The id may be as long as a whole string of the protocol.
+    // Truncate the id, which alone can reach the protocol's maximum string length.
     let group_id = &group_id[..group_id.floor_char_boundary(1_000)];
     Str::from(match error {
         GroupError::GroupIdNotFound => format!("Group {group_id} not found."),
@@ -305,7 +305,8 @@ fn code(result: Result<(), GroupError>) -> i16 {
     result.map_or_else(|error| ErrorCode::from(error) as i16, |()| 0)
 }
 
-/// A slice would keep the whole frame of the request in memory for as long as the member lives.
-fn kept(bytes: &Bytes) -> Bytes {
+/// Copies the bytes. A slice would keep the whole request frame in memory for as long as the member
+/// exists.
+fn detached_copy(bytes: &Bytes) -> Bytes {
     Bytes::copy_from_slice(bytes)
 }

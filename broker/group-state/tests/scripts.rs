@@ -1,10 +1,10 @@
-//! Runs the scripts in `tests/scripts`: each is a story about one shard, with what it answers and
-//! writes recorded. `UPDATE_GOLDENFILES=1 cargo test -p group` records them anew.
+//! Runs the goldenscripts in `tests/scripts`. Each drives one shard and records its replies and
+//! writes. `UPDATE_GOLDENFILES=1 cargo test -p group-state` regenerates them.
 //!
-//! Member ids end with a UUID; here the n-th join draws the UUID n, and `a-1` stands for client `a`
-//! with UUID 1. Writes succeed at once unless the script says `hold`. Time stands still but for
-//! `advance`, which stops at every timer that does something; `set_clock` sets the wall clock only.
-//! All topics exist, under ids that are not known, until `topic` says something else.
+//! Member ids end with a UUID. Here the n-th join gets the UUID n, and `a-1` is short for client
+//! `a` with UUID 1. Writes succeed immediately unless the script uses `hold`. Time passes only with
+//! `advance`, which reports every timer that has an effect; `set_clock` changes only the wall
+//! clock. Every topic exists with an unknown id, until the `topic` command changes it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -30,21 +30,21 @@ use uuid::Uuid;
 test_each_file::test_each_path! { in "broker/group-state/tests/scripts" => run_script }
 
 fn run_script(path: &Path) {
-    goldenscript::run(&mut Story::new(), path).unwrap();
+    goldenscript::run(&mut ScriptRunner::new(), path).unwrap();
 }
 
 /// A shard with its log and its clock.
-struct Story {
+struct ScriptRunner {
     config: Config,
     coordinator: Option<Coordinator>,
-    /// Ids by name; absent from it are those that were deleted.
+    /// Topic ids by name. `None` marks a deleted topic.
     topics: BTreeMap<String, Option<Uuid>>,
     log: Vec<Record>,
     held: VecDeque<group_state::Write>,
     holds_writes: bool,
     now_ms: i64,
-    /// What the wall clock shows beyond that.
-    clock_ms: i64,
+    /// The offset of the wall clock from `now_ms`.
+    wall_offset_ms: i64,
     tokens: u64,
     joins: u128,
 }
@@ -77,7 +77,7 @@ impl Cluster for Topics<'_> {
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Positional arguments, and the others by key.
+/// A command's positional arguments and its key-value arguments.
 struct Args(Vec<String>, Vec<(String, String)>);
 
 impl Args {
@@ -120,7 +120,7 @@ impl Args {
     }
 }
 
-impl goldenscript::Runner for Story {
+impl goldenscript::Runner for ScriptRunner {
     type Command = Command;
 
     fn run(&mut self, command: &Command, _: &Context) -> Result<String> {
@@ -131,9 +131,9 @@ impl goldenscript::Runner for Story {
     }
 }
 
-impl Story {
+impl ScriptRunner {
     fn new() -> Self {
-        let mut story = Self {
+        let mut runner = Self {
             config: Config::kafka(),
             coordinator: None,
             topics: BTreeMap::new(),
@@ -141,12 +141,12 @@ impl Story {
             held: VecDeque::new(),
             holds_writes: false,
             now_ms: 0,
-            clock_ms: 0,
+            wall_offset_ms: 0,
             tokens: 0,
             joins: 0,
         };
-        story.loading().expect("an empty log is read");
-        story
+        runner.loading().expect("an empty log is read");
+        runner
     }
 
     fn dispatch(&mut self, command: &str, args: &mut Args) -> Result<String> {
@@ -166,10 +166,11 @@ impl Story {
             "unload" => self.unload(),
             "loading" => self.loading(),
             "set_clock" => {
-                self.clock_ms += args.next()?.parse::<i64>()?;
+                self.wall_offset_ms += args.next()?.parse::<i64>()?;
                 Ok(String::new())
             }
-            // `topic NAME id=ID`, or `topic NAME` for none; the shard is not told.
+            // `topic NAME id=ID` sets a topic's id, and `topic NAME` deletes the topic. The shard
+            // is not notified.
             "topic" => {
                 let topic_id = args.take("id").map(|it| it.parse()).transpose()?.map(id);
                 self.topics.insert(args.next()?, topic_id);
@@ -202,10 +203,10 @@ impl Story {
         self.coordinator.as_mut().expect("the shard is loaded")
     }
 
-    /// Lets the shard take a step at this moment.
+    /// Runs one step of the shard at the current time.
     fn step<T>(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> T) -> T {
         let cluster = Topics(&self.topics);
-        let (monotonic_ms, wall_ms) = (self.now_ms, self.now_ms + self.clock_ms);
+        let (monotonic_ms, wall_ms) = (self.now_ms, self.now_ms + self.wall_offset_ms);
         let moment = Moment { monotonic_ms, wall_ms, leader_epoch: 0, cluster: &cluster };
         step(self.coordinator.as_mut().expect("the shard is loaded"), &moment)
     }
@@ -322,7 +323,7 @@ impl Story {
         }))
     }
 
-    /// Moves the clock, and reports what happens on the way.
+    /// Advances the clock, and reports the effects of the timers that fire.
     fn advance(&mut self, by_ms: i64) -> Result<String> {
         let until_ms = self.now_ms + by_ms;
         let mut output = String::new();
@@ -339,7 +340,7 @@ impl Story {
         Ok(output)
     }
 
-    /// The oldest write that is held ends.
+    /// Completes the oldest held write.
     fn written(&mut self, args: &mut Args) -> Result<String> {
         let result = match args.take("error").as_deref() {
             None => Ok(()),
@@ -356,7 +357,7 @@ impl Story {
         self.show(effects)
     }
 
-    /// Another broker takes over: everything but the log is lost.
+    /// Simulates a coordinator failover: all state except the log is lost.
     fn reload(&mut self) -> Result<String> {
         let mut output = self.unload()?;
         output.push_str(&self.loading()?);
@@ -379,7 +380,7 @@ impl Story {
         self.show(effects)
     }
 
-    /// Reports effects, and carries writes out unless they are held.
+    /// Formats the effects, and completes their writes unless writes are held.
     fn show(&mut self, effects: Effects) -> Result<String> {
         let mut output = String::new();
         for (token, reply) in &effects.replies {
@@ -448,7 +449,7 @@ fn rest(args: &mut Args) -> Vec<Name> {
     std::mem::take(&mut args.0).into_iter().map(Name::from).collect()
 }
 
-/// A member id; `_` is none.
+/// Parses a member id. `_` is the empty id.
 fn member(args: &mut Args) -> Result<Name> {
     let id = args.next()?;
     Ok(if id == "_" { Name::default() } else { lengthen(&id).into() })
@@ -464,7 +465,7 @@ fn pairs(list: Option<String>) -> Vec<(String, String)> {
     items.map(pair).collect()
 }
 
-/// What a consumer says it subscribes to: version 1 of the protocol.
+/// Encodes a consumer's subscription in version 1 of the consumer protocol.
 fn subscription(topics: &str) -> Bytes {
     let subscription = kafka::messages::ConsumerProtocolSubscription {
         topics: topics.split('.').filter(|it| !it.is_empty()).map(kafka::Str::from).collect(),
@@ -488,7 +489,7 @@ fn lengthen(id: &str) -> String {
     }
 }
 
-/// The reverse, anywhere in a text.
+/// The inverse of `lengthen`, applied to every UUID in a text.
 fn shorten(text: &str) -> String {
     (0..40).rev().fold(text.to_owned(), |text, number| {
         text.replace(&Uuid::from_u128(number).to_string(), &number.to_string())
@@ -611,7 +612,7 @@ fn show_error(error: GroupError) -> &'static str {
     ErrorCode::from(error).name()
 }
 
-/// Reads a record as a tool would, without this crate.
+/// Decodes a record as an external tool would, without this crate's decoder.
 fn show_record(record: &Record) -> String {
     match OffsetsKey::from_bytes(record.key.clone()).unwrap() {
         OffsetsKey::OffsetCommit(key) => {

@@ -13,8 +13,8 @@ use kafka::messages::*;
 use kafka::{Decoder, Encoder, ErrorCode, Message, Str};
 use uuid::Uuid;
 
-/// A message as the other side reads it, in one version.
-fn sent<M: Message>(message: &M, version: i16) -> M {
+/// Encodes and decodes a message in the given version.
+fn round_trip<M: Message>(message: &M, version: i16) -> M {
     let mut encoder = Encoder::new();
     message.encode(&mut encoder, version).unwrap();
     M::decode(&mut Decoder::new(encoder.finish().to_bytes()), version).unwrap()
@@ -45,15 +45,16 @@ fn joins_of_all_versions() {
             }],
             reason: Some("why".into()),
         };
-        let join = wire::join(&sent(&request, version), version, client, Uuid::nil());
+        let join = wire::join(&round_trip(&request, version), version, client, Uuid::nil());
         assert_eq!(join.rebalance_timeout_ms, if version == 0 { 10 } else { 20 });
         assert_eq!(join.group_instance_id.is_some(), version >= 5);
         assert_eq!(join.reason.is_some(), version >= 8);
         assert_eq!((&*join.client_id, &*join.client_host), ("c", "/127.0.0.1"));
         assert_eq!(&*join.protocols[0].metadata, b"meta");
 
-        let refused = JoinReply { member_id: "m".into(), result: Err(GroupError::UnknownMemberId) };
-        let response = sent(&wire::join_response(&refused, version), version);
+        let rejected =
+            JoinReply { member_id: "m".into(), result: Err(GroupError::UnknownMemberId) };
+        let response = round_trip(&wire::join_response(&rejected, version), version);
         assert_eq!(response.error_code, ErrorCode::UnknownMemberId as i16);
         assert_eq!(response.generation_id, -1);
 
@@ -70,7 +71,7 @@ fn joins_of_all_versions() {
             }],
         };
         let reply = JoinReply { member_id: "m".into(), result: Ok(joined) };
-        let response = sent(&wire::join_response(&reply, version), version);
+        let response = round_trip(&wire::join_response(&reply, version), version);
         assert_eq!((response.error_code, response.generation_id), (0, 3));
         assert_eq!(response.protocol_name, (version < 7).then(Str::new), "null is a newer thing");
         assert_eq!(response.members[0].group_instance_id.is_some(), version >= 5);
@@ -91,7 +92,7 @@ fn syncs_heartbeats_and_leaves_of_all_versions() {
             }],
             ..Default::default()
         };
-        let sync = wire::sync(&sent(&request, version), version);
+        let sync = wire::sync(&round_trip(&request, version), version);
         assert_eq!(sync.protocol_name.is_some(), version >= 5);
         assert_eq!(sync.assignments, vec![(Name::from("m"), Bytes::from("x"))]);
         let synced = Synced {
@@ -99,17 +100,18 @@ fn syncs_heartbeats_and_leaves_of_all_versions() {
             protocol_name: Some("range".into()),
             assignment: Bytes::from("x"),
         };
-        let response = sent(&wire::sync_response(&Ok(synced)), version);
+        let response = round_trip(&wire::sync_response(&Ok(synced)), version);
         assert_eq!((response.error_code, &*response.assignment), (0, &b"x"[..]));
-        let response = sent(&wire::sync_response(&Err(GroupError::RebalanceInProgress)), version);
+        let response =
+            round_trip(&wire::sync_response(&Err(GroupError::RebalanceInProgress)), version);
         assert_eq!(response.error_code, ErrorCode::RebalanceInProgress as i16);
     }
     for version in HeartbeatRequest::VERSIONS {
         let request =
             HeartbeatRequest { group_id: "g".into(), generation_id: 2, ..Default::default() };
-        assert_eq!(wire::heartbeat(&sent(&request, version)).generation_id, 2);
+        assert_eq!(wire::heartbeat(&round_trip(&request, version)).generation_id, 2);
         let response = wire::heartbeat_response(Err(GroupError::IllegalGeneration));
-        assert_eq!(sent(&response, version).error_code, ErrorCode::IllegalGeneration as i16);
+        assert_eq!(round_trip(&response, version).error_code, ErrorCode::IllegalGeneration as i16);
     }
     for version in LeaveGroupRequest::VERSIONS {
         let mut request = LeaveGroupRequest { group_id: "g".into(), ..Default::default() };
@@ -123,22 +125,23 @@ fn syncs_heartbeats_and_leaves_of_all_versions() {
                 }]
             }
         }
-        let leave = wire::leave(&sent(&request, version), version);
+        let leave = wire::leave(&round_trip(&request, version), version);
         assert_eq!(&*leave.members[0].member_id, "m");
         let left = LeftMember {
             member_id: "m".into(),
             group_instance_id: None,
             result: Err(GroupError::FencedInstanceId),
         };
-        let response = sent(&wire::leave_response(&Ok(vec![left]), version), version);
+        let response = round_trip(&wire::leave_response(&Ok(vec![left]), version), version);
         let fenced = ErrorCode::FencedInstanceId as i16;
-        // One member had one error; since there are several, each has its own.
+        // Up to version 2 the member's error is at the top level. Later versions have one per
+        // member.
         match version {
             ..=2 => assert_eq!(response.error_code, fenced),
             _ => assert_eq!((response.error_code, response.members[0].error_code), (0, fenced)),
         }
-        let refused = Err(GroupError::NotCoordinator);
-        let response = sent(&wire::leave_response(&refused, version), version);
+        let rejected = Err(GroupError::NotCoordinator);
+        let response = round_trip(&wire::leave_response(&rejected, version), version);
         assert_eq!(response.error_code, ErrorCode::NotCoordinator as i16);
     }
 }
@@ -164,7 +167,8 @@ fn commits_of_all_versions() {
             retention_time_ms: 9,
             topics: vec![topic("t", 7), topic("gone", 8)],
         };
-        let (commit, refused) = wire::commit_offsets(&sent(&request, version), version, known);
+        let (commit, rejected) =
+            wire::commit_offsets(&round_trip(&request, version), version, known);
         assert_eq!(commit.retention_time_ms, (version <= 4).then_some(9));
         assert_eq!(commit.topics.len(), 1);
         assert_eq!((&*commit.topics[0].topic, commit.topics[0].topic_id.as_u128()), ("t", 7));
@@ -177,7 +181,7 @@ fn commits_of_all_versions() {
             topic_id: Uuid::from_u128(7),
             partitions: vec![PartitionResult { partition: 1, result: Ok(()) }],
         }];
-        let response = sent(&wire::commit_offsets_response(&reply, refused), version);
+        let response = round_trip(&wire::commit_offsets_response(&reply, rejected), version);
         let unknown = match version {
             10.. => ErrorCode::UnknownTopicId,
             _ => ErrorCode::UnknownTopicOrPartition,
@@ -221,7 +225,7 @@ fn fetches_of_all_versions() {
                     vec![group("g", Some(vec![topic("t", 7), topic("gone", 8)])), group("h", None)];
             }
         }
-        let request = sent(&request, version);
+        let request = round_trip(&request, version);
         let groups = wire::fetch_offsets(&request, version, |_, name, id| known(name, id));
         assert_eq!(groups.len(), if version >= 8 { 2 } else { 1 });
         assert_eq!(groups[0].request.require_stable, version >= 7);
@@ -241,9 +245,10 @@ fn fetches_of_all_versions() {
             }],
         };
         let reply = Ok(vec![found]);
-        let answered = groups.clone().into_iter();
-        let answered = answered.map(|group| wire::fetch_offsets_group(group, &reply)).collect();
-        let response = sent(&wire::fetch_offsets_response(&request, answered, version), version);
+        let responses = groups.clone().into_iter();
+        let responses = responses.map(|group| wire::fetch_offsets_group(group, &reply)).collect();
+        let response =
+            round_trip(&wire::fetch_offsets_response(&request, responses, version), version);
         let offsets: Vec<i64> = match version {
             ..=7 => response.topics.iter().map(|it| it.partitions[0].committed_offset).collect(),
             _ => response.groups[0]
@@ -254,11 +259,12 @@ fn fetches_of_all_versions() {
         };
         assert_eq!(offsets, [-1, 5]);
 
-        // An error of the whole group is where each version has a place for it.
+        // The position of a group-level error depends on the version.
         let reply = Err(GroupError::NotCoordinator);
-        let answered = groups.into_iter();
-        let answered = answered.map(|group| wire::fetch_offsets_group(group, &reply)).collect();
-        let response = sent(&wire::fetch_offsets_response(&request, answered, version), version);
+        let responses = groups.into_iter();
+        let responses = responses.map(|group| wire::fetch_offsets_group(group, &reply)).collect();
+        let response =
+            round_trip(&wire::fetch_offsets_response(&request, responses, version), version);
         let code = match version {
             1 => response.topics[1].partitions[0].error_code,
             2..=7 => response.error_code,
@@ -298,8 +304,8 @@ fn administration_of_all_versions() {
             .into(),
     };
     let resolve = |name: &str| known(name, Uuid::nil());
-    let (delete, refused) = wire::delete_offsets(&sent(&request, 0), resolve);
-    assert_eq!((delete.topics.len(), refused.len()), (1, 1));
+    let (delete, rejected) = wire::delete_offsets(&round_trip(&request, 0), resolve);
+    assert_eq!((delete.topics.len(), rejected.len()), (1, 1));
     let subscribed =
         PartitionResult { partition: 1, result: Err(GroupError::GroupSubscribedToTopic) };
     let reply = Ok(vec![delete.topics[0].clone()]
@@ -310,12 +316,12 @@ fn administration_of_all_versions() {
             partitions: vec![subscribed.clone()],
         })
         .collect());
-    let response = sent(&wire::delete_offsets_response(&reply, refused), 0);
+    let response = round_trip(&wire::delete_offsets_response(&reply, rejected), 0);
     let codes = response.topics.iter().map(|topic| topic.partitions[0].error_code);
     let expected = [ErrorCode::UnknownTopicOrPartition, ErrorCode::GroupSubscribedToTopic];
     assert_eq!(codes.collect::<Vec<_>>(), expected.map(|code| code as i16));
-    let refused = Err(GroupError::NonEmptyGroup);
-    let response = sent(&wire::delete_offsets_response(&refused, Vec::new()), 0);
+    let rejected = Err(GroupError::NonEmptyGroup);
+    let response = round_trip(&wire::delete_offsets_response(&rejected, Vec::new()), 0);
     assert_eq!(response.error_code, ErrorCode::NonEmptyGroup as i16);
 
     for version in DescribeGroupsRequest::VERSIONS {
@@ -337,7 +343,7 @@ fn administration_of_all_versions() {
             groups.push(wire::described_group(&"h".into(), &Err(GroupError::GroupIdNotFound)));
         }
         let response = DescribeGroupsResponse { groups, ..Default::default() };
-        let response = sent(&response, version);
+        let response = round_trip(&response, version);
         assert_eq!(response.groups[0].group_state, "Stable");
         assert_eq!(&*response.groups[0].members[0].member_assignment, b"x");
         if let Some(unknown) = response.groups.get(1) {
@@ -351,7 +357,7 @@ fn administration_of_all_versions() {
             states_filter: if version >= 4 { vec!["Stable".into()] } else { Vec::new() },
             types_filter: if version >= 5 { vec!["classic".into()] } else { Vec::new() },
         };
-        let list = wire::list_groups(&sent(&request, version));
+        let list = wire::list_groups(&round_trip(&request, version));
         assert_eq!(
             (list.states.len(), list.types.len()),
             ((version >= 4).into(), (version >= 5).into())
@@ -362,19 +368,19 @@ fn administration_of_all_versions() {
             protocol_type: "consumer".into(),
             state: State::Stable.as_str(),
         }];
-        let response = sent(&wire::list_groups_response(&listed), version);
+        let response = round_trip(&wire::list_groups_response(&listed), version);
         assert_eq!(response.groups[0].group_id, "g");
         assert_eq!(response.groups[0].group_type, if version >= 5 { "classic" } else { "" });
     }
     for version in DeleteGroupsRequest::VERSIONS {
         let results = vec![wire::deleted_group(&"g".into(), Err(GroupError::NonEmptyGroup))];
-        let response = sent(&DeleteGroupsResponse { results, ..Default::default() }, version);
+        let response = round_trip(&DeleteGroupsResponse { results, ..Default::default() }, version);
         assert_eq!(response.results[0].error_code, ErrorCode::NonEmptyGroup as i16);
     }
 }
 
 #[test]
-fn a_refusal_fits_every_request() {
+fn rejections_match_the_request_type() {
     let heartbeat = wire::heartbeat(&HeartbeatRequest::default());
     let heartbeat = Request::Heartbeat(heartbeat);
     let loading = GroupError::CoordinatorLoadInProgress;

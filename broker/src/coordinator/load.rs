@@ -1,8 +1,9 @@
 //! Replays a partition's log into a new shard.
 //!
-//! A replay that fails is tried again after a pause, for as long as this broker leads. Clients are told
-//! meanwhile that the coordinator is loading. A corrupt log is reported, so that another replica takes over. If
-//! there is none, unreadable records are skipped, unless the shard requires a [strict load](Shard::STRICT_LOAD).
+//! A failed replay is retried with backoff for as long as this broker is the leader. Meanwhile,
+//! clients are told that the coordinator is loading. A corrupt log is reported, so that another
+//! replica takes over. If there is none, unreadable records are skipped, unless the shard requires
+//! a [strict load](Shard::STRICT_LOAD).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,43 +22,49 @@ use crate::limits::DECOMPRESSED_BYTES;
 use crate::replica::{Fetch, Partition, Reader, ReplicaError};
 
 const READ_BYTES: usize = 4 << 20;
-/// How long a loaded shard waits until all that it loaded is replicated: before that, another failure could
-/// take back what clients were told. Afterwards it serves anyway, unless it loads strictly. With too few
-/// replicas in sync nothing can be written, but everything can be read.
+/// How long a loaded shard waits for the loaded records to be replicated. Until they are, another
+/// failover could undo what clients were told. After the timeout the shard serves anyway, unless it
+/// loads strictly: with too few in-sync replicas, writes fail but reads still work.
 const REPLICATION_WAIT: Duration = Duration::from_secs(2);
-/// Before a log that could not be read is tried again; doubled each time.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(10);
-/// When the pause has become longer than this, a log that no other replica has is replayed without what is damaged.
-const PASS_OVER_AFTER: Duration = Duration::from_secs(2);
+/// The initial backoff after a failed replay. It doubles with each failure.
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// Once the backoff exceeds this, corrupt records are skipped if no other replica can be elected.
+const SKIP_CORRUPT_AFTER: Duration = Duration::from_secs(2);
 
-/// What loading needs, besides the partition.
+/// The configuration and resources that all loads of a runtime share.
 pub(super) struct Loader<S: Shard> {
     pub(super) config: S::Config,
     pub(super) images: Images,
-    /// Hears of partitions whose logs cannot be read here.
-    pub(super) damaged: mpsc::Sender<Arc<Partition>>,
+    /// Used to report partitions whose local logs cannot be read.
+    pub(super) corrupt_partitions: mpsc::Sender<Arc<Partition>>,
     /// Bounds how many logs are replayed at a time. Each replay keeps a processor busy.
     pub(super) loads: Arc<Semaphore>,
 }
 
 impl<S: Shard> Clone for Loader<S> {
     fn clone(&self) -> Self {
-        let Self { config, images, damaged, loads } = self;
+        let Self { config, images, corrupt_partitions, loads } = self;
         let (config, images) = (config.clone(), images.clone());
-        Self { config, images, damaged: damaged.clone(), loads: loads.clone() }
+        Self {
+            config,
+            images,
+            corrupt_partitions: corrupt_partitions.clone(),
+            loads: loads.clone(),
+        }
     }
 }
 
 impl<S: Shard> Loader<S> {
     /// Returns the shard once everything is replayed, ready for [`Shard::loaded`].
     pub(super) async fn load(&self, partition: &Arc<Partition>, leader_epoch: i32) -> S {
-        let mut pause = RETRY_PAUSE;
+        let mut backoff = RETRY_BACKOFF;
         loop {
             let started_ms = monotonic_ms();
-            // What cannot be read for so long is lost.
-            let pass_over = !S::STRICT_LOAD && pause > PASS_OVER_AFTER && partition.leads_alone();
-            match self.replay(partition, leader_epoch, pass_over).await {
+            // Records that stay unreadable for this long are considered lost.
+            let skip_corrupt =
+                !S::STRICT_LOAD && backoff > SKIP_CORRUPT_AFTER && partition.leads_alone();
+            match self.replay(partition, leader_epoch, skip_corrupt).await {
                 Ok((shard, end_offset)) => {
                     let took_ms = monotonic_ms() - started_ms;
                     tracing::debug!("{}: replayed to {end_offset} in {took_ms} ms", partition.id);
@@ -67,34 +74,35 @@ impl<S: Shard> Loader<S> {
                 }
                 Err(error) => {
                     tracing::warn!("{}: cannot load the coordinator state: {error}", partition.id);
-                    // The ISR task knows which partitions are damaged, and looks at all from time to
-                    // time: a full queue only delays it.
-                    self.damaged.try_send(partition.clone()).ok();
+                    // The ISR task also checks all partitions for corruption periodically, so a
+                    // full queue only delays the report.
+                    self.corrupt_partitions.try_send(partition.clone()).ok();
                 }
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(RETRY_PAUSE_MAX);
+            tokio::time::sleep(backoff).await;
+            backoff = (backoff * 2).min(RETRY_BACKOFF_MAX);
         }
     }
 
-    /// Replays every record up to the log end, and returns that offset. Records that are not replicated yet
-    /// count, too: this leader will replicate them. `pass_over`: what cannot be read is left out.
+    /// Replays every record up to the log end offset, and returns that offset. Unreplicated records
+    /// are included, because this leader will replicate them. With `skip_corrupt`, unreadable
+    /// records are skipped.
     async fn replay(
         &self,
         partition: &Partition,
         leader_epoch: i32,
-        pass_over: bool,
+        skip_corrupt: bool,
     ) -> Result<(S, i64), ReplicaError> {
         let _permit = self.loads.acquire().await;
         let mut shard = S::new(self.config.clone());
         let offsets = partition.offsets()?;
         let mut at = offsets.log_start_offset;
-        let mut damaged_from = None;
+        let mut corrupt_from = None;
         while at < offsets.log_end_offset {
             let fetch = Fetch {
                 offset: at,
-                // The first record behind the damage is looked for offset by offset.
-                max_bytes: if damaged_from.is_some() { 1 } else { READ_BYTES },
+                // After corrupt data, probe offset by offset for the next readable record.
+                max_bytes: if corrupt_from.is_some() { 1 } else { READ_BYTES },
                 current_leader_epoch: leader_epoch,
                 last_fetched_epoch: -1,
                 log_start_offset: -1,
@@ -124,7 +132,7 @@ impl<S: Shard> Loader<S> {
             });
             at = match next {
                 Ok(next) => {
-                    if let Some(from) = damaged_from.take() {
+                    if let Some(from) = corrupt_from.take() {
                         tracing::error!(
                             "{}: skipped unreadable offsets {from} to {at}",
                             partition.id
@@ -132,16 +140,16 @@ impl<S: Shard> Loader<S> {
                     }
                     next
                 }
-                Err(ReplicaError::Corrupt(_)) if pass_over => {
-                    damaged_from.get_or_insert(at);
-                    // Many offsets may be damaged: other tasks get a turn.
+                Err(ReplicaError::Corrupt(_)) if skip_corrupt => {
+                    corrupt_from.get_or_insert(at);
+                    // Yield to other tasks, because the corrupt range may be long.
                     tokio::task::yield_now().await;
                     at + 1
                 }
                 Err(error) => return Err(error),
             };
         }
-        if let Some(from) = damaged_from {
+        if let Some(from) = corrupt_from {
             tracing::error!("{}: skipped unreadable offsets {from} to {at}", partition.id);
         }
         Ok((shard, at))
@@ -153,28 +161,31 @@ impl<S: Shard> Loader<S> {
             tokio::time::timeout(REPLICATION_WAIT, replicated).await.ok();
         } else if !mutants::active(Mutant::ServeUnreplicatedLoad) {
             replicated.await;
-            // The wait also ends with the leadership. The records may then be truncated, and the load is cancelled.
+            // The wait also ends when the leadership is lost. The records may then be truncated, so
+            // block until the load is cancelled.
             if partition.with_leader_log(leader_epoch, |_, _| ()).is_err() {
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Waits for the image that made this broker the leader. Every topic that a record names was known to an
-    /// earlier leader, and so to this image or an earlier one: a topic that it lacks was deleted.
+    /// Waits for the image that made this broker the leader. Every topic in the log was known to an
+    /// earlier leader, so it is in this image or an earlier one. A topic that this image lacks was
+    /// therefore deleted.
     async fn wait_for_image(&self, partition: &Partition, leader_epoch: i32) {
         let mut changes = self.images.changes();
-        let knows = |image: &ClusterImage| {
+        let has_epoch = |image: &ClusterImage| {
             image.partitions.get(&partition.id).is_some_and(|it| it.leader_epoch >= leader_epoch)
         };
-        while !knows(&self.images.load()) {
-            // The sender lives in `images`.
+        while !has_epoch(&self.images.load()) {
+            // This cannot fail, because `images` owns the sender.
             changes.changed().await.ok();
         }
     }
 }
 
-/// Undecodable data with a valid checksum was written like that, and is the same on every replica.
+/// Why a replay failed. Data that has a valid checksum but cannot be decoded was written that way,
+/// and is the same on every replica.
 #[derive(Debug, thiserror::Error)]
 enum FeedError {
     #[error(transparent)]
@@ -185,7 +196,7 @@ enum FeedError {
     Record(i64, String),
 }
 
-/// Replays what was read, and returns the offset that follows; `None`: there was nothing.
+/// Replays the batches of one read. Returns the next offset, or `None` if there was no batch.
 fn feed<S: Shard>(
     shard: &mut S,
     read: Read,
@@ -194,7 +205,7 @@ fn feed<S: Shard>(
     let mut next = None;
     for chunk in read.execute()? {
         for batch in batches(&chunk) {
-            // A damaged batch, or one that was cut off. The next read begins with it, and finds out.
+            // The batch is corrupt or truncated. The next read starts at it, and determines which.
             let Ok((range, header)) = batch else { return Ok(next) };
             next = Some(header.next_offset());
             let fed = feed_batch(shard, &header, &chunk.slice(range), name);

@@ -1,11 +1,11 @@
-//! The runtime of all coordinators: one task for each partition of an internal topic that this
-//! broker leads, around a pure [`Shard`].
+//! The runtime of all coordinators. For each partition of an internal topic that this broker leads,
+//! one task drives a pure [`Shard`].
 //!
 //! ```text
-//!  leadership ---> load (replay the log, away from the threads that serve clients; again if it fails)
+//!  leadership ---> load (replay the log on background threads; retry on failure)
 //!                    |
 //!  requests -----> serve: one event at a time, in order ----> writes ---> the partition's log
-//!  metadata -------->|<------------------ replicated or not -------------------+
+//!  metadata -------->|<----------------- replicated or failed -----------------+
 //!  timers ---------->|<--> calls (other brokers, the controller, other threads)
 //! ```
 
@@ -32,11 +32,11 @@ use serve::Serving;
 pub type Calls<S> =
     Arc<dyn Fn(<S as Shard>::Call) -> BoxFuture<'static, <S as Shard>::Outcome> + Send + Sync>;
 
-/// The shards that this broker leads, and the way to ask them.
+/// Runs the shards that this broker leads, and routes requests to them.
 pub struct Runtime<S: Shard> {
     loader: Loader<S>,
     calls: Calls<S>,
-    /// Signals every change of the metadata, and counts those that delete topics.
+    /// Signals every metadata change. The value counts the changes that delete topics.
     metadata: watch::Sender<u64>,
     shards: RwLock<BTreeMap<i32, Handle<S>>>,
 }
@@ -48,33 +48,35 @@ struct Handle<S: Shard> {
 
 enum Message<S: Shard> {
     Request(S::Request, oneshot::Sender<S::Reply>),
-    /// Dropped if the shard is still loading.
+    /// Reads the shard's state. The message is dropped if the shard is still loading.
     Inspect(Box<dyn FnOnce(&S) + Send>),
 }
 
 impl<S: Shard> Runtime<S> {
-    /// `damaged` hears of partitions whose logs cannot be read here, so that another replica leads.
+    /// Partitions whose local logs cannot be read are sent to `corrupt_partitions`, so that another
+    /// replica can take over the leadership.
     pub fn new(
         config: S::Config,
         images: Images,
-        damaged: mpsc::Sender<Arc<Partition>>,
+        corrupt_partitions: mpsc::Sender<Arc<Partition>>,
         calls: Calls<S>,
     ) -> Self {
         let loads = Arc::new(Semaphore::new(COORDINATOR_LOADS));
         Self {
-            loader: Loader { config, images, damaged, loads },
+            loader: Loader { config, images, corrupt_partitions, loads },
             calls,
             metadata: watch::Sender::new(0),
             shards: RwLock::default(),
         }
     }
 
-    /// Starts the shard of a partition that this broker leads now, or stops that of one that it does not.
+    /// Starts a partition's shard when this broker becomes the leader, and stops it when the broker
+    /// loses the leadership.
     pub fn follow(&self, change: LeadershipChange) {
         let index = change.id.partition;
         let mut shards = self.shards.write().expect("no panic under this lock");
         let Some(partition) = change.leading else {
-            // Without its sender the task answers the requests that wait, and ends.
+            // Dropping the sender makes the task fail its waiting requests and exit.
             shards.remove(&index);
             return;
         };
@@ -89,7 +91,7 @@ impl<S: Shard> Runtime<S> {
         tokio::spawn(coordinate(loader, calls, partition, leader_epoch, messages, metadata));
     }
 
-    /// Asks the shard of a partition.
+    /// Sends a request to the shard of a partition, and waits for the reply.
     pub async fn ask(&self, partition: i32, request: S::Request) -> S::Reply {
         let sender = {
             let shards = self.shards.read().expect("no panic under this lock");
@@ -100,18 +102,19 @@ impl<S: Shard> Runtime<S> {
         let (reply, replied) = oneshot::channel();
         match sender.try_reserve() {
             Ok(permit) => permit.send(Message::Request(request, reply)),
-            // More than the shard can take: clients back off and retry.
+            // The shard's queue is full. Clients back off and retry.
             Err(mpsc::error::TrySendError::Full(())) => {
                 return S::refuse(&request, Refusal::NotAvailable);
             }
             Err(mpsc::error::TrySendError::Closed(())) => return moved,
         }
-        // The shard is unloaded when its last sender is gone, which a waiting request must not delay.
+        // The shard is unloaded when its last sender is dropped, which a waiting request must not
+        // delay.
         drop(sender);
         replied.await.unwrap_or(moved)
     }
 
-    /// Reads every loaded shard. One whose queue is full is left out.
+    /// Calls `read` on every loaded shard. A shard whose queue is full is skipped.
     pub async fn inspect<T: Send + 'static>(&self, read: fn(&S) -> T) -> Vec<T> {
         let start = |handle: &Handle<S>| {
             let (sender, value) = oneshot::channel();
@@ -124,7 +127,7 @@ impl<S: Shard> Runtime<S> {
         futures::future::join_all(values).await.into_iter().flatten().collect()
     }
 
-    /// Asks every shard of this broker the same.
+    /// Sends the same request to every shard of this broker.
     pub async fn ask_all(&self, request: S::Request) -> Vec<S::Reply> {
         let partitions: Vec<i32> =
             self.shards.read().expect("no panic under this lock").keys().copied().collect();
@@ -135,8 +138,9 @@ impl<S: Shard> Runtime<S> {
         replies
     }
 
-    /// The newest image lacks topics that the one before had. Each shard compares itself with the image when
-    /// it gets to it, or when it has loaded. Nothing is queued, so no deletion is missed.
+    /// Signals that the latest image has deleted topics. Each shard compares its state with the
+    /// image when it handles the signal, or when it finishes loading. Nothing is queued, so no
+    /// deletion is missed.
     pub fn topics_deleted(&self) {
         self.metadata.send_modify(|deletions| *deletions += 1);
     }
@@ -147,8 +151,8 @@ impl<S: Shard> Runtime<S> {
     }
 }
 
-/// Loads and serves the shard of one partition, until the sender of `messages` is dropped: the leadership has
-/// moved away.
+/// Loads and serves the shard of one partition, until the leadership is lost and the sender of
+/// `messages` is dropped.
 async fn coordinate<S: Shard>(
     loader: Loader<S>,
     calls: Calls<S>,

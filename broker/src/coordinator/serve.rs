@@ -22,14 +22,14 @@ use crate::clock::{monotonic_ms, now_ms};
 use crate::control::Images;
 use crate::replica::{Completion, Partition, ReplicaError};
 
-/// How long to sleep where a shard has no timer.
+/// The longest sleep, which also applies when a shard has no timer.
 const SLEEP_MAX_MS: i64 = 3_600_000;
 
 type Written = BoxFuture<'static, (WriteId, Result<(), WriteError>)>;
 
-/// Everything that can happen to a loaded shard.
+/// An input to the event loop of a loaded shard.
 enum Event<S: Shard> {
-    /// `None`: the leadership has moved away.
+    /// `None` means that this broker has lost the leadership.
     Message(Option<Message<S>>),
     Written(WriteId, Result<(), WriteError>),
     Called(S::Outcome),
@@ -44,7 +44,7 @@ pub(super) struct Serving<S: Shard> {
     leader_epoch: i32,
     waiting: HashMap<ReplyToken, oneshot::Sender<S::Reply>>,
     next_token: u64,
-    /// Writes under way, in the order of the log.
+    /// The writes in flight, in log order.
     writes: FuturesOrdered<Written>,
     start_call: Calls<S>,
     calls: FuturesUnordered<BoxFuture<'static, S::Outcome>>,
@@ -83,7 +83,8 @@ impl<S: Shard> Serving<S> {
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_set_to_ms = None;
         loop {
-            // Most events postpone a deadline. Letting the timer fire early is cheaper than moving it each time.
+            // Most events postpone a deadline. Letting the timer fire early is cheaper than moving
+            // it each time.
             let due_ms = self.shard.next_timer_ms().unwrap_or(i64::MAX);
             if timer_set_to_ms.is_none_or(|set_to_ms| due_ms < set_to_ms) {
                 let sleep_ms = due_ms.saturating_sub(timer_ms()).clamp(0, SLEEP_MAX_MS);
@@ -132,7 +133,7 @@ impl<S: Shard> Serving<S> {
         }
     }
 
-    /// Lets the shard take a step, and carries out what follows.
+    /// Runs one step of the shard, and carries out its effects.
     fn step(&mut self, step: impl FnOnce(&mut S, &Moment<'_>) -> EffectsOf<S>) {
         let image = self.images.load();
         let moment = Moment {
@@ -144,7 +145,7 @@ impl<S: Shard> Serving<S> {
         let effects = step(&mut self.shard, &moment);
         for (token, reply) in effects.replies {
             if let Some(waiting) = self.waiting.remove(&token) {
-                // The client may have gone.
+                // The client may have disconnected.
                 waiting.send(reply).ok();
             }
         }
@@ -200,7 +201,7 @@ impl<S: Shard> Serving<S> {
     }
 }
 
-/// The clock of all timers: the monotonic one, which nobody can set.
+/// The clock of all timers. It is monotonic, so changes of the system time do not affect it.
 fn timer_ms() -> i64 {
     if mutants::active(Mutant::TimeSessionsByWallClock) { now_ms() } else { monotonic_ms() }
 }

@@ -1,4 +1,4 @@
-//! The runtime around a shard that adds numbers up, on the log of a real partition.
+//! Tests the runtime with a shard that sums numbers, on the log of a real partition.
 
 use std::array::TryFromSliceError;
 use std::collections::HashMap;
@@ -24,7 +24,7 @@ use crate::control::{Images, Published};
 use crate::replica::{Disks, LeadershipChange, Partition};
 
 const ME: i32 = 1;
-/// The topic that the shard cares about.
+/// The topic whose id the shard tracks.
 const TOPIC: &str = "t";
 
 #[derive(Default)]
@@ -32,24 +32,24 @@ struct Sums<const STRICT: bool> {
     sum: i64,
     adding: HashMap<WriteId, (ReplyToken, i64)>,
     alarm: Option<(i64, ReplyToken)>,
-    /// What it knew of `TOPIC` when it was last told to look.
+    /// The id of `TOPIC` at the last load or `topics_deleted` call.
     topic_id: Option<Uuid>,
 }
 
 #[derive(Clone)]
-enum Ask {
-    /// Answered with the new sum, once it is written.
+enum SumRequest {
+    /// Adds a number, and returns the new sum once the write is replicated.
     Add(i64),
     Sum,
-    /// Answered after so many milliseconds.
+    /// Returns after this many milliseconds.
     Wait(i64),
-    /// Answered with the id of `TOPIC`; 0: there was none.
+    /// Returns the id of `TOPIC`, or 0 if the topic does not exist.
     Topic,
 }
 
 impl<const STRICT: bool> Shard for Sums<STRICT> {
     type Config = ();
-    type Request = Ask;
+    type Request = SumRequest;
     type Reply = Result<i64, Refusal>;
     type Call = Infallible;
     type Outcome = Infallible;
@@ -74,17 +74,17 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
     fn handle(
         &mut self,
         token: ReplyToken,
-        request: Ask,
+        request: SumRequest,
         moment: &Moment<'_>,
     ) -> Effects<Self::Reply> {
-        let answer = match request {
-            Ask::Sum => self.sum,
-            Ask::Topic => self.topic_id.map_or(0, |id| id.as_u128() as i64),
-            Ask::Wait(ms) => {
+        let reply = match request {
+            SumRequest::Sum => self.sum,
+            SumRequest::Topic => self.topic_id.map_or(0, |id| id.as_u128() as i64),
+            SumRequest::Wait(ms) => {
                 self.alarm = Some((moment.monotonic_ms + ms, token));
                 return Effects::default();
             }
-            Ask::Add(number) => {
+            SumRequest::Add(number) => {
                 let id = WriteId(token.0);
                 self.adding.insert(id, (token, number));
                 let value = Some(Bytes::copy_from_slice(&number.to_be_bytes()));
@@ -95,7 +95,7 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
                 };
             }
         };
-        Effects { replies: vec![(token, Ok(answer))], ..Effects::default() }
+        Effects { replies: vec![(token, Ok(reply))], ..Effects::default() }
     }
 
     fn written(
@@ -106,8 +106,8 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
     ) -> Effects<Self::Reply> {
         let (token, number) = self.adding.remove(&id).expect("every write has one outcome");
         self.sum += if result.is_ok() { number } else { 0 };
-        let answer = result.map(|()| self.sum).map_err(|_| Refusal::NotAvailable);
-        Effects { replies: vec![(token, answer)], ..Effects::default() }
+        let reply = result.map(|()| self.sum).map_err(|_| Refusal::NotAvailable);
+        Effects { replies: vec![(token, reply)], ..Effects::default() }
     }
 
     fn called(&mut self, outcome: Infallible, _: &Moment<'_>) -> Effects<Self::Reply> {
@@ -135,7 +135,7 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
         waiting.map(|token| (token, Err(Refusal::NotCoordinator))).collect()
     }
 
-    fn refuse(_: &Ask, refusal: Refusal) -> Self::Reply {
+    fn refuse(_: &SumRequest, refusal: Refusal) -> Self::Reply {
         Err(refusal)
     }
 }
@@ -146,24 +146,24 @@ struct Fixture<const STRICT: bool> {
     partition: Arc<Partition>,
     images: Images,
     image: ClusterImage,
-    damaged: mpsc::Receiver<Arc<Partition>>,
-    folder: tempfile::TempDir,
+    corrupt_partitions: mpsc::Receiver<Arc<Partition>>,
+    directory: tempfile::TempDir,
 }
 
 type Broker = Fixture<false>;
 
 impl<const STRICT: bool> Fixture<STRICT> {
     fn new() -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
+        let directory = tempfile::tempdir().expect("a folder");
         let id = TopicPartition { topic: "__sums".into(), partition: 0 };
         let recovery = Recovery::default();
-        let path = folder.path().join("__sums-0");
-        // Without memory for tails everything is read from the disk.
+        let path = directory.path().join("__sums-0");
+        // The tail cache has no memory, so every read goes to the disk.
         let log = Log::open(&path, LogConfig::KAFKA, Shared::new(0, 10), recovery, 0);
         let log = log.expect("an empty log");
         let disks = Arc::new(Disks::new(Vec::new()));
         let partition = Partition::new(id, Uuid::from_u128(1), log, 0, 1, Arc::default(), disks);
-        let (sender, damaged) = mpsc::channel(1);
+        let (sender, corrupt_partitions) = mpsc::channel(1);
         let images = Images::default();
         Self {
             runtime: Runtime::new(
@@ -175,12 +175,12 @@ impl<const STRICT: bool> Fixture<STRICT> {
             partition: Arc::new(partition),
             images,
             image: ClusterImage::default(),
-            damaged,
-            folder,
+            corrupt_partitions,
+            directory,
         }
     }
 
-    /// Takes over the leadership, of which the image does not know yet.
+    /// Makes this broker the leader, without publishing the new image.
     fn lead(&mut self, leader_epoch: i32) {
         self.lead_with(leader_epoch, &[ME]);
     }
@@ -209,7 +209,7 @@ impl<const STRICT: bool> Fixture<STRICT> {
         self.runtime.follow(LeadershipChange { id, leader_epoch, leading });
     }
 
-    /// `TOPIC` is another one from now on.
+    /// Recreates `TOPIC` with a new id.
     fn replace_topic(&mut self, id: u128) {
         let (name, id) = (TOPIC.into(), Uuid::from_u128(id));
         self.image.apply(&metadata::Record::Topic(metadata::Topic { name, id, partitions: 1 }));
@@ -220,7 +220,7 @@ impl<const STRICT: bool> Fixture<STRICT> {
         self.images.publish(Published { image, ..Published::default() });
     }
 
-    async fn ask(&self, ask: Ask) -> Result<i64, Refusal> {
+    async fn ask(&self, ask: SumRequest) -> Result<i64, Refusal> {
         self.runtime.ask(0, ask).await
     }
 
@@ -229,10 +229,10 @@ impl<const STRICT: bool> Fixture<STRICT> {
         let mut broker = Self::new();
         broker.lead(1);
         broker.publish();
-        assert_eq!(broker.ask_loaded(Ask::Add(42)).await, Ok(42));
-        assert_eq!(broker.ask(Ask::Add(1)).await, Ok(43));
+        assert_eq!(broker.ask_loaded(SumRequest::Add(42)).await, Ok(42));
+        assert_eq!(broker.ask(SumRequest::Add(1)).await, Ok(43));
         broker.follow(2, None);
-        damage(broker.folder.path());
+        toggle_corruption(broker.directory.path());
         broker.lead(3);
         broker.publish();
         broker
@@ -243,87 +243,87 @@ impl<const STRICT: bool> Fixture<STRICT> {
         let mut broker = Self::new();
         broker.lead_with(1, &[ME, ME + 1]);
         broker.publish();
-        assert_eq!(broker.ask_loaded(Ask::Sum).await, Ok(0));
-        assert_eq!(broker.ask(Ask::Add(42)).now_or_never(), None);
-        assert_eq!(broker.ask(Ask::Sum).await, Ok(0));
+        assert_eq!(broker.ask_loaded(SumRequest::Sum).await, Ok(0));
+        assert_eq!(broker.ask(SumRequest::Add(42)).now_or_never(), None);
+        assert_eq!(broker.ask(SumRequest::Sum).await, Ok(0));
         broker.lead_with(2, &[ME, ME + 1]);
         broker.publish();
         broker
     }
 
-    /// Asks again for as long as the shard is loading, as clients do.
-    async fn ask_loaded(&self, ask: Ask) -> Result<i64, Refusal> {
+    /// Retries the request while the shard is loading, as clients do.
+    async fn ask_loaded(&self, ask: SumRequest) -> Result<i64, Refusal> {
         loop {
             match self.ask(ask.clone()).await {
                 Err(Refusal::Loading) => tokio::time::sleep(Duration::from_millis(1)).await,
-                answer => return answer,
+                reply => return reply,
             }
         }
     }
 }
 
-/// Changes the first record of a log, and back.
-fn damage(folder: &Path) {
-    let file = folder.join("__sums-0/00000000000000000000.log");
+/// Flips a bit in the first record of the log. A second call restores it.
+fn toggle_corruption(directory: &Path) {
+    let file = directory.join("__sums-0/00000000000000000000.log");
     let mut bytes = fs::read(&file).expect("a segment");
     bytes[62] ^= 1;
     fs::write(&file, bytes).expect("a file that can be written");
 }
 
 #[tokio::test]
-async fn what_was_written_is_there_for_the_next_leader() {
+async fn the_next_leader_loads_the_written_state() {
     let mut broker = Broker::new();
-    assert_eq!(broker.ask(Ask::Sum).await, Err(Refusal::NotCoordinator));
+    assert_eq!(broker.ask(SumRequest::Sum).await, Err(Refusal::NotCoordinator));
     broker.lead(1);
     broker.publish();
-    assert_eq!(broker.ask_loaded(Ask::Add(40)).await, Ok(40));
-    assert_eq!(broker.ask(Ask::Add(2)).await, Ok(42));
-    assert_eq!(broker.ask(Ask::Wait(1)).await, Ok(0));
+    assert_eq!(broker.ask_loaded(SumRequest::Add(40)).await, Ok(40));
+    assert_eq!(broker.ask(SumRequest::Add(2)).await, Ok(42));
+    assert_eq!(broker.ask(SumRequest::Wait(1)).await, Ok(0));
 
     broker.follow(2, None);
-    assert_eq!(broker.ask(Ask::Sum).await, Err(Refusal::NotCoordinator));
+    assert_eq!(broker.ask(SumRequest::Sum).await, Err(Refusal::NotCoordinator));
     broker.lead(3);
     broker.publish();
-    assert_eq!(broker.ask_loaded(Ask::Sum).await, Ok(42));
+    assert_eq!(broker.ask_loaded(SumRequest::Sum).await, Ok(42));
 }
 
 #[tokio::test]
-async fn a_damaged_log_is_reported_and_tried_again() {
+async fn a_corrupt_log_is_reported_and_the_load_is_retried() {
     let mut broker = Broker::new();
     broker.lead(1);
     broker.publish();
-    assert_eq!(broker.ask_loaded(Ask::Add(42)).await, Ok(42));
+    assert_eq!(broker.ask_loaded(SumRequest::Add(42)).await, Ok(42));
     broker.follow(2, None);
 
-    damage(broker.folder.path());
+    toggle_corruption(broker.directory.path());
     broker.lead_with(3, &[ME, ME + 1]);
     broker.publish();
-    let damaged = broker.damaged.recv().await.expect("the runtime lives");
-    assert_eq!(damaged.id, broker.partition.id);
-    assert_eq!(broker.ask(Ask::Sum).await, Err(Refusal::Loading));
+    let reported = broker.corrupt_partitions.recv().await.expect("the runtime lives");
+    assert_eq!(reported.id, broker.partition.id);
+    assert_eq!(broker.ask(SumRequest::Sum).await, Err(Refusal::Loading));
 
-    damage(broker.folder.path());
-    assert_eq!(broker.ask_loaded(Ask::Sum).await, Ok(42));
+    toggle_corruption(broker.directory.path());
+    assert_eq!(broker.ask_loaded(SumRequest::Sum).await, Ok(42));
 }
 
 #[tokio::test]
 async fn only_a_lenient_load_skips_corrupt_records() {
     let strict = Fixture::<true>::with_corrupt_log().await;
     let lenient = Broker::with_corrupt_log().await;
-    assert_eq!(lenient.ask_loaded(Ask::Sum).await, Ok(1));
-    assert_eq!(strict.ask(Ask::Sum).await, Err(Refusal::Loading));
+    assert_eq!(lenient.ask_loaded(SumRequest::Sum).await, Ok(1));
+    assert_eq!(strict.ask(SumRequest::Sum).await, Err(Refusal::Loading));
 }
 
 #[tokio::test]
 async fn only_a_lenient_load_serves_unreplicated_records() {
     let mut strict = Fixture::<true>::with_unreplicated_log().await;
     let lenient = Broker::with_unreplicated_log().await;
-    assert_eq!(lenient.ask_loaded(Ask::Sum).await, Ok(42));
-    assert_eq!(strict.ask(Ask::Sum).await, Err(Refusal::Loading));
+    assert_eq!(lenient.ask_loaded(SumRequest::Sum).await, Ok(42));
+    assert_eq!(strict.ask(SumRequest::Sum).await, Err(Refusal::Loading));
 
     strict.lead(3);
     strict.publish();
-    assert_eq!(strict.ask_loaded(Ask::Sum).await, Ok(42));
+    assert_eq!(strict.ask_loaded(SumRequest::Sum).await, Ok(42));
 }
 
 #[tokio::test]
@@ -331,18 +331,18 @@ async fn a_topic_that_is_replaced_while_a_shard_loads_is_not_missed() {
     let mut broker = Broker::new();
     broker.replace_topic(1);
     broker.publish();
-    // The image that made this broker the leader comes later: an older one says nothing.
+    // The shard must wait for the image that made this broker the leader, and ignore older ones.
     broker.lead(1);
-    assert_eq!(broker.ask(Ask::Topic).await, Err(Refusal::Loading));
+    assert_eq!(broker.ask(SumRequest::Topic).await, Err(Refusal::Loading));
     broker.replace_topic(2);
     broker.publish();
     broker.runtime.topics_deleted();
-    assert_eq!(broker.ask_loaded(Ask::Topic).await, Ok(2));
+    assert_eq!(broker.ask_loaded(SumRequest::Topic).await, Ok(2));
 
     broker.replace_topic(3);
     broker.publish();
     broker.runtime.topics_deleted();
-    while broker.ask(Ask::Topic).await != Ok(3) {
+    while broker.ask(SumRequest::Topic).await != Ok(3) {
         tokio::task::yield_now().await;
     }
 }
@@ -352,11 +352,11 @@ async fn a_waiting_request_is_rejected_when_the_leadership_moves() {
     let mut broker = Broker::new();
     broker.lead(1);
     broker.publish();
-    assert_eq!(broker.ask_loaded(Ask::Sum).await, Ok(0));
+    assert_eq!(broker.ask_loaded(SumRequest::Sum).await, Ok(0));
     let resign = async {
         assert_eq!(broker.runtime.inspect(|shard| shard.alarm.is_some()).await, [true]);
         broker.follow(2, None);
     };
-    let (reply, ()) = tokio::join!(broker.ask(Ask::Wait(60_000)), resign);
+    let (reply, ()) = tokio::join!(broker.ask(SumRequest::Wait(60_000)), resign);
     assert_eq!(reply, Err(Refusal::NotCoordinator));
 }

@@ -1,20 +1,22 @@
 //! The uniform assignor.
 //!
-//! Topics with the same subscribers form a pool of interchangeable partitions. Members keep their partitions,
-//! unassigned ones go to the least loaded subscriber, and then partitions move from the most to the least loaded
-//! subscriber of each pool. If all members have the same subscription, there is one pool, loads differ by at most
-//! one, and no balanced assignment moves fewer partitions.
+//! Topics with the same subscribers form a pool of interchangeable partitions. Members keep their
+//! partitions, unassigned ones go to the least loaded subscriber, and then partitions move from the
+//! most to the least loaded subscriber of each pool. If all members have the same subscription,
+//! there is one pool, loads differ by at most one, and no balanced assignment moves fewer
+//! partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::GroupSpec;
 use crate::{PartitionId, Partitions};
 
-/// Balancing one pool can unbalance another. Every round improves the result, which is valid after any round.
+/// Balancing one pool can unbalance another. Every round improves the result, which is valid after
+/// any round.
 const ROUNDS_MAX: usize = 32;
 
 struct Pool {
-    /// By the index of each subscriber.
+    /// The partitions of each subscriber, keyed by member index.
     assigned: BTreeMap<usize, Vec<PartitionId>>,
     unassigned: Vec<PartitionId>,
 }
@@ -25,7 +27,7 @@ pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {
     for (&member, partitions) in pools.iter().flat_map(|pool| &pool.assigned) {
         loads[member] += partitions.len();
     }
-    // The pools with the least choice go first.
+    // Fill the pools with the fewest subscribers first.
     pools.sort_by_key(|pool| pool.assigned.len());
     for pool in &mut pools {
         pool.fill(&mut loads);
@@ -57,7 +59,8 @@ fn pools(spec: &GroupSpec) -> Vec<Pool> {
                 kept.unwrap_or(&mut pool.unassigned).push(partition);
             }
         }
-        // Partitions move from the end. In this order a member gives up some of each topic, not whole topics.
+        // Partitions move from the end. In this order a member gives up some of each topic, not
+        // whole topics.
         for partitions in pool.assigned.values_mut() {
             partitions.sort_by_key(|&(_, index)| index);
         }

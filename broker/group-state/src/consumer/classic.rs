@@ -1,7 +1,8 @@
 //! Serves members that use the classic protocol within a consumer group, during a migration.
 //!
-//! JoinGroup is one step of reconciliation, and SyncGroup returns its result. The member epoch is the generation.
-//! No member is the leader, and Heartbeat asks a member to rejoin when it can take another step.
+//! JoinGroup is one step of reconciliation, and SyncGroup returns its result. The member epoch is
+//! the generation. No member is the leader, and Heartbeat asks a member to rejoin when it can take
+//! another step.
 
 use coordinator_state::Cluster;
 
@@ -117,7 +118,8 @@ impl ConsumerGroup {
         let id = &sync.member_id;
         let classic =
             self.classic_member(id, sync.group_instance_id.as_ref(), sync.generation_id)?;
-        // A member that joined before the upgrade uses the protocol that the classic group selected.
+        // A member that joined before the upgrade uses the protocol that the classic group
+        // selected.
         let protocol = (classic.protocols.iter())
             .find(|it| sync.protocol_name.as_ref().is_none_or(|name| *name == it.name))
             .filter(|_| sync.protocol_type.as_deref().is_none_or(|it| it == CONSUMER))

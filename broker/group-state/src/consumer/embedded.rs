@@ -14,13 +14,15 @@ use crate::records::{encode, name, string};
 use crate::reply::GroupError;
 use crate::{Name, Partitions, TopicNames, by_topic};
 
-/// These need no user data in assignments, although librdkafka copies that of the subscription into them.
+/// These assignors need no user data in assignments, although librdkafka copies the subscription's
+/// user data into them.
 const BUILT_IN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 pub(super) struct Subscription {
     pub(super) topics: TopicNames,
     pub(super) rack_id: Option<Name>,
-    /// Empty with an eager assignor, which revokes everything before it joins.
+    /// The partitions that the member owns. Empty with an eager assignor, which revokes all
+    /// partitions before it joins.
     pub(super) owned: Partitions,
 }
 

@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat, with which a member joins, subscribes, acknowledges assignments and leaves.
+//! ConsumerGroupHeartbeat, with which a member joins, subscribes, acknowledges assignments and
+//! leaves.
 
 use coordinator_state::Cluster;
 
@@ -11,7 +12,7 @@ use crate::reply::{GroupError, MemberStatus};
 use crate::request::{ConsumerHeartbeat, JOIN_EPOCH, STATIC_LEAVE_EPOCH};
 
 impl ConsumerGroup {
-    /// A request that is rejected changes nothing.
+    /// Handles a ConsumerGroupHeartbeat. A rejected request changes nothing.
     pub(crate) fn heartbeat(
         &mut self,
         context: &mut Context,
@@ -59,10 +60,11 @@ impl ConsumerGroup {
         })
     }
 
-    /// The member whose place a joining static member takes.
+    /// The id of the member that a joining static member replaces.
     fn predecessor(&self, request: &ConsumerHeartbeat) -> Result<Option<Name>, GroupError> {
         let owner = request.instance_id.as_ref().and_then(|it| self.state.static_member(it));
-        // With the same id, the member retries a join whose response was lost, or rejoins after being fenced.
+        // With the same id, the member retries a join whose response was lost, or rejoins after
+        // being fenced.
         let Some(old_id) = owner.filter(|id| **id != request.member_id) else { return Ok(None) };
         // A static member of the classic protocol shuts down without leaving.
         let has_left = self.state.current(old_id).epoch == STATIC_LEAVE_EPOCH
@@ -101,7 +103,7 @@ impl ConsumerGroup {
         let id = &request.member_id;
         self.member(id, request.instance_id.as_ref())?;
         if request.member_epoch == STATIC_LEAVE_EPOCH {
-            // Its partitions stay reserved until its session times out.
+            // The member's partitions stay reserved until its session times out.
             let current = self.state.current(id);
             let assigned = current.assigned.keys().map(|partition| (*partition, 0)).collect();
             let left =
@@ -120,7 +122,8 @@ impl ConsumerGroup {
     }
 }
 
-/// The previous epoch is accepted from a member that missed a response, if it owns only what is still assigned to it.
+/// The previous epoch is accepted from a member that missed a response, if it owns only what is
+/// still assigned to it.
 fn check_epoch(current: &Current, request: &ConsumerHeartbeat) -> Result<(), GroupError> {
     let epoch = request.member_epoch;
     let missed_response = epoch < current.epoch
@@ -138,7 +141,8 @@ fn check_epoch(current: &Current, request: &ConsumerHeartbeat) -> Result<(), Gro
 
 fn updated(mut old: Member, request: &ConsumerHeartbeat) -> Member {
     if request.member_epoch == JOIN_EPOCH {
-        // A join is complete: a restarted static member must not inherit a subscription that it no longer has.
+        // A join carries all fields. A restarted static member must not inherit a subscription that
+        // it no longer has.
         old = Member { instance_id: old.instance_id, ..Member::default() };
     }
     Member {

@@ -1,7 +1,9 @@
-//! The changes of a consumer group that are not replicated yet, and the responses that wait for them.
+//! The changes of a consumer group that are not replicated yet, and the responses that wait for
+//! them.
 //!
-//! A group has at most one write in flight. Otherwise a write could succeed after an earlier one that it depends on
-//! has failed. The operations that arrive meanwhile share the next batch, and no operation spans two batches.
+//! A group has at most one write in flight. Otherwise a write could succeed after an earlier one
+//! that it depends on has failed. The operations that arrive meanwhile share the next batch, and no
+//! operation spans two batches.
 
 use std::collections::VecDeque;
 use std::mem::take;
@@ -18,7 +20,7 @@ const RECORD_OVERHEAD: usize = 24;
 pub(super) struct Journal {
     /// The changes of the operation in progress.
     open: Batch,
-    /// The first one is in flight.
+    /// The batches that are not replicated yet. The first one is in flight.
     batches: VecDeque<Batch>,
     /// The write in flight has exceeded `offsets.commit.timeout.ms`. It may still succeed.
     is_overdue: bool,
@@ -61,7 +63,7 @@ impl ConsumerGroup {
         self.journal.is_overdue
     }
 
-    /// Ends the operation in progress.
+    /// Ends the operation in progress, and queues its changes for writing.
     pub(crate) fn flush(&mut self, context: &mut Context) {
         if !self.has_open_changes() {
             return;
@@ -110,7 +112,7 @@ impl ConsumerGroup {
         self.reject_waiting(context, GroupError::CoordinatorNotAvailable);
     }
 
-    /// Returns to the replicated state.
+    /// Rolls the group back to its replicated state.
     pub(crate) fn write_failed(&mut self, context: &mut Context, error: GroupError) {
         self.reject_waiting(context, error);
         for undo in take(&mut self.journal).batches.into_iter().flat_map(|it| it.undo).rev() {

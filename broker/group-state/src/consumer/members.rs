@@ -15,7 +15,7 @@ use crate::reply::GroupError;
 use crate::timers::Timer;
 
 impl ConsumerGroup {
-    /// Finds the sender of a request.
+    /// Looks up the member that sent a request, and validates its instance id.
     pub(super) fn member(
         &self,
         member_id: &Name,
@@ -40,8 +40,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Stores a member, and bumps the group epoch if that affects the assignment. Returns whether its subscription
-    /// changed.
+    /// Stores a member, and bumps the group epoch if that affects the assignment. Returns whether
+    /// its subscription changed.
     pub(super) fn update_member(
         &mut self,
         config: &Config,
@@ -59,7 +59,8 @@ impl ConsumerGroup {
         let old = old.cloned().unwrap_or_default();
         let (topics_changed, pattern_changed) =
             (old.topics != new.topics, old.pattern != new.pattern);
-        // An unresolved pattern bumps the epoch when it is resolved, unless it replaces one that had matches.
+        // An unresolved pattern bumps the epoch when it is resolved, unless it replaces one that
+        // had matches.
         let matches_changed = pattern_changed
             && (self.state.matched_topics(&old).is_some()
                 || self.state.matched_topics(&new).is_some());
@@ -88,7 +89,7 @@ impl ConsumerGroup {
         self.change(Change::Member(new_id.clone(), member));
         self.change(Change::Target(new_id.clone(), Some(target)));
         self.change(Change::Current(new_id.clone(), Some(current.into())));
-        // An assignment that is being computed names the old id.
+        // Discard an assignment that is being computed, because it uses the old member id.
         self.assigning = None;
     }
 
@@ -121,7 +122,8 @@ impl ConsumerGroup {
         self.change(Change::Member(id.clone(), None));
     }
 
-    /// Repairs what a log with unreadable records can leave behind, and starts the members' sessions.
+    /// Repairs what a log with unreadable records can leave behind, and starts the members'
+    /// sessions.
     pub(crate) fn loaded(&mut self, context: &mut Context, cluster: &dyn Cluster) {
         let state = &self.state;
         let assigned = state.currents.keys().chain(state.targets.keys());
@@ -161,7 +163,8 @@ impl ConsumerGroup {
         context.schedule(self.session_timer(id), timeout_ms.into());
     }
 
-    /// Runs the rebalance timer of a member of the consumer protocol exactly while it has partitions to revoke.
+    /// Runs the rebalance timer of a member of the consumer protocol exactly while it has
+    /// partitions to revoke.
     pub(super) fn watch_revocation(&self, context: &mut Context, id: &Name) {
         if self.state.members[id].classic.is_some() {
             return;
@@ -174,7 +177,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// A running timer is not extended.
+    /// Starts the member's rebalance timer. A running timer is not extended.
     pub(super) fn start_rebalance_timer(&self, context: &mut Context, id: &Name) {
         let timer = self.rebalance_timer(id);
         if !context.timers.is_armed(&timer) {

@@ -1,4 +1,5 @@
-//! Converts a classic group into a consumer group and back, each in one batch, while the members keep running.
+//! Converts a classic group into a consumer group and back, each in one batch, while the members
+//! keep running.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,11 +17,12 @@ use crate::reply::GroupError;
 use crate::request::Request;
 use crate::{Name, Partitions, Record, ReplyToken, records, subscription};
 
-/// A conversion to a classic group that is not replicated yet. The consumer group does not change meanwhile.
+/// A conversion to a classic group that is not replicated yet. The consumer group does not change
+/// meanwhile.
 #[derive(Debug)]
 pub(crate) struct Downgrade {
     pub(crate) classic: Box<Group>,
-    /// Requests for the classic group.
+    /// Requests that are deferred until the classic group can serve them.
     pub(crate) parked: Vec<(ReplyToken, Request)>,
 }
 
@@ -42,7 +44,8 @@ impl ConsumerGroup {
             let epoch = classic.generation_id.max(initial.epoch);
             group.adopt_members(classic, cluster)?;
             group.change(Change::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
-            // A hash that does not match forces a new assignment, which completes an interrupted rebalance.
+            // A hash that does not match forces a new assignment, which completes an interrupted
+            // rebalance.
             let hash = group.metadata_hash(cluster);
             let metadata_hash =
                 if group.is_fully_assigned(classic, cluster) { hash } else { !hash };
@@ -52,7 +55,8 @@ impl ConsumerGroup {
         Ok(group)
     }
 
-    /// Even a stable classic group lacks the partitions that its leader has not discovered yet.
+    /// Whether the classic group is stable and has assigned every subscribed partition. Even a
+    /// stable group lacks the partitions that its leader has not discovered yet.
     fn is_fully_assigned(&self, classic: &Group, cluster: &dyn Cluster) -> bool {
         let topics = self.state.topics.keys().filter_map(|name| cluster.topic(name));
         let partitions: usize = topics.map(|topic| topic.partitions as usize).sum();
@@ -65,7 +69,7 @@ impl ConsumerGroup {
         let assignor = classic.protocol_name.as_deref().unwrap_or_default();
         let mut adopted = Vec::new();
         let mut taken = Partitions::new();
-        // A new member has no partitions, and may not know its id. It joins again.
+        // Skip new members: they have no partitions and may not know their ids, so they rejoin.
         for member in classic.members.values().filter(|member| !member.is_new) {
             let subscription = (member.protocols.first())
                 .and_then(|protocol| embedded::subscription(&protocol.metadata, cluster))
@@ -76,7 +80,8 @@ impl ConsumerGroup {
         }
         let epoch = classic.generation_id;
         for (member, subscription, target) in adopted {
-            // During a rebalance, a cooperative member can own partitions that are in no assignment.
+            // During a rebalance, a cooperative member can own partitions that are in no
+            // assignment.
             let claimed = subscription.owned.iter().filter(|partition| taken.insert(**partition));
             let assigned = target.iter().chain(claimed).map(|it| (*it, epoch)).collect();
             let current = Current { epoch, previous_epoch: epoch, assigned, ..Current::default() };
@@ -101,7 +106,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Ends an operation with a downgrade if it has left only classic members.
+    /// Adds a downgrade to the current operation if only classic members remain after it.
     pub(crate) fn downgrade_if_all_classic(&mut self, context: &Context, cluster: &dyn Cluster) {
         let (config, members) = (&context.config, self.state.members.len());
         let is_wanted = self.has_open_changes()
@@ -162,7 +167,8 @@ impl ConsumerGroup {
         }
         group.protocol_name = Some(group.vote()?);
         group.subscribed_topics = subscription::topics(&group);
-        // Without a rebalance no member would know that it is the leader, which has to watch for new partitions.
+        // Without a rebalance no member would know that it is the leader, which has to watch for
+        // new partitions.
         group.state = State::PreparingRebalance;
         Some(group)
     }

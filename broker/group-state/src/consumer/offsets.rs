@@ -5,7 +5,7 @@ use crate::Name;
 use crate::reply::GroupError;
 use crate::request::CommitOffsets;
 
-/// The first version of OffsetCommit whose clients know member epochs.
+/// The first version of OffsetCommit that supports member epochs.
 const MEMBER_EPOCH_VERSION: i16 = 9;
 
 impl ConsumerGroup {
@@ -19,8 +19,8 @@ impl ConsumerGroup {
         if knows_epochs && commit.api_version < MEMBER_EPOCH_VERSION {
             return Err(GroupError::UnsupportedVersion);
         }
-        // A commit can race with the heartbeat that advances the epoch. It is valid if the member has owned the
-        // partitions since the epoch that it names (KIP-1251).
+        // A commit can race with the heartbeat that advances the epoch. It is valid if the member
+        // has owned the partitions since the epoch that it names (KIP-1251).
         let current = self.state.current(&commit.member_id);
         let mut partitions = commit.topics.iter().flat_map(|topic| {
             topic.partitions.iter().filter(|it| it.exists).map(|it| (topic.topic_id, it.partition))
@@ -51,8 +51,9 @@ impl ConsumerGroup {
             || self.state.resolved.len() < self.state.patterns.len()
     }
 
-    /// When the retention of an offset started; `None` while it cannot expire. A restart of all members must not
-    /// expire the offsets of an idle topic, so an empty group counts from when it became empty.
+    /// When the retention of an offset started; `None` while it cannot expire. A restart of all
+    /// members must not expire the offsets of an idle topic, so an empty group counts from when it
+    /// became empty.
     pub(crate) fn retention_start_ms(&self, topic: &str, committed_ms: i64) -> Option<i64> {
         let emptied_ms = self.member_removed_ms.filter(|_| self.is_empty());
         (self.is_replicated() && !self.is_subscribed_to(topic))

@@ -21,7 +21,8 @@ pub(super) struct Refresh {
 }
 
 impl ConsumerGroup {
-    /// Evaluates a member's regular expression, with that member's permissions, if the result may be out of date.
+    /// Evaluates a member's regular expression, with that member's permissions, if the result may
+    /// be out of date.
     pub(super) fn refresh_pattern(
         &mut self,
         context: &mut Context,
@@ -37,7 +38,7 @@ impl ConsumerGroup {
             };
             last.running.is_none() && now_ms - last.started_ms >= interval_ms
         });
-        if is_due && context.has_room_for_job() {
+        if is_due && context.can_start_job() {
             let input = Input::Resolve { pattern: pattern.clone(), search: search.clone() };
             let running = Some(context.start_job(&self.id, input));
             self.refreshes

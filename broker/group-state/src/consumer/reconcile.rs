@@ -10,7 +10,8 @@ use super::state::{Change, Current, Owned, Progress};
 use crate::{Name, PartitionId, Partitions};
 
 impl ConsumerGroup {
-    /// `reported` is what the member says it owns; `None` means no change since its last report.
+    /// Advances a member's assignment. `reported` holds the partitions that the member reports as
+    /// owned; `None` means no change since its last report.
     pub(super) fn reconcile(
         &mut self,
         cluster: &dyn Cluster,
@@ -34,7 +35,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// The member's target, without the topics that were deleted or unsubscribed from since it was computed.
+    /// The member's target, without the topics that were deleted or unsubscribed from since it was
+    /// computed.
     pub(super) fn subscribed_target(&self, cluster: &dyn Cluster, id: &Name) -> Partitions {
         let member = &self.state.members[id];
         let matched = self.state.matched_topics(member);
@@ -56,8 +58,8 @@ fn may_own_any(reported: Option<&Partitions>, partitions: &Owned) -> bool {
     partitions.keys().any(|partition| reported.is_none_or(|it| it.contains(partition)))
 }
 
-/// A member first revokes what is not in its target. Only then does it advance to the target's epoch and receive
-/// the partitions that are free.
+/// A member first revokes what is not in its target. Only then does it advance to the target's
+/// epoch and receive the partitions that are free.
 fn step(
     current: &Current,
     target_epoch: i32,

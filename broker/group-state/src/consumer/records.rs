@@ -82,7 +82,8 @@ pub(super) fn encode(group_id: &Name, change: &Change) -> Record {
             }),
             value.as_ref().map(|it| PatternValue {
                 topics: it.topics.iter().map(string).collect(),
-                // In Kafka this is an offset of the metadata log. Those are not ordered across a mode switch.
+                // In Kafka this is an offset of the metadata log. Those are not ordered across a
+                // mode switch.
                 version: 0,
                 timestamp: it.timestamp_ms,
             }),
@@ -224,7 +225,8 @@ fn current(value: CurrentValue) -> Arc<Current> {
         progress: match value.state {
             0 => Progress::Stable,
             2 => Progress::Unreleased,
-            // For an unknown state too: the member keeps its partitions until it reports what it owns.
+            // For an unknown state too: the member keeps its partitions until it reports what it
+            // owns.
             _ => Progress::Unrevoked,
         },
         assigned: owned(&value.assigned_partitions),

@@ -1,6 +1,7 @@
 //! The persistent state of a consumer group, and indexes over it.
 //!
-//! There is one field per record type, and any change is valid in any state. So every compacted log replays.
+//! There is one field per record type, and any change is valid in any state. So every compacted log
+//! replays.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,7 +28,7 @@ pub(crate) enum Change {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct GroupEpoch {
     pub(super) epoch: i32,
-    /// Of the ids and partition counts of the subscribed topics.
+    /// A hash of the ids and partition counts of the subscribed topics.
     pub(super) metadata_hash: i64,
 }
 
@@ -74,15 +75,15 @@ pub(crate) struct Current {
     pub(super) revoking: Owned,
 }
 
-/// How far a member has converged. The numbers are stored.
+/// The reconciliation state of a member. The numeric values are stored in the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Progress {
-    /// It has the whole target assignment of its epoch.
+    /// The member owns the whole target assignment of its epoch.
     #[default]
     Stable = 0,
-    /// It must revoke partitions before its epoch advances.
+    /// The member must revoke partitions before its epoch advances.
     Unrevoked = 1,
-    /// It waits for other members to revoke partitions.
+    /// The member waits for other members to revoke partitions.
     Unreleased = 2,
 }
 
@@ -110,7 +111,7 @@ pub(crate) struct GroupState {
     /// Partitions that a member has or is revoking.
     pub(super) owned: Counts<PartitionId>,
     pub(super) classic_members: usize,
-    /// Instance id and member id.
+    /// Pairs of instance id and member id, for the static members.
     instances: BTreeSet<(Name, Name)>,
 }
 

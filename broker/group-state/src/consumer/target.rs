@@ -29,8 +29,8 @@ impl ConsumerGroup {
         self.state.topics.keys().filter_map(|name| cluster.topic(name))
     }
 
-    /// The hash is stored, so that a new coordinator detects the changes that its predecessor missed. It differs
-    /// from Kafka's, which costs a group that Kafka wrote one epoch.
+    /// The hash is stored, so that a new coordinator detects the changes that its predecessor
+    /// missed. It differs from Kafka's hash, so a group that Kafka wrote gets one extra epoch bump.
     pub(super) fn metadata_hash(&self, cluster: &dyn Cluster) -> i64 {
         const FNV_PRIME: i64 = 0x100_0000_01b3;
         let bytes = self.subscribed_topics(cluster).flat_map(|topic| {
@@ -41,7 +41,8 @@ impl ConsumerGroup {
         bytes.fold(0, |hash, byte| (hash ^ i64::from(byte)).wrapping_mul(FNV_PRIME))
     }
 
-    /// Bumps the epoch if a subscribed topic has changed, and computes a target assignment if one is due.
+    /// Bumps the epoch if a subscribed topic has changed, and computes a target assignment if one
+    /// is due.
     pub(super) fn refresh_target(&mut self, context: &mut Context, cluster: &dyn Cluster) {
         let version = context.metadata_version;
         if self.checked_version.replace(version) != Some(version)
@@ -104,7 +105,8 @@ impl ConsumerGroup {
         result: JobResult,
     ) {
         match result.output {
-            // A result for an older epoch is used too, so that a group that keeps changing makes progress.
+            // A result for an older epoch is used too, so that a group that keeps changing makes
+            // progress.
             Output::Assigned { epoch, targets } => {
                 if self.assigning.take_if(|id| *id == result.id).is_some() && !self.is_empty() {
                     self.set_target(context, epoch, targets);

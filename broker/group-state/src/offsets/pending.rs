@@ -1,12 +1,12 @@
-//! Offsets that were committed in transactions that have not ended.
+//! Offset commits of transactions that are still open.
 //!
-//! Of two commits for one partition, the later record wins, whenever the markers arrive. Compaction decides the
-//! same way, so a compacted log yields the same offsets.
+//! Of two commits for one partition, the later record wins, regardless of when the markers arrive.
+//! Compaction uses the same rule, so a compacted log yields the same offsets.
 
 use super::{CommittedOffset, OffsetKey, Offsets};
 use crate::WriteId;
 
-/// One transactional record. Those of a partition are kept in log order.
+/// One transactional offset commit. The commits for a partition are kept in log order.
 #[derive(Debug)]
 pub(super) struct Pending {
     write: WriteId,
@@ -35,7 +35,8 @@ impl Offsets {
         });
     }
 
-    /// The record is replicated. It replaces the earlier ones of its transaction, and the next marker decides it.
+    /// Called when the record is replicated. It replaces the earlier records of its transaction,
+    /// and the producer's next marker commits or aborts it.
     pub(crate) fn confirm_pending(&mut self, write: WriteId, producer_id: i64, key: &OffsetKey) {
         self.update_pending(key, |records| {
             let is_own = |it: &Pending| it.producer_id == producer_id && it.write <= write;
@@ -45,7 +46,7 @@ impl Offsets {
         self.transactions.entry(producer_id).or_default().insert(key.clone());
     }
 
-    /// The marker that `write` appended is replicated.
+    /// Commits or aborts a producer's pending offsets, once the marker of `write` is replicated.
     pub(crate) fn end_transaction(&mut self, write: WriteId, producer_id: i64, commit: bool) {
         for key in self.transactions.remove(&producer_id).unwrap_or_default() {
             let mut committed = None;
@@ -63,7 +64,7 @@ impl Offsets {
         }
     }
 
-    /// A record outside a transaction is replicated.
+    /// Overrides earlier pending offsets when a non-transactional record is replicated.
     pub(super) fn supersede_pending(
         &mut self,
         write: WriteId,
@@ -76,7 +77,7 @@ impl Offsets {
         });
     }
 
-    /// The write never reached the log.
+    /// Discards the pending offsets of a write that never reached the log.
     pub(super) fn discard_pending(&mut self, write: WriteId, key: &OffsetKey) {
         self.update_pending(key, |records| records.retain(|it| it.write != write));
     }

@@ -1,4 +1,4 @@
-//! The world around a shard: a log, a clock, and clients that remember what they were told.
+//! The test environment of a shard: a log, a clock, and clients that track their responses.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -16,7 +16,7 @@ use crate::*;
 
 const PROTOCOLS: [&str; 3] = ["range", "roundrobin", "sticky"];
 
-/// See the module's description.
+/// A shard with its simulated log, clock and clients.
 pub(super) struct World {
     coordinator: Coordinator,
     log: Vec<Record>,
@@ -24,25 +24,26 @@ pub(super) struct World {
     waiting: BTreeMap<ReplyToken, Waiting>,
     members: Vec<Member>,
     now_ms: i64,
-    /// What the wall clock shows beyond that.
-    clock_ms: i64,
-    /// Of the one topic; another one each time that it is created.
+    /// The offset of the wall clock from `now_ms`.
+    wall_offset_ms: i64,
+    /// The id of the only topic. It changes each time the topic is recreated.
     topic_id: Uuid,
-    /// The topic of each offset whose record says it: one with an expiry time does not.
+    /// The topic id with which each offset was committed. Offsets with an expiry time are omitted,
+    /// because their records store no topic id.
     committed_in: BTreeMap<i64, Uuid>,
     tokens: u64,
 }
 
-/// A request without an answer.
+/// A request that awaits its reply.
 #[derive(Clone, Debug)]
 struct Waiting {
     group_id: Name,
     member_id: Name,
-    /// What it commits; every commit is told apart from every other one.
+    /// The offset that the request commits. Every commit uses a unique offset.
     offset: Option<i64>,
 }
 
-/// What a client remembers of its membership.
+/// A client's view of its membership.
 #[derive(Clone, Debug)]
 struct Member {
     group_id: Name,
@@ -63,7 +64,8 @@ fn partitions<P>(partition: P, topic_id: Uuid) -> Vec<TopicPartitions<P>> {
     vec![TopicPartitions { topic: "t".into(), topic_id, partitions: vec![partition] }]
 }
 
-/// A choice of protocols by its bits, subscribed to a topic that has offsets, or to another one.
+/// The protocols that the bit set selects. Bit 2 also switches the subscription from the topic that
+/// has offsets to another topic.
 fn protocols(bits: u8) -> Vec<Protocol> {
     let topic = if bits & 4 == 0 { b't' } else { b'u' };
     let metadata = [&[0, 0, 0, 0, 0, 1, 0, 1][..], &[topic]].concat();
@@ -82,7 +84,7 @@ impl World {
             waiting: BTreeMap::new(),
             members: Vec::new(),
             now_ms: 0,
-            clock_ms: 0,
+            wall_offset_ms: 0,
             topic_id: Uuid::from_u128(9),
             committed_in: BTreeMap::new(),
             tokens: 0,
@@ -91,7 +93,7 @@ impl World {
         world
     }
 
-    /// Lets the shard take a step at this moment.
+    /// Runs one step of the shard at the current time, and checks its effects.
     fn step_shard(&mut self, step: impl FnOnce(&mut Coordinator, &Moment<'_>) -> Effects) {
         let cluster = self.cluster();
         let moment = self.moment(&cluster);
@@ -107,13 +109,13 @@ impl World {
     fn moment<'a>(&self, cluster: &'a FixedCluster) -> Moment<'a> {
         Moment {
             monotonic_ms: self.now_ms,
-            wall_ms: self.now_ms + self.clock_ms,
+            wall_ms: self.now_ms + self.wall_offset_ms,
             leader_epoch: 0,
             cluster,
         }
     }
 
-    /// Lets something happen.
+    /// Applies an event, and checks the invariants.
     pub(super) fn step(&mut self, event: Event) {
         match event {
             Event::JoinNew { group, client, is_static, version, protocols } => {
@@ -125,7 +127,7 @@ impl World {
                 };
                 self.join(member, version, protocols);
             }
-            Event::Rally { group } => self.rally(&group_id(group)),
+            Event::RebalanceAll { group } => self.rebalance_all(&group_id(group)),
             Event::Fetch { group, partition, require_stable } => {
                 let group_id = group_id(group);
                 let topics = partition.map(|partition| partitions(partition, self.topic_id));
@@ -156,13 +158,13 @@ impl World {
                 };
                 self.commit(member, partition, retention_ms);
             }
-            Event::TopicReplaced { is_told } => {
+            Event::TopicReplaced { is_notified } => {
                 self.topic_id = Uuid::from_u128(self.topic_id.as_u128() + 1);
-                if is_told {
+                if is_notified {
                     self.step_shard(|shard, moment| shard.topics_deleted(moment));
                 }
             }
-            Event::SetClock { by_ms } => self.clock_ms += by_ms,
+            Event::SetClock { by_ms } => self.wall_offset_ms += by_ms,
             Event::Advance { by_ms } => self.advance(by_ms),
             Event::Written { error } => self.write_one(error.map_or(Ok(()), Err)),
             Event::Reload { appended } => self.reload(appended),
@@ -176,19 +178,19 @@ impl World {
         self.check();
     }
 
-    fn act(&mut self, member: Member, act: super::Act) {
+    fn act(&mut self, member: Member, act: super::Action) {
         let Member { group_id, member_id, instance_id, generation_id } = member.clone();
         let request = match act {
-            super::Act::JoinAgain { protocols } => return self.join(member, 9, protocols),
-            super::Act::Commit { partition } => return self.commit(member, partition, None),
-            super::Act::Sync => return self.sync(member),
-            super::Act::Heartbeat => Request::Heartbeat(Heartbeat {
+            super::Action::Rejoin { protocols } => return self.join(member, 9, protocols),
+            super::Action::Commit { partition } => return self.commit(member, partition, None),
+            super::Action::Sync => return self.sync(member),
+            super::Action::Heartbeat => Request::Heartbeat(Heartbeat {
                 group_id: group_id.clone(),
                 generation_id,
                 member_id: member_id.clone(),
                 group_instance_id: instance_id,
             }),
-            super::Act::Leave => Request::Leave(Leave {
+            super::Action::Leave => Request::Leave(Leave {
                 group_id: group_id.clone(),
                 members: vec![LeavingMember {
                     member_id: member_id.clone(),
@@ -200,15 +202,15 @@ impl World {
         self.request_as(&group_id, &member_id, None, request);
     }
 
-    /// All who know the group join it, wait for each other, and sync.
-    fn rally(&mut self, group_id: &Name) {
-        for act in [super::Act::JoinAgain { protocols: 7 }, super::Act::Sync] {
+    /// All known members of the group rejoin, wait for the rebalance, and sync.
+    fn rebalance_all(&mut self, group_id: &Name) {
+        for act in [super::Action::Rejoin { protocols: 7 }, super::Action::Sync] {
             for member in self.members.clone() {
                 if member.group_id == *group_id {
                     self.act(member, act.clone());
                 }
             }
-            if matches!(act, super::Act::JoinAgain { .. }) {
+            if matches!(act, super::Action::Rejoin { .. }) {
                 self.advance(7_000);
             }
         }
@@ -235,7 +237,7 @@ impl World {
 
     fn sync(&mut self, member: Member) {
         let Member { group_id, member_id, instance_id, generation_id } = member;
-        // Every leader's assignment is told apart from every other one; and one is forgotten.
+        // Every assignment is unique, and deliberately omits one member.
         let members = self.members.iter().filter(|other| other.group_id == group_id).skip(1);
         let share = |other: &Member| {
             (other.member_id.clone(), Bytes::from(format!("{}:{}", self.tokens, other.member_id)))
@@ -256,7 +258,7 @@ impl World {
     fn commit(&mut self, member: Member, partition: i32, retention_ms: Option<i64>) {
         let Member { group_id, member_id, instance_id, generation_id } = member;
         let offset = self.tokens as i64;
-        // Versions that can ask for a retention know no epochs.
+        // The versions that can request a retention time have no leader epochs.
         let (leader_epoch, api_version) = if retention_ms.is_some() { (-1, 4) } else { (1, 10) };
         if retention_ms.is_none() {
             self.committed_in.insert(offset, self.topic_id);
@@ -312,7 +314,7 @@ impl World {
         self.step_shard(|shard, moment| shard.written(write.id, result, moment));
     }
 
-    /// The log keeps up.
+    /// Completes all writes in flight successfully.
     pub(super) fn write_all(&mut self) {
         while !self.in_flight.is_empty() {
             self.write_one(Ok(()));
@@ -320,7 +322,7 @@ impl World {
         }
     }
 
-    /// The shard moves, and some of what was in flight made it into the log.
+    /// Fails the shard over. The first `appended` writes in flight have reached the log.
     pub(super) fn reload(&mut self, appended: usize) {
         for write in std::mem::take(&mut self.in_flight).into_iter().take(appended) {
             self.log.extend(write.records);
@@ -343,7 +345,7 @@ impl World {
         (loaded, effects)
     }
 
-    /// Checks answers, and lets clients learn from them.
+    /// Checks the replies, and updates the clients' state from them.
     fn observe(&mut self, effects: Effects) {
         let mut generations: BTreeMap<Name, BTreeSet<i32>> = BTreeMap::new();
         for (token, reply) in effects.replies {
@@ -412,7 +414,7 @@ impl World {
         self.members.retain(|it| (&it.group_id, &it.member_id) != (group_id, member_id));
     }
 
-    /// An assignment that a member is told is in the log, for that member.
+    /// Checks that the assignment that a member received is in the log for that member.
     fn check_synced(&self, waiting: &Waiting, synced: &Synced) {
         let is_logged = self.log.iter().any(|record| match decoded(record) {
             Entry::Group(id, Some(group)) => {
@@ -427,7 +429,7 @@ impl World {
         assert!(is_logged, "an assignment is written first");
     }
 
-    /// Offsets that the log holds, or held, for a partition of the one topic.
+    /// All offsets that were ever written to the log for a partition of the topic.
     fn logged(&self, group_id: &Name, partition: i32) -> Vec<i64> {
         let found = self.log.iter().filter_map(|record| match decoded(record) {
             Entry::Offset(key, Some(value)) => {
@@ -438,7 +440,7 @@ impl World {
         found.collect()
     }
 
-    /// What holds after every event.
+    /// Asserts the invariants that hold after every event.
     pub(super) fn check(&self) {
         let timers = &self.coordinator.context.timers;
         assert!(timers.is_armed(&Timer::OffsetExpiry));
@@ -460,9 +462,9 @@ impl World {
             let waiting: BTreeSet<&Name> = waiting.map(|member| &member.id).collect();
             for member_id in group.members.keys().chain(&group.pending_members) {
                 let (group_id, member_id) = (group.id.clone(), member_id.clone());
-                let is_excused = waiting.contains(&member_id);
-                let is_watched = timers.is_armed(&Timer::Session { group_id, member_id });
-                assert!(is_watched || is_excused, "every member can time out");
+                let awaits_response = waiting.contains(&member_id);
+                let has_session_timer = timers.is_armed(&Timer::Session { group_id, member_id });
+                assert!(has_session_timer || awaits_response, "every member can time out");
             }
         }
     }
@@ -475,20 +477,20 @@ impl World {
             assert!(self.coordinator.groups.contains_key(group_id), "{group_id} is too many");
         }
         for group in self.coordinator.groups.values() {
-            let twin = loaded.groups.get(&group.id).expect("a group in memory is in the log");
-            // Others are on their way to something that is not written yet.
+            let reloaded = loaded.groups.get(&group.id).expect("a group in memory is in the log");
+            // A rebalancing group has state that is not written yet.
             if matches!(group.state, State::Stable | State::Empty) {
-                assert_eq!(durable(group), durable(twin));
+                assert_eq!(durable(group), durable(reloaded));
             }
             let offsets: Vec<_> = self.coordinator.offsets.committed_of(&group.id).collect();
-            let twin_offsets: Vec<_> = loaded.offsets.committed_of(&group.id).collect();
-            assert_eq!(offsets, twin_offsets);
+            let reloaded_offsets: Vec<_> = loaded.offsets.committed_of(&group.id).collect();
+            assert_eq!(offsets, reloaded_offsets);
         }
         assert_eq!(self.coordinator.offsets.count(), loaded.offsets.count());
     }
 }
 
-/// The part of a group that its record holds.
+/// The fields of a group that its record stores.
 fn durable(group: &Group) -> impl PartialEq + std::fmt::Debug {
     let protocol_name = group.protocol_name.clone().unwrap_or_default();
     let members = group.members.values().map(|member| {

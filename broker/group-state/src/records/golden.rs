@@ -13,7 +13,8 @@ use crate::{Config, Coordinator, Moment, Name, Record, Shard};
 
 const OFFSET_KEY: &str = "0001000567726f75700005746f70696300000007";
 const GROUP_KEY: &str = "0002000567726f7570";
-/// Of group value versions 0 to 4: group instance ids since 3, rebalance timeouts since 1.
+/// Group metadata values in versions 0 to 4. Version 1 adds rebalance timeouts, and version 3 adds
+/// group instance ids.
 const GROUP_VALUES: [&str; 5] = [
     "00000008636f6e73756d657200000005000572616e67650003612d31000000020003612d31000161000a\
      2f3132372e302e302e3100002710000000017300000001780003622d32000162000a2f3132372e302e30\
@@ -116,9 +117,9 @@ fn groups_of_every_version_are_read_and_written_as_kafka_writes_them() {
 }
 
 #[test]
-fn records_of_other_groups_are_passed_over_and_damaged_ones_reported() {
+fn unknown_record_types_are_skipped_and_corrupt_records_are_errors() {
     let mut shard = Coordinator::new(Config::kafka());
-    // A share group's epoch and a kind that does not exist yet.
+    // The keys of a share group's epoch record and of an unknown record type.
     for key in ["000b000567726f7570", "7fff"] {
         assert_eq!(shard.replay(Replayed::plain(0, &bytes(key), Some(&bytes("0000")))), Ok(()));
     }

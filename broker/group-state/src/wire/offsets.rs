@@ -1,8 +1,8 @@
 //! OffsetCommit, OffsetFetch and OffsetDelete.
 //!
-//! The broker decides what this crate cannot: whether a topic exists, what its id or name is, and
-//! who may see it. It therefore gives a `resolve` function; topics which that refuses come back in
-//! a form ready for the response, and the shard never hears of them.
+//! Only the broker knows whether a topic exists, what its id or name is, and whether the client is
+//! authorized for it. So the broker passes a `resolve` function. Topics that it rejects are
+//! returned as ready-made response entries, and never reach the shard.
 
 use coordinator_state::{Batch, Topic};
 use kafka::messages::offset_commit::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
@@ -23,14 +23,15 @@ use crate::reply::{FetchedOffset, GroupError, PartitionResult};
 use crate::request::{CommitOffsets, CommitPartition, DeleteOffsets, FetchOffsets};
 use crate::{Name, TopicPartitions};
 
-/// OffsetCommit, and those of its topics that `resolve` refuses by name (until version 9) or id.
+/// Converts an OffsetCommit request, and also returns the topics that `resolve` rejects. Topics are
+/// identified by name up to version 9, and by id in later versions.
 pub fn commit_offsets(
     request: &OffsetCommitRequest,
     api_version: i16,
     mut resolve: impl FnMut(&str, Uuid) -> Result<Topic, ErrorCode>,
 ) -> (CommitOffsets, Vec<OffsetCommitResponseTopic>) {
     let mut topics = Vec::with_capacity(request.topics.len());
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for topic in &request.topics {
         match resolve(&topic.name, topic.topic_id) {
             Ok(Topic { name, id, partitions: count }) => {
@@ -44,7 +45,7 @@ pub fn commit_offsets(
                 let partitions = partitions.collect();
                 topics.push(TopicPartitions { topic: name, topic_id: id, partitions });
             }
-            Err(error) => refused.push(OffsetCommitResponseTopic {
+            Err(error) => rejected.push(OffsetCommitResponseTopic {
                 name: topic.name.clone(),
                 topic_id: topic.topic_id,
                 partitions: topic
@@ -68,15 +69,15 @@ pub fn commit_offsets(
         api_version,
         batch: Batch::Plain,
     };
-    (commit, refused)
+    (commit, rejected)
 }
 
-/// The answer to OffsetCommit, the refused topics included.
+/// Builds the OffsetCommit response, including the rejected topics.
 pub fn commit_offsets_response(
     reply: &[TopicPartitions<PartitionResult>],
-    refused: Vec<OffsetCommitResponseTopic>,
+    rejected: Vec<OffsetCommitResponseTopic>,
 ) -> OffsetCommitResponse {
-    let mut topics = refused;
+    let mut topics = rejected;
     topics.extend(reply.iter().map(|topic| {
         OffsetCommitResponseTopic {
             name: string(&topic.topic),
@@ -97,14 +98,14 @@ pub fn commit_offsets_response(
 /// One group of an OffsetFetch.
 #[derive(Clone, Debug)]
 pub struct FetchGroup {
-    /// What its shard is asked.
+    /// The request for the group's shard.
     pub request: FetchOffsets,
-    /// Topics that were refused.
-    pub refused: Vec<OffsetFetchResponseTopics>,
+    /// The response entries of the topics that `resolve` rejected.
+    pub rejected: Vec<OffsetFetchResponseTopics>,
 }
 
-/// OffsetFetch: one group until version 7, several since, each with the topics that `resolve`
-/// refuses by name (until version 9) or id.
+/// Converts an OffsetFetch request, which has one group up to version 7 and several in later
+/// versions. `resolve` looks topics up by name up to version 9, and by id in later versions.
 pub fn fetch_offsets(
     request: &OffsetFetchRequest,
     api_version: i16,
@@ -112,7 +113,7 @@ pub fn fetch_offsets(
 ) -> Vec<FetchGroup> {
     let mut fetch = |group_id: &Str, member, topics: Option<Vec<(&Str, Uuid, &Vec<i32>)>>| {
         let group_id = name(group_id);
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         let topics = topics.map(|topics| {
             let resolved = topics.into_iter().filter_map(|(topic, id, partitions)| {
                 match resolve(&group_id, topic, id) {
@@ -122,7 +123,7 @@ pub fn fetch_offsets(
                     }
                     Err(error) => {
                         let partitions = partitions.iter();
-                        refused.push(OffsetFetchResponseTopics {
+                        rejected.push(OffsetFetchResponseTopics {
                             name: topic.clone(),
                             topic_id: id,
                             partitions: partitions.map(|p| no_offset(*p, error as i16)).collect(),
@@ -135,7 +136,7 @@ pub fn fetch_offsets(
         });
         let request =
             FetchOffsets { group_id, topics, require_stable: request.require_stable, member };
-        FetchGroup { request, refused }
+        FetchGroup { request, rejected }
     };
     if api_version < 8 {
         let topics = request.topics.as_ref().map(|topics| {
@@ -155,8 +156,8 @@ pub fn fetch_offsets(
     groups.collect()
 }
 
-/// One group of the answer to OffsetFetch. Whoever may not see all topics gets a `reply` from which
-/// the broker has removed those; for version 10 it has put in the ids that it lacks.
+/// Builds one group of the OffsetFetch response. The broker has already removed from `reply` the
+/// topics that the client may not see and, for version 10, filled in missing topic ids.
 pub fn fetch_offsets_group(
     group: FetchGroup,
     reply: &Result<Vec<TopicPartitions<FetchedOffset>>, GroupError>,
@@ -188,11 +189,11 @@ pub fn fetch_offsets_group(
             })
             .collect(),
     });
-    let topics = group.refused.into_iter().chain(found).collect();
+    let topics = group.rejected.into_iter().chain(found).collect();
     OffsetFetchResponseGroup { group_id, topics, error_code: 0 }
 }
 
-/// The answer to OffsetFetch, in the form of its version.
+/// Builds the OffsetFetch response in the layout of the request's version.
 pub fn fetch_offsets_response(
     request: &OffsetFetchRequest,
     mut groups: Vec<OffsetFetchResponseGroup>,
@@ -211,7 +212,7 @@ pub fn fetch_offsets_response(
         error_code: it.error_code,
     };
     if api_version < 2 && group.error_code != 0 {
-        // Version 1 has no place for an error of the group, so each partition has it.
+        // Version 1 has no top-level error code, so each partition carries the group's error.
         let topics = request.topics.iter().flatten().map(|topic| OffsetFetchResponseTopic {
             name: topic.name.clone(),
             partitions: topic
@@ -231,16 +232,17 @@ pub fn fetch_offsets_response(
     response
 }
 
-/// OffsetDelete, and the results for its topics and partitions that do not exist.
+/// Converts an OffsetDelete request, and also returns the response entries of rejected topics and
+/// unknown partitions.
 pub fn delete_offsets(
     request: &OffsetDeleteRequest,
     mut resolve: impl FnMut(&str) -> Result<Topic, ErrorCode>,
 ) -> (DeleteOffsets, Vec<OffsetDeleteResponseTopic>) {
     let mut topics = Vec::with_capacity(request.topics.len());
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for topic in &request.topics {
         let partitions = topic.partitions.iter().map(|partition| partition.partition_index);
-        let (rejected, error): (Vec<i32>, _) = match resolve(&topic.name) {
+        let (rejected_indexes, error): (Vec<i32>, _) = match resolve(&topic.name) {
             Ok(Topic { name, id, partitions: count }) => {
                 let (known, unknown): (Vec<i32>, _) =
                     partitions.partition(|index| (0..count).contains(index));
@@ -251,23 +253,24 @@ pub fn delete_offsets(
             }
             Err(error) => (partitions.collect(), error),
         };
-        if !rejected.is_empty() {
-            let partitions = rejected.into_iter().map(|partition_index| {
+        if !rejected_indexes.is_empty() {
+            let partitions = rejected_indexes.into_iter().map(|partition_index| {
                 OffsetDeleteResponsePartition { partition_index, error_code: error.code() }
             });
-            refused.push(OffsetDeleteResponseTopic {
+            rejected.push(OffsetDeleteResponseTopic {
                 name: topic.name.clone(),
                 partitions: partitions.collect(),
             });
         }
     }
-    (DeleteOffsets { group_id: name(&request.group_id), topics }, refused)
+    (DeleteOffsets { group_id: name(&request.group_id), topics }, rejected)
 }
 
-/// The answer to OffsetDelete, the refused topics included unless the whole was refused.
+/// Builds the OffsetDelete response. It includes the rejected topics unless the whole request
+/// failed.
 pub fn delete_offsets_response(
     reply: &Result<Vec<TopicPartitions<PartitionResult>>, GroupError>,
-    refused: Vec<OffsetDeleteResponseTopic>,
+    rejected: Vec<OffsetDeleteResponseTopic>,
 ) -> OffsetDeleteResponse {
     let found = match reply {
         Err(error) => {
@@ -275,7 +278,7 @@ pub fn delete_offsets_response(
         }
         Ok(found) => found,
     };
-    let mut topics = refused;
+    let mut topics = rejected;
     topics.extend(found.iter().map(|topic| {
         OffsetDeleteResponseTopic {
             name: string(&topic.topic),

@@ -11,7 +11,8 @@ use super::{name, string};
 use crate::TopicPartitions;
 use crate::request::{CommitOffsets, CommitPartition};
 
-/// The offsets of a request. The caller sets [`CommitOffsets::batch`] once it has verified the transaction.
+/// Converts a TxnOffsetCommit request. The caller sets [`CommitOffsets::batch`] once it has
+/// verified the transaction.
 pub fn txn_commit_offsets(
     request: &TxnOffsetCommitRequest,
     api_version: i16,
@@ -41,7 +42,7 @@ pub fn txn_commit_offsets(
     }
 }
 
-/// `result` gives the index and the error code of a partition.
+/// Builds the TxnOffsetCommit response. `result` returns a partition's index and error code.
 pub fn txn_commit_offsets_response<P>(
     topics: &[TopicPartitions<P>],
     api_version: i16,

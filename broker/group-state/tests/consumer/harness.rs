@@ -27,7 +27,7 @@ pub(crate) struct Harness {
 }
 
 impl Harness {
-    /// One topic with four partitions, and no delays.
+    /// Creates a shard with one topic of four partitions, and no rebalance or assignment delay.
     pub(crate) fn new() -> Self {
         Self::with(|_| {})
     }
@@ -129,7 +129,8 @@ impl Harness {
         assert_eq!(self.responses, self.requests, "every request gets one reply");
     }
 
-    /// Removes the superseded records and the tombstones of the first `batches`. Not for logs with transactions.
+    /// Removes the superseded records and the tombstones from the first `batches` batches. It does
+    /// not support logs with transactions.
     pub(crate) fn compact(&mut self, batches: usize) {
         let mut seen = std::collections::BTreeSet::new();
         for (index, write) in self.log.iter_mut().enumerate().rev() {
@@ -153,7 +154,7 @@ impl Harness {
         result
     }
 
-    /// The member epoch and the indexes of the assigned partitions.
+    /// Sends a heartbeat, and returns the member epoch and the indexes of the assigned partitions.
     pub(crate) fn heartbeat(
         &mut self,
         request: ConsumerHeartbeat,

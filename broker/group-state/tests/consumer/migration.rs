@@ -9,7 +9,8 @@ use super::requests::*;
 
 const REJOIN: Reply = Reply::Heartbeat(Err(GroupError::RebalanceInProgress));
 
-/// Joins and syncs; as the leader, the member assigns `own` to itself. Returns its id, generation and partitions.
+/// Joins and syncs; as the leader, the member assigns `own` to itself. Returns its id, generation
+/// and partitions.
 pub(crate) fn rebalance(it: &mut Harness, join: Join, own: Bytes) -> (Name, i32, Vec<i32>) {
     let Reply::Join(reply) = it.call(Request::Join(join)) else { panic!("wrong reply") };
     let (id, generation) = (reply.member_id, reply.result.unwrap().generation_id);

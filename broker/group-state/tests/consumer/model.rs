@@ -1,6 +1,7 @@
 //! Clients of both protocols under lost responses, failed writes, failovers and compaction.
 //!
-//! No partition ever has two owners. Without faults every partition gets an owner, and the log matches the memory.
+//! No partition ever has two owners. Without faults every partition gets an owner, and the log
+//! matches the memory.
 
 use group_state::request::{
     ConsumerHeartbeat, Join, LEAVE_EPOCH, Leave, LeavingMember, STATIC_LEAVE_EPOCH,
@@ -39,7 +40,7 @@ enum Event {
         succeeds: bool,
     },
     RunJobs,
-    /// Long enough for a write to time out. Sessions time out only in `Settle`.
+    /// Advances the clock enough for a write to time out. Sessions time out only in `Settle`.
     Wait,
     AddPartition,
     FailOver {
@@ -58,9 +59,9 @@ struct Client {
     owned: Vec<i32>,
     assigned: Vec<i32>,
     waiting: Option<ReplyToken>,
-    /// Of a classic member; `None` is a join.
+    /// The next request of a classic member; `None` means JoinGroup.
     next: Option<Request>,
-    /// The partition count with which it assigned as the leader of a classic group.
+    /// The partition count that the client used when it assigned as the leader of a classic group.
     led: Option<i32>,
 }
 

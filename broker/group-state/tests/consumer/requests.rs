@@ -46,7 +46,7 @@ pub(crate) fn visible(topics: &'static [&'static str]) -> TopicSearch {
     }))
 }
 
-/// In version 3, which needs no second request for the member id.
+/// A JoinGroup request in version 3, which needs no second request for the member id.
 pub(crate) fn join(member_id: &str, owned: &[i32]) -> Join {
     let owned = consumer_protocol_subscription::TopicPartition {
         topic: TOPIC.into(),

@@ -34,7 +34,7 @@ enum Entry {
     Marker(i64, bool),
 }
 
-/// The offset of the last record that is visible, and whether a record is undecided.
+/// The offset of the last visible record, and whether a transaction with a record is still open.
 fn expected(log: &[(i64, Entry)]) -> (i64, bool) {
     let (mut visible, mut is_pending) = (-1, false);
     for (index, (offset, entry)) in log.iter().enumerate() {
