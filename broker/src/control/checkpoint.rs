@@ -1,9 +1,11 @@
 //! `janus-metadata-checkpoint`: the broker's newest metadata image, in every log directory.
 //!
-//! The broker never serves from it. It is evidence against a store that lost data, and a copy to recover from.
+//! The broker never serves from it. It is used to detect a store that lost data, and as a copy to
+//! recover from.
 //!
-//! The file is a snapshot followed by deltas, one frame each. Deltas are appended after an update has been applied and
-//! are synced later, so no failover waits for them. The file is rewritten once the deltas outgrow the snapshot.
+//! The file is a snapshot followed by deltas, one frame each. Deltas are appended after an update
+//! has been applied and are synced later, so no failover waits for them. The file is rewritten once
+//! the deltas outgrow the snapshot.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -24,10 +26,11 @@ const PREVIOUS_FILE: &str = "janus-metadata-checkpoint.previous";
 /// Lets a failover finish first, and merges bursts of updates.
 const WRITE_DELAY: Duration = Duration::from_millis(20);
 const SYNC_DELAY: Duration = Duration::from_secs(1);
-/// Deltas may always take this much space.
+/// The file is not rewritten before the deltas reach this size, however small the snapshot is.
 const DELTA_BYTES_MIN: usize = 64 << 10;
 
-/// The position and fingerprint of an image, and the records that lead there from the previous entry.
+/// The position and fingerprint of an image, and the records that produce it from the previous
+/// entry.
 type Entry = (ControllerEpoch, Offset, u64, Vec<Record>);
 
 /// The checkpoint files of a broker. Clones share them.
@@ -35,7 +38,7 @@ type Entry = (ControllerEpoch, Offset, u64, Vec<Record>);
 pub struct MetadataCheckpoint(Arc<Mutex<Vec<Journal>>>);
 
 impl MetadataCheckpoint {
-    /// Also returns the newest image that any of the directories holds.
+    /// Opens the checkpoint files, and returns the newest image that any of the directories holds.
     pub fn open(directories: &[PathBuf]) -> (Self, Option<Published>) {
         let (mut journals, mut found) = (Vec::new(), Vec::new());
         for directory in directories {
@@ -100,13 +103,14 @@ impl MetadataCheckpoint {
     }
 }
 
-/// The file in one directory.
+/// The checkpoint file in one log directory.
 #[derive(Default)]
 struct Journal {
     directory: PathBuf,
-    /// Of the image in the file.
+    /// The generation of the image in the file.
     generation: Option<u32>,
-    /// What the file ends with. `None`: its end may be torn, so the next write replaces it.
+    /// The last image written. `None` if the file's tail may be torn, so the next write replaces
+    /// the file.
     written: Option<Published>,
     delta_bytes_left: usize,
     failing: bool,
@@ -147,7 +151,7 @@ impl Journal {
         let mut file = config::private_file::create(&temporary)?;
         let snapshot = entry(newest, newest.image.records());
         if let Err(error) = file.write_all(&snapshot).and_then(|()| file.sync_all()) {
-            // The disk may be full.
+            // Free the space, because the disk may be full.
             fs::remove_file(&temporary).ok();
             return Err(error);
         }
@@ -208,7 +212,7 @@ mod tests {
 
     use super::*;
 
-    /// An image with as many partitions as its offset says.
+    /// An image with `offset` partitions.
     fn published(generation: u32, offset: Offset) -> Published {
         let partitions = (0..offset as i32).map(|it| Record::from(partition("orders", it, &[1])));
         let image = Arc::new(ClusterImage::from_records(&partitions.collect::<Vec<_>>()));

@@ -1,15 +1,16 @@
-//! Brokers that died a moment ago, or may have: what clients must be told of them, and when.
+//! Tracks brokers that have just failed or may have, to decide what Metadata responses report about
+//! them and when.
 //!
-//! Clients lose their connections to a dead broker at the moment of its death, and ask for its
-//! successors at once. The truth of that moment still names the dead one, and a client that is told
-//! so does not ask again for a second or so. So answers that name leaders wait a moment for the
-//! controller's word on a broker whose connections broke.
+//! Clients lose their connections as soon as a broker dies, and immediately refresh their metadata.
+//! At that moment the image still lists the dead broker as leader, and a client that receives it
+//! does not refresh again for about a second. Responses that contain leaders therefore wait briefly
+//! for the controller to fence a broker whose connections broke.
 //!
-//! Once the word is there the dead broker leads nothing, but is still named for a moment: librdkafka
-//! (2.12) drops everything that it knew of a broker which an answer lacks, the new leaders of that
-//! broker's partitions included, and looks for them again only a second later, if at all. The same goes
-//! for a broker that comes back and is not used yet, and for all others in the eyes of one that has just
-//! started: nobody told it for how long they have been away.
+//! Once fenced, the broker leads no partition, but responses still list it briefly. librdkafka
+//! (2.12) drops all state for a broker that is missing from a response, including the new leaders
+//! of that broker's partitions, and looks them up again only a second later, if at all. The same
+//! applies to a restarted broker that is still fenced. A broker that has just started also lists
+//! the other fenced brokers, because it does not know how long they have been down.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,23 +18,24 @@ use std::time::Duration;
 use metadata::{BrokerId, ClusterImage};
 use tokio::time::Instant;
 
-/// How long an answer waits for news of a broker. A broker whose death is seen is fenced within some
-/// tens of milliseconds; a network that hiccups brings no news at all.
+/// How long a response waits for a suspected broker to be fenced. A broker whose exit is detected
+/// is fenced within tens of milliseconds; after a brief network failure no update arrives at all.
 const NEWS_DUE: Duration = Duration::from_millis(300);
-/// How long a broker that is fenced is still named.
+/// How long responses still list a broker after it is fenced.
 const NAMED_FOR: Duration = Duration::from_secs(3);
 
-/// The brokers in question, by the epoch of the registration that is meant.
+/// Suspected and recently fenced brokers. Each entry applies to one broker epoch.
 #[derive(Debug, Default)]
 pub(super) struct Deaths {
-    /// Until when answers wait for news of each broker.
+    /// The deadline until which responses wait for each suspected broker to be fenced.
     suspected: BTreeMap<BrokerId, (i64, Instant)>,
-    /// Until when each broker is still named.
+    /// The deadline until which responses still list each fenced broker.
     known: BTreeMap<BrokerId, (i64, Instant)>,
 }
 
 impl Deaths {
-    /// A connection to or from the broker broke. Answers wait for news of it, once for each registration.
+    /// Records that a connection to or from the broker broke. Responses wait for it to be fenced,
+    /// once per broker epoch.
     pub(super) fn suspect(&mut self, id: BrokerId, image: &ClusterImage, now: Instant) {
         let Some(broker) = image.brokers.get(&id).filter(|broker| !broker.fenced) else { return };
         let suspected = self.suspected.get(&id).map(|(epoch, _)| *epoch);
@@ -42,14 +44,14 @@ impl Deaths {
         }
     }
 
-    /// The broker is connected (again).
+    /// Clears the suspicion of a broker that has connected or reconnected.
     pub(super) fn connected(&mut self, id: BrokerId) {
         self.suspected.remove(&id);
     }
 
-    /// Compares two images that follow each other. A broker that is fenced in the second one is named for a
-    /// while longer if clients may know it: it was not fenced in the first one, or it has been started again
-    /// and hosts partitions.
+    /// Compares two consecutive images. A broker that is fenced in `after` stays listed for a while
+    /// if clients may know it: it was unfenced in `before`, or it has restarted and hosts
+    /// partitions.
     pub(super) fn learn(&mut self, before: &ClusterImage, after: &ClusterImage, now: Instant) {
         if before.brokers.ptr_eq(&after.brokers) {
             return;
@@ -66,7 +68,8 @@ impl Deaths {
         }
     }
 
-    /// Until when an answer from this image should wait; `None`: nobody is suspected.
+    /// The deadline until which a response based on this image should wait, or `None` if no broker
+    /// is suspected.
     pub(super) fn wait_until(&mut self, image: &ClusterImage, now: Instant) -> Option<Instant> {
         self.suspected.retain(|id, (epoch, until)| {
             let broker = image.brokers.get(id);
@@ -75,7 +78,7 @@ impl Deaths {
         self.suspected.values().map(|(_, until)| *until).max()
     }
 
-    /// Whether the broker was fenced so recently that clients may know it as alive.
+    /// Whether the broker was fenced so recently that clients may still consider it alive.
     pub(super) fn is_recent(&self, id: BrokerId, broker_epoch: i64, now: Instant) -> bool {
         let known = self.known.get(&id);
         known.is_some_and(|(epoch, until)| *epoch == broker_epoch && *until > now)

@@ -1,4 +1,4 @@
-//! The newest committed image, and waiting for one that is at least as new.
+//! The latest committed metadata image, and ways to wait for a newer one.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -9,8 +9,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::deaths::Deaths;
 
-/// An image and the position at which it is the cluster's state. Positions are ordered by
-/// controller epoch, then offset.
+/// An image and its position in the metadata history. Positions are ordered by controller epoch,
+/// then offset.
 #[derive(Clone, Debug, Default)]
 pub struct Published {
     pub image: Arc<ClusterImage>,
@@ -28,7 +28,7 @@ impl Published {
     }
 }
 
-/// Where the session publishes and everybody else reads.
+/// The shared handle through which applied images are published to the rest of the broker.
 #[derive(Clone, Debug)]
 pub struct Images {
     newest: Arc<arc_swap::ArcSwap<Published>>,
@@ -44,7 +44,7 @@ impl Default for Images {
 }
 
 impl Images {
-    /// One consistent view: take it once per request.
+    /// The current image. Load it once per request to get a consistent view.
     pub fn load(&self) -> Arc<ClusterImage> {
         self.newest.load().image.clone()
     }
@@ -65,29 +65,32 @@ impl Images {
         self.newest.load().epoch == ControllerEpoch::default()
     }
 
-    /// Waits until there is one at all.
+    /// Waits until the first image has been published.
     pub async fn first(&self) {
         let none = Published::default().position();
-        // The sender lives in `self`, so the wait ends only with an image.
+        // `self` holds the sender, so the wait cannot fail.
         self.changed.subscribe().wait_for(|position| *position != none).await.ok();
     }
 
-    /// Notices every newer image.
+    /// A receiver that is notified whenever an image is published.
     pub fn changes(&self) -> watch::Receiver<(ControllerEpoch, Offset)> {
         self.changed.subscribe()
     }
 
-    /// The broker's connection broke: it may be dead, and the controller's word on that on its way.
+    /// Records that a connection to the broker broke. It may be dead, and about to be fenced by the
+    /// controller.
     pub fn suspect(&self, id: BrokerId) {
         self.deaths().suspect(id, &self.load(), Instant::now());
     }
 
-    /// The broker is connected (again): nobody has to wait for news of it.
+    /// Records that the broker has connected or reconnected, so responses no longer wait for it to
+    /// be fenced.
     pub fn connected(&self, id: BrokerId) {
         self.deaths().connected(id);
     }
 
-    /// The image to tell clients who leads; waits a moment while a broker is suspected.
+    /// The image for responses that contain leaders. Waits briefly while a broker is suspected to
+    /// be dead.
     pub async fn settled(&self) -> Arc<ClusterImage> {
         let mut changed = self.changed.subscribe();
         loop {
@@ -95,12 +98,12 @@ impl Images {
             let image = self.load();
             let until = self.deaths().wait_until(&image, Instant::now());
             let Some(until) = until else { return image };
-            // The sender lives in `self`: this is a newer image, or the end of the wait.
+            // `self` holds the sender, so this returns only on a newer image or at the deadline.
             timeout_at(until, changed.changed()).await.ok();
         }
     }
 
-    /// Whether clients should still hear of this broker: it is alive, or was a moment ago.
+    /// Whether Metadata responses list this broker: it is unfenced, or was fenced very recently.
     pub fn is_named(&self, broker: &Broker) -> bool {
         !broker.fenced || self.deaths().is_recent(broker.id, broker.epoch, Instant::now())
     }
@@ -112,7 +115,7 @@ impl Images {
     /// Waits until the effects of a commit at this position are visible here.
     pub async fn wait_for(&self, epoch: ControllerEpoch, offset: Offset) {
         let mut changed = self.changed.subscribe();
-        // The sender lives in `self`, so the wait ends only with the position.
+        // `self` holds the sender, so the wait cannot fail.
         changed.wait_for(|position| *position >= (epoch, offset)).await.ok();
     }
 }

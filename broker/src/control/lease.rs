@@ -1,53 +1,59 @@
-//! Proof that this broker still counts as alive, by its own monotonic clock.
+//! The broker's lease: how long the controllers still consider it alive, by the broker's own
+//! monotonic clock.
 //!
-//! A lease runs from the moment a question was *sent* whose answer arrived: whoever answered cannot
-//! have counted from an earlier one. Who cannot renew stops by itself and does not wait to be told.
+//! A renewal counts from the time its request was *sent*, because the responder cannot have started
+//! its timer earlier. A broker that cannot renew its lease fences itself without waiting for the
+//! controller.
 //!
-//! Once a lease has run out, an answer alone does not bring it back: the broker may have been replaced
-//! meanwhile, and would act on what it knew before. It must have applied what the controller has
-//! decided since.
+//! A response alone does not restore an expired lease: the broker may have lost its leaderships
+//! meanwhile, and would act on stale metadata. It must first apply the changes that the controller
+//! has made since.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// Whose answers renew a lease.
+/// The service whose responses renew a lease.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LeaseSource {
-    /// The active controller, by heartbeats.
+    /// The active controller, through heartbeats.
     Controller,
-    /// The ensemble at this connect string, by the session that holds this broker's znode.
+    /// The ZooKeeper ensemble at this connect string, through the session that holds this broker's
+    /// znode.
     Ensemble(String),
 }
 
-/// Until when a witness vouches for this broker.
+/// The part of the lease that one source has granted.
 #[derive(Clone, Copy, Debug)]
 struct Vouched {
     until_ms: i64,
-    /// False: it is held ahead of a switch, and will count later.
+    /// False if the source is held in preparation for a mode switch, and does not count yet.
     counts: bool,
 }
 
-/// Shared between those who renew and the request path, which asks.
+/// The broker's lease, shared between the tasks that renew it and the request handlers that check
+/// it.
 ///
-/// With several witnesses all of them must have answered: any one of them may be the one that counts.
+/// With several sources, all of them must have responded, because the controller may rely on any
+/// one of them.
 #[derive(Debug, Default)]
 pub struct Lease {
-    /// A witness that is not here is not asked.
+    /// The grant of each required source. Other sources are ignored.
     vouched: Mutex<BTreeMap<LeaseSource, Vouched>>,
     valid_until_ms: AtomicI64,
-    /// When it ran out, while the broker has not caught up since; 0: it has.
+    /// When the lease expired, or 0 if the broker has caught up with the metadata since.
     lapsed_at_ms: AtomicI64,
-    /// For how long the controllers believe in a broker that has fallen silent; 0: not heard yet.
+    /// The controllers' broker session timeout, or 0 if it is not known yet.
     session_ms: AtomicI64,
     suspended: AtomicBool,
 }
 
 impl Lease {
-    /// The witnesses from now on, and whether each of them counts. A new one has not vouched yet.
+    /// Sets the lease sources, and whether each of them counts. A new source has granted nothing
+    /// yet.
     ///
-    /// One that begins to count while it does not vouch is a lease that ran out: the controllers may have
-    /// given up this broker for it already.
+    /// If a source begins to count without a valid grant, the lease expires: the controllers may
+    /// already have fenced this broker because of that source.
     pub fn require(&self, witnesses: impl IntoIterator<Item = (LeaseSource, bool)>, now_ms: i64) {
         let mut vouched = self.vouched();
         let before = std::mem::take(&mut *vouched);
@@ -65,7 +71,7 @@ impl Lease {
         }
     }
 
-    /// The witness answered a question that was sent at `sent_ms` (monotonic).
+    /// Records that `source` responded to a request that was sent at `sent_ms` (monotonic).
     pub fn renew(&self, witness: &LeaseSource, sent_ms: i64, duration_ms: i64, now_ms: i64) {
         let mut vouched = self.vouched();
         let until = self.valid_until_ms.load(Ordering::Relaxed);
@@ -81,14 +87,14 @@ impl Lease {
         }
     }
 
-    /// The lease ran out at `at_ms`, unless it had run out before.
+    /// Records that the lease expired at `at_ms`, unless an earlier expiration is recorded.
     fn note_lapse(&self, at_ms: i64) {
         if self.lapsed_at_ms.load(Ordering::Relaxed) == 0 {
             self.lapsed_at_ms.store(at_ms.max(1), Ordering::Relaxed);
         }
     }
 
-    /// The witness vouches for somebody else, or for nobody.
+    /// Ends the grant of a source that no longer confirms this broker's session.
     pub fn lapse(&self, witness: &LeaseSource, now_ms: i64) {
         let mut vouched = self.vouched();
         if let Some(it) = vouched.get_mut(witness) {
@@ -97,35 +103,36 @@ impl Lease {
         }
     }
 
-    /// The broker has applied everything that was decided before an answer of the controller.
+    /// Records that the broker has applied all metadata up to the position in a heartbeat response.
     pub fn caught_up(&self) {
         let _vouched = self.vouched();
         self.lapsed_at_ms.store(0, Ordering::Relaxed);
         self.suspended.store(false, Ordering::Relaxed);
     }
 
-    /// The metadata stream has ended. If the broker's port also refuses the controller, as behind a failed proxy, the
-    /// controller replaces it before the lease expires. Lasts until [`Lease::caught_up`].
+    /// Suspends the lease until [`Lease::caught_up`], because the metadata stream has ended. If the
+    /// broker's port also refuses the controller's connections, as behind a failed proxy, the
+    /// controller fences the broker before the lease expires.
     pub fn suspend(&self) {
         self.suspended.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the broker may have been replaced although its lease is valid.
+    /// Whether the broker may have been fenced although its lease is valid.
     pub fn is_suspended(&self) -> bool {
         self.suspended.load(Ordering::Relaxed)
     }
 
-    /// Whether everybody who counts vouches for this broker. False before anybody does.
+    /// Whether every source that counts has a valid grant. False before the first renewal.
     pub fn is_valid(&self, now_ms: i64) -> bool {
         now_ms <= self.valid_until_ms()
     }
 
-    /// For how long the controllers believe in a broker that has fallen silent; `None`: not known yet.
+    /// The controllers' broker session timeout, or `None` if it is not known yet.
     pub fn session_ms(&self) -> Option<i64> {
         Some(self.session_ms.load(Ordering::Relaxed)).filter(|it| *it > 0)
     }
 
-    /// When it ran out, or will.
+    /// When the lease expired or will expire.
     pub fn valid_until_ms(&self) -> i64 {
         match self.lapsed_at_ms.load(Ordering::Relaxed) {
             0 => self.valid_until_ms.load(Ordering::Relaxed),
@@ -167,7 +174,7 @@ mod tests {
         assert!(!lease.is_valid(120));
         assert_eq!(lease.valid_until_ms(), 119, "until then it was valid");
 
-        // A broker that has just started waits for the answers of all, and has missed nothing.
+        // A broker that has just started needs a response from every source, but need not catch up.
         let lease = Lease::default();
         lease.require(counting(&[&controller, &ensemble]), 100);
         lease.renew(&controller, 100, 50, 100);

@@ -1,4 +1,4 @@
-//! What the rest of the broker has of its membership in the cluster: the session's other ends.
+//! The handles through which the rest of the broker uses its session with the controller.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use super::{
 };
 use crate::clock::monotonic_ms;
 
-/// Updates that may wait to be applied before the metadata stream is not read any further.
+/// How many updates may be queued for applying before the session stops reading the metadata
+/// stream.
 pub(super) const UPDATES_MAX: usize = 16;
 
 #[derive(Clone)]
@@ -22,22 +23,22 @@ pub struct Membership {
     pub lease: Arc<Lease>,
     /// The epoch of this broker's registration; -1 before the first.
     pub broker_epoch: watch::Receiver<i64>,
-    /// What the broker wants of the controller.
+    /// The state that the broker requests in its heartbeats.
     pub intent: watch::Sender<Intent>,
-    /// Becomes true once the controller lets the broker go.
+    /// Becomes true once the controller approves the controlled shutdown.
     pub may_shutdown: watch::Receiver<bool>,
     pub znodes: Arc<Znodes>,
     pub rejection: StoreRejection,
 }
 
 impl Membership {
-    /// Whether this broker has asked to be replaced everywhere.
+    /// Whether this broker has requested a controlled shutdown.
     pub fn is_leaving(&self) -> bool {
         *self.intent.borrow() == Intent::ShutDown
     }
 
-    /// The membership, the session that has to run for it, and every update of the metadata, in order.
-    /// `lease_addresses`: where to reach ZooKeeper servers instead of where a lease says.
+    /// Returns the membership, the session that the caller must run, and a receiver of all metadata
+    /// updates in order. `lease_addresses` overrides the ZooKeeper server addresses in a lease.
     pub fn new(
         options: SessionOptions,
         controllers: Controllers,
@@ -90,13 +91,13 @@ impl Membership {
         *self.broker_epoch.borrow()
     }
 
-    /// How long this broker's lease lasts if nobody renews it; zero when it has run out.
+    /// The time until this broker's lease expires unless it is renewed; zero if it has expired.
     pub fn lease_left(&self) -> Duration {
         let left_ms = self.lease.valid_until_ms() + 1 - monotonic_ms();
         Duration::from_millis(left_ms.max(0) as u64)
     }
 
-    /// Whether the controllers still count on this broker, as far as it knows itself.
+    /// Whether this broker's lease is valid and not suspended.
     pub fn is_in_touch(&self) -> bool {
         self.lease.is_valid(monotonic_ms()) && !self.lease.is_suspended()
     }

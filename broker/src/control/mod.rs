@@ -1,5 +1,5 @@
-//! The broker's side of the controllers: who is active, registration, heartbeats, the metadata
-//! stream, and commands on behalf of clients and partition leaders.
+//! The broker's client of the controllers: discovery of the active controller, registration,
+//! heartbeats, the metadata stream, and commands on behalf of clients and partition leaders.
 //!
 //! ```text
 //!   session ---- finds, registers, beats, watches ----> active controller
@@ -8,10 +8,10 @@
 //!   Images ---- waited on by ----  Controller::submit -------+
 //! ```
 //!
-//! `Membership` is all of it that the rest of the broker sees.
+//! The rest of the broker uses all of this through `Membership`.
 //!
-//! The broker does not know the coordination mode: what it must hold to stay alive comes down the
-//! stream as leases, answers to heartbeats or a znode (`znodes`), which add up to one (`lease`).
+//! The broker does not know the coordination mode. The metadata stream tells it which leases to
+//! hold: heartbeats or znodes (`znodes`). They are combined into one lease (`lease`).
 
 mod checkpoint;
 mod deaths;

@@ -1,4 +1,5 @@
-//! Passes a controller's request for this broker's metadata to the task that responds to it (`run::reporter`).
+//! Passes a controller's request for this broker's metadata to the task that responds to it
+//! (`run::reporter`).
 
 use std::sync::Arc;
 

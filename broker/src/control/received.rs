@@ -1,9 +1,9 @@
-//! Metadata as it arrives: chunks become updates, updates lead from image to image, and the image
-//! must be the controller's.
+//! Assembles the chunks of the metadata stream into updates, applies them, and verifies that the
+//! resulting image matches the controller's.
 //!
-//! A difference that lost something would leave this broker without a partition or with a leader of
-//! yesterday, and nobody would know. So every update carries the fingerprint of the image that it
-//! leads to; where this broker's is another one, the controller is asked for the whole image.
+//! A delta that lost a record would silently leave this broker with a missing partition or a stale
+//! leader. Every update therefore carries the fingerprint of the resulting image. If the broker
+//! computes a different one, it requests a full snapshot.
 
 use std::sync::Arc;
 
@@ -13,19 +13,22 @@ use metadata::{ClusterImage, ControllerEpoch, DeletionProof, Offset, Position, R
 
 use super::{Published, epoch};
 
-/// One update: the image it leads to and the records that lead there. Whoever turns it into replicas
-/// publishes the image once they stand, so that what an image says is true on this broker.
+/// One metadata update: the new image and the records that produce it. The applier publishes the
+/// image only after it has updated the replicas, so that a published image is in effect on this
+/// broker.
 #[derive(Debug)]
 pub struct Update {
     pub published: Published,
     pub records: Vec<Record>,
-    /// It follows an update of the same stream, so `records` are what that controller decided in between.
+    /// Whether it follows an update of the same stream, so that `records` are that controller's
+    /// changes in between.
     pub incremental: bool,
-    /// Decided by the controller, but not stored in the image.
+    /// The deletion proofs that the controller sent with the update. They are not stored in the
+    /// image.
     pub deletion_proofs: Vec<DeletionProof>,
 }
 
-/// Why the stream cannot be followed any further.
+/// An error that ends the metadata stream.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
     #[error("cannot decode the metadata update: {0}")]
@@ -39,29 +42,30 @@ pub enum StreamError {
     Rejected(#[from] Conflict),
 }
 
-/// What has been received from controllers, this one and those before it.
+/// The metadata received from the current controller and its predecessors.
 #[derive(Debug, Default)]
 pub struct Received {
     newest: Published,
-    /// What the log directories held at startup. Dropped with the first update.
+    /// The checkpoint that the log directories held at startup. Dropped with the first update.
     stored: Option<Published>,
-    /// The first update of the current stream must continue this.
+    /// The history mark that the first update of the current stream must continue.
     unchecked: Option<Mark>,
     trust: Trust,
-    /// The newest update came from the current stream.
+    /// Whether the newest update came from the current stream.
     is_streaming: bool,
     chunks: Chunks,
 }
 
-/// What the last comparison of fingerprints said.
+/// The result of the last fingerprint comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Trust {
     #[default]
     Same,
-    /// The next image must be a whole one.
+    /// The fingerprints differed, so the next update must be a full snapshot.
     Diverged,
-    /// Even a whole image of this controller had another one. It is the controller's all the same:
-    /// that is how servers of different versions may see it, and comparing says nothing then.
+    /// Even a full snapshot from this controller had a different fingerprint, which can happen
+    /// between servers of different versions. The image is accepted, and this controller's
+    /// fingerprints are ignored.
     Incomparable(ControllerEpoch),
 }
 
@@ -73,7 +77,7 @@ struct Chunks {
 }
 
 impl Received {
-    /// For a broker that starts with a metadata checkpoint, or else with the mark of its logs.
+    /// Starts from the broker's metadata checkpoint, or else from the history mark of its logs.
     pub fn resume(stored: Option<Published>, logs: Option<Mark>) -> Self {
         Self { unchecked: stored.as_ref().map(Published::mark).or(logs), stored, ..Self::default() }
     }
@@ -88,13 +92,13 @@ impl Received {
         &self.newest.image
     }
 
-    /// What a store must continue. `None` for a new broker.
+    /// The history mark that the metadata store must continue. `None` for a new broker.
     pub fn mark(&self) -> Option<Mark> {
         let has_image = self.newest.image.cluster_id.is_some();
         has_image.then(|| self.newest.mark()).or_else(|| self.unchecked.clone())
     }
 
-    /// What a controller need not send again.
+    /// The position up to which the controller need not send the metadata again.
     pub fn known(&self) -> (ControllerEpoch, Offset) {
         match self.trust {
             Trust::Diverged => Default::default(),
@@ -102,19 +106,19 @@ impl Received {
         }
     }
 
-    /// Of the controller that sent the newest update.
+    /// The epoch of the controller that sent the newest update.
     pub fn epoch(&self) -> ControllerEpoch {
         self.newest.epoch
     }
 
-    /// A new stream: what the one before left unfinished is worth nothing.
+    /// Starts a new stream, and discards the incomplete update of the previous one.
     pub fn begin(&mut self) {
         self.chunks = Chunks::default();
         self.is_streaming = false;
         self.unchecked = self.mark();
     }
 
-    /// Takes one batch; returns the update that it completes.
+    /// Adds one batch, and returns the update if the batch completes one.
     pub fn take(&mut self, batch: grpc::MetadataBatch) -> Result<Option<Update>, StreamError> {
         self.chunks.full |= batch.full;
         self.chunks.records.extend(codec::decode_records(&batch.records)?);
@@ -126,7 +130,7 @@ impl Received {
         let deletion_proofs = decode_deletion_proofs(&batch.deletion_proofs)?;
         let (epoch, offset) = (epoch::from_wire(batch.epoch), batch.offset);
         if (epoch, offset) < self.newest.position() && self.unchecked.is_none() {
-            // From a controller that has been replaced since: what is known is newer.
+            // Ignore a stale update from a controller that has since been replaced.
             return Ok(None);
         }
         let known = Arc::clone(&self.newest.image);
@@ -137,7 +141,7 @@ impl Received {
             Some(expected) if expected != found => {
                 self.differ(full, epoch, StreamError::Diverged { offset, found, expected })?;
             }
-            // An older controller does not say what it has.
+            // Controllers of older releases send no fingerprint.
             None if !full => {}
             Some(_) | None => self.trust = Trust::Same,
         }
@@ -152,7 +156,7 @@ impl Received {
         Ok(Some(Update { published: self.newest.clone(), records, incremental, deletion_proofs }))
     }
 
-    /// The image that came about is not the controller's.
+    /// Handles an image whose fingerprint differs from the controller's.
     fn differ(
         &mut self,
         full: bool,
@@ -196,7 +200,7 @@ mod tests {
         Record::from(partition(topic, 0, &[1, 2, 3]))
     }
 
-    /// One whole update of a controller whose image holds `holds`.
+    /// A complete update with the records `sends`, from a controller whose image contains `holds`.
     fn batch(
         offset: Offset,
         full: bool,
@@ -223,7 +227,7 @@ mod tests {
         assert_eq!(update.records, all);
         assert_eq!(received.known(), (EPOCH, 1));
 
-        // The controller made b and c; c was lost on the way.
+        // The controller created b and c, but the delta lacks c.
         let all = [a, b.clone(), c.clone()];
         let error = received.take(batch(2, false, &all[1..2], &all)).unwrap_err();
         assert!(matches!(error, StreamError::Diverged { offset: 2, .. }), "{error}");
@@ -247,7 +251,7 @@ mod tests {
         assert_eq!(update.published.image.partitions.len(), 2);
         assert_eq!(received.known(), (EPOCH, 2));
 
-        // The next controller is asked for all of it, once.
+        // A mismatch with the next controller causes one request for a full snapshot.
         let next = |batch| grpc::MetadataBatch {
             epoch: Some(grpc::Epoch { generation: 1, term: 8 }),
             ..batch
@@ -286,7 +290,7 @@ mod tests {
         let mut received = Received::default();
         let chunk = |record| grpc::MetadataBatch { last: false, ..batch(5, true, &[record], &[]) };
         assert!(received.take(chunk(c)).unwrap().is_none());
-        // The stream broke, and the next one begins anew.
+        // The stream breaks, and a new one starts.
         received.begin();
         let all = [a.clone(), b];
         assert!(received.take(chunk(a)).unwrap().is_none());

@@ -18,13 +18,13 @@ impl StoreRejection {
         }
     }
 
-    /// The broker found the conflict itself.
+    /// Records a conflict that the broker detected itself.
     pub(super) fn note_own(&self, conflict: &Conflict) {
         let store_conflict = Some(StoreConflict { message: conflict.to_string(), halted: false });
         self.note(&DescribeQuorumReply { active_id: -1, store_conflict, ..Default::default() });
     }
 
-    /// The broker has accepted metadata.
+    /// Clears the conflict after the broker has accepted metadata.
     pub(super) fn clear(&self) {
         if self.0.send_if_modified(|reply| reply.take().is_some()) {
             tracing::info!("the metadata store conflict is resolved");
@@ -36,12 +36,12 @@ impl StoreRejection {
         self.0.borrow().clone()
     }
 
-    /// What is wrong and what to do.
+    /// The error message, which describes the conflict and its remedy.
     pub fn message(&self) -> Option<String> {
         Some(self.reply()?.store_conflict?.message)
     }
 
-    /// Returns when the store serves no broker at all.
+    /// Waits until a controller reports that the store has halted and serves no broker.
     pub async fn halted(&self) {
         let is_halted = |reply: &Option<DescribeQuorumReply>| {
             reply.iter().flat_map(|it| &it.store_conflict).any(|it| it.halted)

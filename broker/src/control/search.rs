@@ -1,7 +1,7 @@
-//! Where the controllers are, and which of them is active.
+//! Discovers the controllers' addresses and finds the active controller.
 //!
-//! A broker begins with the controllers that its configuration names. Others join later, under new numbers
-//! and on other machines: the metadata names them, and so does every controller that is asked.
+//! A broker starts with the controllers in its configuration. Controllers that join later have new
+//! ids and hosts, which the broker learns from the metadata and from DescribeQuorum responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,12 +19,14 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
 const PAUSE: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(200);
-/// After this many requests a search connects again, because the address may lead elsewhere by then.
+/// The search reconnects after this many requests, because the address may resolve to another
+/// server by then.
 const REQUESTS_PER_CONNECTION: u32 = 8;
-/// Controllers that are remembered from answers.
+/// The maximum number of controllers that are remembered from DescribeQuorum responses.
 const HEARD_MAX: usize = 64;
 
-/// A pause before the next of several tries. Drawn, so that brokers do not come all at once.
+/// The exponential backoff before the next attempt, with jitter so that brokers do not all retry at
+/// once.
 pub(super) fn pause(tries: u32) -> Duration {
     let longest = (PAUSE * 2u32.saturating_pow(tries)).min(PAUSE_MAX);
     longest.mul_f64(0.5 + rand::random::<f64>() / 2.0)
@@ -35,9 +37,9 @@ pub(super) fn pause(tries: u32) -> Duration {
 pub struct Controllers {
     /// host:port, as configured.
     configured: Vec<String>,
-    /// Where to reach controllers instead of where they say (`janus.peer.address.map`).
+    /// Overrides of the controllers' advertised addresses (`janus.peer.address.map`).
     mapped: BTreeMap<ControllerId, String>,
-    /// From the answers of other controllers.
+    /// Addresses learned from the DescribeQuorum responses of other controllers.
     heard: BTreeMap<ControllerId, String>,
 }
 
@@ -46,7 +48,7 @@ impl Controllers {
         Self { configured, mapped, heard: BTreeMap::new() }
     }
 
-    /// Takes over what a controller says of its quorum.
+    /// Remembers the addresses of the quorum members that a controller reported.
     fn hear(&mut self, members: &[grpc::QuorumMember]) {
         for member in members.iter().filter(|it| !it.endpoint.is_empty()) {
             if self.heard.len() < HEARD_MAX || self.heard.contains_key(&member.id) {
@@ -99,13 +101,13 @@ impl Controllers {
     }
 }
 
-/// Why a controller did not say who is active.
+/// Why a DescribeQuorum request to a controller failed.
 enum Silence {
-    /// It does not take this broker for a member of its cluster.
+    /// The controller does not accept this broker as a member of its cluster.
     Refused(String),
     /// The endpoint led to another controller of this cluster.
     WrongNode(String),
-    /// Perhaps later.
+    /// Any other error. A retry may succeed.
     Unknown(String),
 }
 
@@ -115,7 +117,7 @@ struct Answer {
 }
 
 impl Answer {
-    /// The epoch of the controller that answered, if it is active.
+    /// The epoch of the controller that responded, if it is active.
     fn active(&self) -> Option<ControllerEpoch> {
         let (_, reply) = self.said.as_ref().ok()?;
         let active = reply.active_id >= 0 && reply.active_id == reply.answered_by;
@@ -123,7 +125,7 @@ impl Answer {
     }
 }
 
-/// Asks one controller, after a pause.
+/// Sends DescribeQuorum to one controller after the delay `after`.
 async fn ask(
     options: SessionOptions,
     endpoint: String,
@@ -162,12 +164,12 @@ async fn ask(
     Answer { endpoint, said }
 }
 
-/// Asks all controllers until one says that it is active, in no older epoch than the newest that
-/// this broker has heard of. One that does not answer holds up nobody. One that collects what is left of a lost
-/// store gets what this broker knows.
+/// Queries all controllers until one reports that it is active, in an epoch no older than the
+/// newest that this broker has seen. An unresponsive controller does not delay the others. A
+/// controller that is collecting copies to recover a lost store is offered this broker's metadata.
 ///
-/// An error says that all of them refuse this broker, and comes only while it `is_new`: whoever was a member
-/// once is one, whatever they say for a while.
+/// Fails if all controllers reject this broker, but only if it `is_new`. A broker that has
+/// registered before keeps retrying, because the rejection may be temporary.
 pub(super) async fn find_active(
     options: &SessionOptions,
     controllers: &mut Controllers,
@@ -193,7 +195,7 @@ pub(super) async fn find_active(
         let Some(answer) = asked.join_next().await else {
             return Err("no controller address is configured".into());
         };
-        // A task that panicked has said so; the others go on.
+        // A task's panic has already been reported. Continue with the other controllers.
         let Ok(answer) = answer else { continue };
         let answer = controllers.verify(received.image(), answer);
         if let Err(Silence::WrongNode(problem) | Silence::Refused(problem)) = &answer.said {

@@ -1,8 +1,8 @@
 //! One task that keeps the broker a member of the cluster: finds the active controller, registers,
 //! watches the metadata, sends heartbeats, and starts over when the controller changes.
 //!
-//! Applying metadata may take a disk's time, and heartbeats do not wait for it: while an update waits for
-//! room in the queue, only the stream stands still.
+//! Applying metadata may block on disk I/O, and heartbeats do not wait for it. While the update
+//! queue is full, only the metadata stream is paused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,15 +25,16 @@ use super::{Images, Lease, StoreRejection, Znodes, epoch};
 use crate::clock::monotonic_ms;
 
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
-/// Heartbeats on their way at once. A controller that hears this broker, and is not heard itself, must get no more of
-/// them: it would believe for ever in a broker that learns nothing.
+/// The maximum number of heartbeats in flight. If the controller receives heartbeats but its
+/// responses are lost, the broker must stop sending. Otherwise the controller would never fence a
+/// broker that receives no metadata.
 const UNANSWERED_BEATS_MAX: usize = 2;
-/// When a change is under way, the next heartbeat comes so soon.
+/// The heartbeat interval while the broker waits to be unfenced or to be allowed to shut down.
 const SOON: Duration = Duration::from_millis(20);
-/// Before a controller whose metadata this broker rejected is tried again.
+/// The backoff before retrying a controller whose metadata this broker rejected.
 const REJECTED_BACKOFF: Duration = Duration::from_secs(1);
 
-/// Who this broker is, for as long as the process lives.
+/// The broker's registration data, which is fixed for the life of the process.
 #[derive(Clone, Debug)]
 pub struct Registration {
     pub id: BrokerId,
@@ -42,7 +43,7 @@ pub struct Registration {
     pub listeners: Vec<metadata::Listener>,
     pub rack: Option<String>,
     pub log_dirs: Vec<Uuid>,
-    /// From the clean-shutdown file.
+    /// The previous broker epoch, from the clean-shutdown file.
     pub previous_epoch: Option<i64>,
 }
 
@@ -54,10 +55,11 @@ pub struct SessionOptions {
     pub offers: Offers,
 }
 
-/// What the broker wants of the controller; sent with every heartbeat, at once when it changes.
+/// The state that the broker requests in every heartbeat. A change triggers a heartbeat
+/// immediately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
-    /// Recovering, or a disk has failed: registered, but not to be used.
+    /// The broker is recovering or a disk has failed, so it stays registered but fenced.
     StayFenced,
     /// A disk is full: fenced, unless no other broker can lead one of its partitions.
     ReadOnly,
@@ -68,7 +70,7 @@ pub enum Intent {
 pub struct Session {
     pub options: SessionOptions,
     pub controllers: Controllers,
-    /// What has been applied, as heartbeats report it.
+    /// The applied images. Heartbeats report the position of the latest.
     pub images: Images,
     pub received: Received,
     pub rejection: StoreRejection,
@@ -79,16 +81,16 @@ pub struct Session {
     pub active: watch::Sender<Option<ControllerClient>>,
     /// The epoch of this registration; -1 before the first.
     pub broker_epoch: watch::Sender<i64>,
-    /// Every update, in order, to whoever turns metadata into replicas.
+    /// Delivers every update, in order, to the applier that updates the replicas.
     pub updates: mpsc::Sender<Update>,
-    /// Set once the controller lets the broker go.
+    /// Set once the controller approves the controlled shutdown.
     pub may_shutdown: watch::Sender<bool>,
 }
 
-/// Everything that can happen while connected.
+/// An event of the loop that runs while the broker is connected to the active controller.
 enum Event {
     Batch(Option<Result<grpc::MetadataBatch, tonic::Status>>),
-    /// The queue has room for the update that waits.
+    /// The queue has capacity for the pending update.
     Room,
     /// A newer image has been applied.
     Applied,
@@ -98,7 +100,7 @@ enum Event {
         sent_ms: i64,
         reply: Result<grpc::HeartbeatReply, tonic::Status>,
     },
-    /// Whether another controller says that it is the active one.
+    /// The result of checking whether another controller has become active.
     Doubted {
         replaced: bool,
     },
@@ -134,11 +136,11 @@ impl From<tonic::Status> for Ended {
 }
 
 impl Session {
-    /// Runs until the receiver of updates is gone. An error says that all controllers refuse this
-    /// broker, which was never registered: they are those of another cluster.
+    /// Runs until the receiver of updates is dropped. Fails if all controllers reject a broker that
+    /// has not registered yet, which means that they belong to another cluster.
     pub async fn run(mut self) -> Result<(), String> {
         let mut setbacks = 0;
-        // An update that has been received and not handed over yet. It outlives the connection.
+        // An update that has been received but not queued yet. It outlives the connection.
         let mut waiting = None;
         loop {
             let is_new = *self.broker_epoch.borrow() < 0;
@@ -172,14 +174,14 @@ impl Session {
             if served && !matches!(ended, Ended::Stream(_) | Ended::StaleBrokerEpoch) {
                 setbacks = 0;
             } else {
-                // The next try may end as soon as this one.
+                // Back off, because the next attempt may fail just as quickly.
                 tokio::time::sleep(search::pause(setbacks)).await;
                 setbacks += 1;
             }
         }
     }
 
-    /// Registers with the active controller and stays with it until something ends that.
+    /// Registers with the active controller and runs the session until the connection ends.
     async fn stay(
         &mut self,
         endpoint: &str,
@@ -255,13 +257,14 @@ impl Session {
                     let update = waiting.take().expect("there is room for what waits");
                     self.updates.try_send(update).map_err(|_| Ended::Stopping)?;
                 }
-                // Being caught up is what unfences: say so at once.
+                // The controller unfences a broker once it has caught up, so send a heartbeat now.
                 Event::Applied => next_beat = tokio::time::Instant::now(),
                 Event::Doubted { replaced: true } => return Err(Ended::NotActive),
                 Event::Doubted { replaced: false } => {}
                 Event::BeatDue | Event::IntentChanged => {
-                    // A controller that hangs keeps its connections for long, and its successor
-                    // waits for this broker no longer than a session: ask the others.
+                    // A hung controller keeps its connections open for a long time, and its
+                    // successor waits only one session timeout for this broker. If a heartbeat is
+                    // still in flight, ask the other controllers whether one of them is active.
                     if !beats.is_empty() && doubts.is_empty() {
                         let mut others = self.controllers.endpoints(&self.images.load());
                         others.remove(endpoint);
@@ -273,8 +276,8 @@ impl Session {
                     self.beat(client.clone(), broker_epoch, &leases, &mut beats);
                 }
                 Event::Beaten { reply: Err(status), .. } => {
-                    // One lost beat is no reason to leave: the stream tells when the peer is gone,
-                    // the others tell when it has been replaced.
+                    // One failed heartbeat does not end the connection. The stream detects a dead
+                    // controller, and the other controllers report a failover.
                     tracing::debug!("heartbeat: {}", status.message());
                     let silent_ms = monotonic_ms() - answered_ms;
                     if silent_ms >= i64::from(leases.session_timeout_ms)
@@ -291,7 +294,7 @@ impl Session {
                     if reply.stale_broker_epoch {
                         return Err(Ended::StaleBrokerEpoch);
                     }
-                    // Of a controller that was replaced and does not know it yet: it vouches for nobody.
+                    // A deposed controller that does not know it yet must not renew the lease.
                     if epoch::from_wire(reply.epoch) < self.received.epoch() {
                         return Err(Ended::NotActive);
                     }
@@ -322,8 +325,8 @@ impl Session {
                         Intent::ShutDown => !reply.may_shutdown,
                         Intent::StayFenced | Intent::ReadOnly => false,
                     };
-                    // A change is under way: ask again soon rather than a whole interval later. Metadata
-                    // that must be applied first brings the next heartbeat itself.
+                    // A state change is pending, so send the next heartbeat early. If metadata must
+                    // be applied first, applying it triggers the heartbeat.
                     if wants_more && caught_up {
                         next_beat = next_beat.min(tokio::time::Instant::now() + SOON);
                     }
@@ -332,7 +335,7 @@ impl Session {
         }
     }
 
-    /// Holds exactly these leases.
+    /// Acquires these leases and releases all others.
     fn hold(&self, leases: &grpc::Leases) {
         let heartbeats = leases.heartbeats_count.then_some((LeaseSource::Controller, true));
         let znodes = leases
@@ -372,7 +375,7 @@ impl Session {
         });
     }
 
-    /// Registers this incarnation and returns its epoch. Registering again is harmless.
+    /// Registers this incarnation and returns its broker epoch. Registration is idempotent.
     async fn register(&self, client: &mut ControllerClient) -> Result<i64, Ended> {
         let registration = &self.options.registration;
         let command = Command::RegisterBroker(RegisterBroker {
@@ -404,7 +407,7 @@ impl Session {
             Record::Broker(broker) if broker.id == registration.id => Some(broker.epoch),
             _ => None,
         });
-        // Nothing changed: the epoch of the first registration still stands.
+        // Without a new broker record, the epoch of the earlier registration is still valid.
         let epoch = registered.unwrap_or(*self.broker_epoch.borrow());
         if epoch < 0 {
             return Err(Ended::Garbled("no broker record".into()));

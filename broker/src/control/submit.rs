@@ -14,19 +14,19 @@ use tonic::Code;
 use super::{Images, epoch};
 use crate::throttle::Throttle;
 
-/// How many commands one call to the controller carries at most: as many as the controller decides at once.
+/// The maximum number of commands in one call, which is the controller's batch size.
 pub const COMMANDS_PER_CALL: usize = 1000;
-/// How many bytes of encoded commands one call carries, unless a single command is larger. Controllers refuse
-/// messages above 4 MiB.
+/// The maximum size of the encoded commands in one call, unless a single command is larger.
+/// Controllers reject messages above 4 MiB.
 const BYTES_PER_CALL: usize = 1 << 20;
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 
-/// On whose behalf a command is submitted. The controller's log names it beside what was changed.
+/// On whose behalf a command is submitted. The controller logs it with the change.
 #[derive(Clone, Debug, Default)]
 pub struct Requester {
-    /// `User:ANONYMOUS` for example.
+    /// The principal, for example `User:ANONYMOUS`.
     pub principal: String,
-    /// The client's own name and where it is; empty if no client asked.
+    /// The client's id and address; empty if the command does not come from a client.
     pub client: String,
     /// The client that the controller authorizes. `None` is the broker itself.
     pub forwarded: Option<grpc::ForwardedClient>,
@@ -35,18 +35,18 @@ pub struct Requester {
 }
 
 impl Requester {
-    /// The broker itself.
+    /// The requester of the broker's own commands.
     pub fn broker() -> Self {
         Self { principal: "broker".into(), ..Self::default() }
     }
 }
 
-/// Why there is no answer. What was asked may have been committed all the same.
+/// Why a submission returned no outcome. The commands may have been committed anyway.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SubmitError {
     #[error("timed out waiting for the active controller")]
     TimedOut,
-    /// Another broker may reach it.
+    /// This broker cannot reach the controller, but another broker may.
     #[error("this broker has lost its connection to the active controller")]
     CutOff,
     #[error("cannot decode the controller's response: {0}")]
@@ -62,7 +62,7 @@ pub(super) fn to_wire(build: &Build) -> grpc::Build {
     grpc::Build { id: build.id.clone(), max_level: build.max_level.into() }
 }
 
-/// Cuts commands into calls.
+/// Splits commands into calls that respect the count and size limits.
 fn calls(commands: impl Iterator<Item = Bytes>) -> Vec<Vec<Bytes>> {
     let mut calls: Vec<Vec<Bytes>> = Vec::new();
     let mut bytes = 0;
@@ -81,7 +81,7 @@ fn calls(commands: impl Iterator<Item = Bytes>) -> Vec<Vec<Bytes>> {
     calls
 }
 
-/// The way to whichever controller is active now.
+/// A client of the active controller that follows failovers.
 #[derive(Clone)]
 pub struct Controller {
     cluster_id: Arc<str>,
@@ -106,10 +106,10 @@ impl Controller {
         self.active.borrow().clone()
     }
 
-    /// Submits commands until a controller has answered for all of them, then waits until the
+    /// Submits commands until a controller has responded to all of them, then waits until the
     /// broker's own image shows their effects (read your writes), both within `deadline`.
     ///
-    /// A call whose answer was lost is sent again, so commands must bear being decided twice.
+    /// A call whose response was lost is retried, so commands must tolerate being executed twice.
     pub async fn submit(
         &self,
         commands: &[Command],
@@ -130,7 +130,7 @@ impl Controller {
         Ok(outcomes)
     }
 
-    /// Waits until the broker's own image shows everything that was decided before this call.
+    /// Waits until the broker's own image contains every change committed before this call.
     pub async fn catch_up(&self, deadline: Duration) -> Result<(), SubmitError> {
         let deadline = Instant::now() + deadline;
         let caught_up = async {
@@ -141,7 +141,7 @@ impl Controller {
         timeout_at(deadline, caught_up).await.map_err(|_| SubmitError::TimedOut)?
     }
 
-    /// One command.
+    /// Like [`Self::submit`], for a single command.
     pub async fn submit_one(
         &self,
         command: Command,
@@ -210,7 +210,7 @@ impl Controller {
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
             let answered = tokio::select! {
                 answered = client.submit(request) => answered,
-                // The session has left this controller: its successor answers.
+                // The session has disconnected from this controller. Retry with its successor.
                 Ok(()) = active.changed() => continue,
             };
             match answered.map(tonic::Response::into_inner) {
@@ -228,7 +228,8 @@ impl Controller {
                     }
                     return Ok((outcomes, epoch, reply.offset));
                 }
-                // The session notices too, and puts the next active controller in its place.
+                // The controller is no longer active. The session detects that too, and finds the
+                // next one.
                 Ok(_) => {}
                 Err(status)
                     if matches!(status.code(), Code::InvalidArgument | Code::Unimplemented) =>

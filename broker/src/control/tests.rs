@@ -16,7 +16,7 @@ use super::{
     Controllers, Intent, Membership, Received, Registration, Requester, SessionOptions, Update,
 };
 
-/// A broker, as far as the controllers know one.
+/// A broker that consists only of its session with the controllers.
 struct Joined {
     membership: Membership,
     updates: Option<mpsc::Receiver<Update>>,
@@ -57,7 +57,7 @@ fn join(named: &TestController) -> Joined {
 }
 
 impl Joined {
-    /// From now on every update is applied as it comes.
+    /// Starts a task that applies every update as it arrives.
     fn apply(&mut self) {
         let (images, updates) = (self.membership.images.clone(), self.updates.take());
         let mut updates = updates.expect("nobody applies them yet");
@@ -120,7 +120,7 @@ async fn metadata_that_waits_to_be_applied_does_not_hold_up_heartbeats() {
     let mut other = controller.broker(2).await;
     other.serve().await;
     other.until(|image| image.brokers.contains_key(&1)).await;
-    // More than wait in the queue.
+    // Produce more updates than the queue holds.
     for number in 0..UPDATES_MAX + 2 {
         let topic = format!("topic-{number}");
         other.submit(create_topic(&topic, vec![2])).await.unwrap();

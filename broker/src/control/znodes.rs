@@ -1,4 +1,5 @@
-//! The leases that are znodes: held for as long as the active controller wants them.
+//! The broker's leases in ZooKeeper: ephemeral znodes, held for as long as the active controller
+//! requires them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,12 +15,12 @@ use super::lease::LeaseSource;
 use super::session::Registration;
 use crate::clock::monotonic_ms;
 
-/// How long a lease that nobody wants any more waits for those that take its place.
+/// How long the release of an obsolete lease waits for its replacements to be acquired.
 const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(10);
 
 /// Every znode lease of this broker. They outlive the connection to a controller.
 pub struct Znodes {
-    /// Where to reach servers of an ensemble instead of where its connect string says.
+    /// Overrides of the ZooKeeper server addresses in a connect string.
     addresses: BTreeMap<String, String>,
     security: Security,
     held: Mutex<BTreeMap<String, Held>>,
@@ -28,17 +29,17 @@ pub struct Znodes {
 /// One ephemeral znode, a lease of this broker.
 struct Held {
     lease: BrokerLease,
-    /// Tells the broker's lease of every renewal.
+    /// The task that passes every renewal on to the broker's [`Lease`].
     _renewing: JoinSet<()>,
 }
 
 impl Znodes {
-    /// Holds nothing yet.
+    /// Creates an empty set of leases.
     pub fn new(addresses: BTreeMap<String, String>, security: Security) -> Self {
         Self { addresses, security, held: Mutex::default() }
     }
 
-    /// Holds what is wanted and lets go of everything else. The controller must have accepted the
+    /// Acquires the `wanted` leases and releases all others. The controller must have accepted the
     /// registration.
     pub fn hold(
         &self,
@@ -69,8 +70,9 @@ impl Znodes {
             return;
         }
         tokio::spawn(async move {
-            // It may be the same ensemble under another name. There a new lease takes the znode over; if the old one
-            // deleted it first, this broker would count as dead.
+            // A new connect string may refer to the same ensemble, where the new lease takes over
+            // the znode. If the old lease deleted the znode first, the controller would consider
+            // this broker dead.
             let taken_over = begun
                 .iter_mut()
                 .map(async |renewals| drop(renewals.wait_for(Option::is_some).await));
@@ -79,7 +81,7 @@ impl Znodes {
         });
     }
 
-    /// Lets go of everything: this broker is gone.
+    /// Releases all leases when the broker stops.
     pub async fn release(&self) {
         let held = std::mem::take(&mut *self.held.lock().unwrap_or_else(PoisonError::into_inner));
         for Held { lease, .. } in held.into_values() {

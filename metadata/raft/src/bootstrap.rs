@@ -1,10 +1,10 @@
-//! How a cluster comes to be: once, by the initial controller with the lowest number, and only if all
-//! of them are there with empty disks.
+//! Bootstraps the quorum. The initial controller with the lowest id does this once, and only if all
+//! initial controllers are reachable and have empty disks.
 //!
-//! The founder asks every initial controller who it is. When all answer, and none has ever belonged
-//! to a quorum, it writes the first membership, with the disks that it saw, and is elected at once. A
-//! controller that was wiped finds others that remember the cluster and cannot found a second one,
-//! not even together with other wiped ones, because unanimity includes those that still have the data.
+//! That controller asks every initial controller for its identity. If all respond and none has ever
+//! belonged to a quorum, it writes the first membership with their directory ids, and is elected
+//! immediately. Wiped controllers cannot bootstrap a second quorum, even together, because the
+//! check includes the controllers that still have the data.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -20,12 +20,12 @@ use crate::types::{Member, NodeKey, Raft};
 const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(200);
 
-/// Whether this controller is the one that founds.
+/// Whether this controller is the one that bootstraps the quorum.
 pub(crate) fn is_founder(me: NodeKey, initial: &[Voter]) -> bool {
     initial.iter().map(|voter| voter.id).min() == Some(me.id)
 }
 
-/// Returns when this controller belongs to a cluster.
+/// Tries to bootstrap the quorum until this controller belongs to one.
 pub(crate) async fn found(raft: Raft, links: Arc<Links>, initial: Vec<Voter>) {
     let (refusals, mut pause) = (Refusals::default(), RETRY_FIRST);
     loop {
@@ -48,7 +48,7 @@ pub(crate) async fn found(raft: Raft, links: Arc<Links>, initial: Vec<Voter>) {
     }
 }
 
-/// The first members, if all of them are there and new.
+/// Returns the initial members, if all of them respond and none belongs to a quorum yet.
 async fn roll_call(links: &Links, initial: &[Voter]) -> Result<BTreeMap<NodeKey, Member>, String> {
     let me = links.identity.key;
     let answers = initial.iter().map(|voter| async move {

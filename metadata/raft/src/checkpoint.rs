@@ -1,12 +1,12 @@
 //! Records outside RocksDB how far the raft log has been synced.
 //!
 //! RocksDB cannot tell a write that was never synced from one that was synced and then lost, or a
-//! removed database from a new one. Raft needs the difference: a voter that forgets entries can elect
-//! a leader that lacks committed ones.
+//! removed database from a new one. Raft needs the difference: a voter that forgets entries can
+//! elect a leader that lacks committed ones.
 //!
-//! The file is overwritten after every sync of the log, and is itself synced only on open and close.
-//! It is therefore a lower bound: exact after a process crash, and possibly behind after a power
-//! failure or after a release that does not know it has used the log.
+//! The file is overwritten after every sync of the log, and is itself synced only on open and
+//! close. It is therefore a lower bound: exact after a process crash, and possibly behind after a
+//! power failure or after a release that does not know it has used the log.
 
 use std::fs::{self, File};
 use std::io;
@@ -30,7 +30,8 @@ const CHECKSUM_BYTES: usize = 4;
 pub(crate) struct SyncPoint {
     /// RocksDB's count of writes.
     pub sequence: u64,
-    /// Of the last index, the vote and the other values. `None`: a write interfered with reading them.
+    /// A checksum of the last index, the vote and the other values. `None` if a concurrent write
+    /// interfered with reading them.
     pub digest: Option<u64>,
 }
 
@@ -50,7 +51,8 @@ pub(crate) struct Checkpoint {
 }
 
 impl Checkpoint {
-    /// `None` if there is no file, or if the controller was reformatted and is a new voter.
+    /// Reads the sync point. Returns `None` if there is no file, or if the controller was
+    /// reformatted and is a new voter.
     pub(crate) fn read(path: &Path, directory_id: Uuid) -> Result<Option<SyncPoint>, OpenError> {
         let file = match File::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

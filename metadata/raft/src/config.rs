@@ -1,4 +1,5 @@
-//! What a controller's raft store is told when it opens, and how Kafka's timers become openraft's.
+//! The configuration of a controller's raft store, and the mapping of Kafka's timeouts to
+//! openraft's.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,56 +19,56 @@ pub struct Voter {
     pub id: ControllerId,
     /// `host:port` of its gRPC services.
     pub endpoint: String,
-    /// Identity of its disk. `None`: whatever disk answers when the cluster is founded.
+    /// The voter's directory id. `None` accepts the id that the controller reports.
     pub directory_id: Option<Uuid>,
 }
 
-/// Everything that [`crate::RaftStore::open`] needs to know.
+/// The configuration for [`crate::RaftStore::open`].
 #[derive(Clone, Debug)]
 pub struct RaftConfig {
     pub node_id: ControllerId,
     pub cluster_id: String,
-    /// Which quorum of the cluster: nil for the one with which it was founded, drawn for each that a
-    /// live switch made.
+    /// The id of the raft group: nil for the quorum that the cluster was bootstrapped with, and
+    /// random for each quorum that a mode switch created.
     pub group: Uuid,
     /// Holds the log, the vote and the snapshots of this store and nothing else. The file
     /// `<directory>.checkpoint` next to it records how far the log was synced.
     pub directory: PathBuf,
-    /// Identity of this disk, from `meta.properties`.
+    /// This controller's directory id, from `meta.properties`.
     pub directory_id: Uuid,
-    /// The controllers that found the cluster. Matters only to a store that never belonged to one; empty for a
-    /// controller that will be added to an existing quorum.
+    /// The controllers that bootstrap the quorum. Used only by a store that has never belonged to a
+    /// quorum. Empty for a controller that will be added to an existing one.
     pub initial_controllers: Vec<Voter>,
-    /// `controller.quorum.election.timeout.ms`: a leader that went silent is replaced after this
-    /// time, at most a quarter later.
+    /// `controller.quorum.election.timeout.ms`: an unresponsive leader is replaced after this time,
+    /// or at most a quarter later.
     pub election_timeout_ms: u64,
-    /// How often a leader shows that it lives. At most a third of the election timeout.
+    /// The interval of the leader's heartbeats. At most a third of the election timeout.
     pub heartbeat_interval_ms: u64,
     /// A snapshot is taken, and the log before it dropped, after this many entries.
     pub snapshot_after_entries: u64,
-    /// First half of the epochs of this store: rises with every mode switch.
+    /// The first component of this store's controller epochs. It increases with every mode switch.
     pub generation: u32,
-    /// Overrides the endpoints of peers, for a proxy between named pairs.
+    /// Overrides the endpoints of peers, for example to put a proxy between two controllers.
     pub peer_address_map: BTreeMap<ControllerId, String>,
-    /// Proof of membership that peers demand from each other.
+    /// The cluster secret with which controllers authenticate each other.
     pub secret: Option<Secret>,
-    /// For connections to other controllers.
+    /// The TLS connector for connections to other controllers.
     pub tls: Option<tls::Connector>,
-    /// Elect as soon as the leader's process is seen to be dead (its stream broke and its port
-    /// refuses), instead of waiting for the election timeout.
+    /// Whether to start an election as soon as the leader's process has exited (its stream broke
+    /// and its port refuses connections), instead of waiting for the election timeout.
     pub fast_failover: bool,
 }
 
-/// Why a store does not open.
+/// An error from opening a store.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Fix the configuration.
+    /// The configuration is invalid.
     #[error("raft configuration: {0}")]
     Config(String),
-    /// Stop the other process first.
+    /// Another process uses the directory, and must be stopped first.
     #[error("{0} is in use by another process")]
     Locked(PathBuf),
-    /// The directory belongs to somebody else: point to the right one.
+    /// The directory belongs to another controller or cluster. Configure the correct one.
     #[error("{directory} belongs to {found}, not to {expected}")]
     Foreign { directory: PathBuf, found: String, expected: String },
     /// Written by a newer version: upgrade this controller.
@@ -75,8 +76,8 @@ pub enum OpenError {
         "{what} has format {found}, but this version supports up to {known}: upgrade this controller"
     )]
     Newer { what: String, found: u32, known: u32 },
-    /// The disk lost something that was durable. Remove this voter from the quorum, format its
-    /// directory and add it again.
+    /// The disk lost synced data. Remove this voter from the quorum, format its directory and add
+    /// it again.
     #[error(
         "{0}. This controller must not vote with an incomplete log: move its whole directory aside, \
          format a new one and start it. Then replace the voter with `janus quorum remove` and \
@@ -139,12 +140,12 @@ impl RaftConfig {
         Ok(())
     }
 
-    /// Checks everything, and translates the timers.
+    /// Validates the configuration and converts it to openraft's.
     ///
-    /// openraft's voters wait for the end of the leader's lease (`election_timeout_max`) and then
-    /// for a random time between its minimum and its maximum. Split in 3/5 and 2/5..3/5, the sum
-    /// is 1 to 6/5 of Kafka's election timeout, and a leader cut off from the majority knows that
-    /// it lost its lease before anybody can be elected.
+    /// openraft's voters wait until the leader's lease (`election_timeout_max`) expires, and then
+    /// for a random time between the minimum and the maximum. With a lease of 3/5 and a wait of 2/5
+    /// to 3/5, the sum is 1 to 6/5 of Kafka's election timeout. A leader that is partitioned from
+    /// the majority knows that its lease has expired before another voter can be elected.
     pub(crate) fn openraft(&self) -> Result<Config, OpenError> {
         self.check()?;
         let timing = self.timing();
@@ -161,12 +162,12 @@ impl RaftConfig {
             max_in_snapshot_log_to_keep: self.snapshot_after_entries.min(1000),
             purge_batch_size: (self.snapshot_after_entries / 4).clamp(1, 1024),
             api_channel_size: Some(4096),
-            // A follower that comes back waits for one heartbeat at most.
+            // A follower that reconnects waits at most one heartbeat interval for the next attempt.
             backoff: format!("10ms 20ms ...{}ms", self.heartbeat_interval_ms.max(40)),
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
-            // A restarted leader's state machine starts from a snapshot, and an epoch must have one
-            // incarnation of its leader.
+            // A restarted leader must be elected again: its state machine starts from a snapshot,
+            // and an epoch must have only one incarnation of its leader.
             enable_leader_restore: Some(false),
             ..Config::default()
         };
@@ -174,14 +175,14 @@ impl RaftConfig {
     }
 }
 
-/// A whole snapshot must cross within this time.
+/// The timeout for transferring a whole snapshot.
 pub(crate) const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timing {
-    /// Silence of the leader after which a successor may be elected.
+    /// How long voters wait without a message from the leader before they may elect another.
     pub election_timeout: Duration,
-    /// How long an acknowledgement by a majority lets a leader go on.
+    /// How long a leader may serve after a majority has acknowledged it.
     pub lease: Duration,
     pub heartbeat: Duration,
 }

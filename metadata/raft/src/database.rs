@@ -1,8 +1,8 @@
-//! The raft log's storage with an owner, typed values, and one sync for many writers.
+//! Adds an identity check, typed values and group commit to the raft log's storage.
 //!
-//! Every write returns before it is durable. A writer that needs durability queues for the flusher, which
-//! syncs once for all that queued meanwhile: on a disk of 4 ms per sync a thousand entries per second cost
-//! as many syncs as ten.
+//! Every write returns before it is durable. A writer that needs durability queues a request for
+//! the flusher task, which syncs once for all queued requests. At 4 ms per sync, the number of
+//! syncs therefore does not grow with the number of entries.
 
 use std::fmt::Display;
 use std::io;
@@ -21,13 +21,13 @@ use crate::types::{FormatError, NodeKey, decode, encode};
 /// The first value that a store syncs.
 pub(crate) const IDENTITY: &str = "identity";
 
-/// Durability requests that may queue. Writers wait beyond that.
+/// The maximum number of queued flush requests. Further writers wait.
 const FLUSH_QUEUE_MAX: usize = 4096;
 
 /// Called with the outcome of a sync.
 pub(crate) type OnFlushed = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Whose store this is. Written once, compared at every start.
+/// The owner of the store. Written once, and verified at every start.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Identity {
     cluster_id: String,
@@ -42,7 +42,8 @@ pub(crate) struct Database {
 }
 
 impl Database {
-    /// Makes sure that `storage` belongs to `key`. `directory` names it in errors.
+    /// Opens the database and verifies that `storage` belongs to `key`. `directory` is used in
+    /// error messages.
     pub(crate) async fn open(
         storage: Arc<dyn Storage>,
         directory: &Path,
@@ -80,12 +81,12 @@ impl Database {
         Ok(decoded.transpose()?)
     }
 
-    /// Durable after the next sync.
+    /// Writes a value, which is durable after the next sync.
     pub(crate) fn put(&self, name: &str, value: &impl Serialize) -> io::Result<()> {
         self.storage.put(name, encode(value))
     }
 
-    /// Has `then` called once everything written so far is on disk.
+    /// Registers `then` to be called once everything written so far is on disk.
     pub(crate) async fn on_flushed(&self, then: OnFlushed) -> io::Result<()> {
         self.flusher.send(then).await.map_err(|_| closed())
     }
@@ -98,7 +99,7 @@ impl Database {
     }
 }
 
-/// Ends with the last handle.
+/// Syncs once for each batch of queued requests. Returns when the last handle is dropped.
 async fn flush_for_all(storage: Arc<dyn Storage>, mut queue: mpsc::Receiver<OnFlushed>) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, FLUSH_QUEUE_MAX).await > 0 {
@@ -117,7 +118,7 @@ pub(crate) fn corrupt(what: impl Display, reason: impl Display) -> OpenError {
     OpenError::Corrupt(format!("{what} is corrupt: {reason}"))
 }
 
-/// Why something kept in the store cannot be used at start.
+/// Converts a read error at startup into an [`OpenError`].
 pub(crate) fn unreadable(error: io::Error) -> OpenError {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<FormatError>()) {
         Some(FormatError::Newer { what, found, known }) => {

@@ -1,9 +1,9 @@
-//! Election without waiting, once the leader's process is known to be dead.
+//! Starts an election immediately when the leader's process is known to have exited.
 //!
-//! The leader's process is dead when its stream has broken and its port refuses, or when it is back
-//! already and asks for votes. A standby that sees this gives up the lease that it granted to that leader
-//! and asks for a pre-vote. Peers check for themselves before they answer, so a majority that hears from
-//! its leader is never disturbed by one that cannot reach it.
+//! The process has exited if its stream broke and its port refuses connections, or if it has
+//! already restarted and requests votes. A follower that detects this ends the lease that it
+//! granted to that leader, and requests pre-votes. Each peer repeats the check before it responds,
+//! so one follower that cannot reach the leader never disrupts a majority that can.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
@@ -15,14 +15,14 @@ use openraft::raft::TransferLeaderRequest;
 use crate::peer::Links;
 use crate::types::{Metrics, NodeKey, Raft, Vote};
 
-/// Rounds of pre-votes before the election timer is left to do its work.
+/// The number of pre-vote rounds before falling back to the election timer.
 const ROUNDS: u32 = 8;
 
 pub(crate) struct Failover {
     raft: Raft,
     links: Arc<Links>,
     enabled: bool,
-    /// One campaign at a time.
+    /// Ensures that only one campaign runs at a time.
     campaigning: AtomicBool,
 }
 
@@ -31,7 +31,8 @@ impl Failover {
         Arc::new(Self { raft, links, enabled, campaigning: AtomicBool::new(false) })
     }
 
-    /// A stream from `peer` broke. Returns at once.
+    /// Handles a broken stream from `peer`. If it is the leader, checks in the background whether
+    /// it has exited.
     pub(crate) fn suspect(self: &Arc<Self>, peer: NodeKey) {
         if !self.enabled || self.leader().is_none_or(|(leader, _)| leader != peer) {
             return;
@@ -46,8 +47,8 @@ impl Failover {
         });
     }
 
-    /// Ends the lease of a leader whose process is dead, and says whether it did. A leader that asks
-    /// for votes itself has died and come back.
+    /// Ends the lease of a leader whose process has exited, and returns whether it did. If the
+    /// `candidate` is the leader itself, the leader has restarted.
     pub(crate) async fn release_dead_leader(&self, candidate: Option<NodeKey>) -> bool {
         let Some((leader, vote)) = self.leader().filter(|_| self.enabled) else { return false };
         if leader == self.links.identity.key {
@@ -57,13 +58,13 @@ impl Failover {
         if candidate != Some(leader) && !probe::refuses_at_once(&address).await {
             return false;
         }
-        // A transfer to the dead leader itself: openraft ends the lease and does nothing else.
+        // On a transfer to the dead leader itself, openraft ends the lease and does nothing else.
         let transfer = TransferLeaderRequest::new(vote, leader, None);
         self.raft.handle_transfer_leader(transfer).await.is_ok()
     }
 
-    /// Elects without delay after a start. A restart of all controllers need not wait for timers, and
-    /// while a leader lives nobody answers with a pre-vote.
+    /// Starts an election right after startup, so that a restart of all controllers does not wait
+    /// for the election timeout. If there is a live leader, no voter grants the pre-vote.
     pub(crate) async fn campaign_at_start(&self) {
         if self.enabled {
             self.elect_by_turns(None, |metrics| metrics.current_leader.is_some()).await;
@@ -82,7 +83,8 @@ impl Failover {
         self.elect_by_turns(Some(leader), replaced).await;
     }
 
-    /// One candidate at a time: the first by rank is done before the second begins.
+    /// Runs pre-vote rounds with a delay by rank, so that one candidate finishes before the next
+    /// starts.
     async fn elect_by_turns(&self, dead: Option<NodeKey>, done: impl Fn(&Metrics) -> bool) {
         let step = (self.links.timing.election_timeout / 20)
             .clamp(Duration::from_millis(20), Duration::from_millis(60));
@@ -103,7 +105,7 @@ impl Failover {
         }
     }
 
-    /// Position among the voters that remain.
+    /// This controller's position among the voters, excluding the `dead` one.
     fn rank(&self, dead: Option<NodeKey>) -> u32 {
         let me = self.links.identity.key;
         let alive = self.raft.voter_ids().filter(|voter| Some(*voter) != dead);
@@ -111,7 +113,7 @@ impl Failover {
         u32::try_from(before).unwrap_or(u32::MAX)
     }
 
-    /// Whom this controller follows, and the vote that says so.
+    /// The current leader, and this controller's vote for it.
     fn leader(&self) -> Option<(NodeKey, Vote)> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

@@ -1,7 +1,9 @@
-//! Several quorums at one address: the cluster's own, and the one that a live switch prepares.
+//! Serves several raft groups at one address: the cluster's quorum, and the one that a mode switch
+//! prepares.
 //!
-//! Every call names the group that it is meant for. One that is not open here is refused: a message never
-//! makes a controller open a group, only the record that plans a switch does.
+//! Every request identifies its group. A request for a group that is not open is rejected. A
+//! controller opens a group only because of the record that plans a switch, never because of a
+//! request.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -18,12 +20,13 @@ use uuid::Uuid;
 use crate::sender::HEADER;
 use crate::service::RaftService;
 
-/// The groups that this controller has open. Clones share them. A store is here for as long as it lives.
+/// The groups that this controller has open. Clones share them. A store stays registered until it
+/// is dropped.
 #[derive(Clone, Default)]
 pub struct Groups(Arc<Mutex<BTreeMap<Uuid, Weak<RaftService>>>>);
 
 impl Groups {
-    /// The members of this group are answered from now on.
+    /// Routes the requests for `group` to `service` from now on.
     pub(crate) fn add(&self, group: Uuid, service: &Arc<RaftService>) {
         let mut groups = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         groups.retain(|_, service| service.strong_count() > 0);

@@ -1,5 +1,5 @@
-//! openraft changes the members of a quorum in two steps. If a leader ends after the first one, the next leader takes the
-//! second one here.
+//! Completes interrupted voter changes. openraft changes the voters in two steps (joint consensus).
+//! If the leader fails after the first step, the next leader performs the second one here.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use openraft::async_runtime::WatchReceiver;
 
 use crate::types::{NodeKey, Raft};
 
-/// A change must be committed within this time.
+/// The timeout for committing a membership change.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Finishes changes that an earlier leader has left half done. Until then, most of the old voters and most of the new
-/// ones are needed. Never ends.
+/// Completes changes that a previous leader left in joint consensus, where a commit needs a
+/// majority of both the old and the new voters. Never returns.
 pub(crate) async fn finish_changes(raft: Raft, me: NodeKey) {
     let metrics = raft.metrics();
     let mut seen = None;

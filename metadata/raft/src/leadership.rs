@@ -1,8 +1,8 @@
-//! Who leads, as the controller must see it: openraft's own view minus what cannot be acted upon.
+//! Derives the leadership that the controller may act on from openraft's metrics.
 //!
-//! openraft calls a node the leader from its election until it hears of a higher term. Here a leader
-//! counts from the moment when it has applied an entry of its own term (from then on it knows every
-//! commit that ever succeeded) and as long as a majority acknowledged it within the lease.
+//! openraft considers a node the leader from its election until it sees a higher term. Here a
+//! leader counts only after it has applied an entry of its own term, when it has every committed
+//! entry, and only while a majority has acknowledged it within the lease.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use crate::config::Timing;
 use crate::types::{Metrics, NodeKey, Raft};
 
-/// What openraft says about one moment.
+/// The parts of openraft's metrics that determine the leadership.
 #[derive(Clone, Copy, Debug)]
 struct Standing {
     me: NodeKey,
@@ -53,7 +53,7 @@ impl Standing {
     }
 }
 
-/// Publishes the leadership until raft stops, and that there is none from then on.
+/// Publishes leadership changes until raft stops, and then publishes that there is no leader.
 pub(crate) async fn publish(
     raft: Raft,
     me: NodeKey,
@@ -75,7 +75,7 @@ pub(crate) async fn publish(
             tracing::error!("raft stopped: {error}");
             break;
         }
-        // Only a leader's lease can run out without a word from openraft.
+        // A leader also polls, because its lease can expire without a change in the metrics.
         let changed = if standing.leads {
             tokio::select! {
                 changed = metrics.changed() => changed.is_ok(),

@@ -9,13 +9,13 @@
 //!   leadership <- leadership <- openraft's metrics
 //! ```
 //!
-//! Begin with `store`. How the log and its snapshots are stored: `types`, `format`, `machine`,
-//! `log`, `database`, `storage`, `snapshot`. How controllers talk to each other: `messages`, `wire`,
-//! `peer`, `sender`, `service`, `groups`. How a quorum begins, elects leaders and changes its
-//! members: `bootstrap`, `leadership`, `ticking`, `failover`, `quorum`, `joint_consensus`. All of it runs
-//! on the thread of `thread`. `checkpoint` and `wal` detect a log that has lost synced writes.
+//! Begin with `store`. Storage of the log and its snapshots: `types`, `format`, `machine`, `log`,
+//! `database`, `storage`, `snapshot`. Communication between controllers: `messages`, `wire`,
+//! `peer`, `sender`, `service`, `groups`. Bootstrap, elections and membership changes: `bootstrap`,
+//! `leadership`, `ticking`, `failover`, `quorum`, `joint_consensus`. All of it runs on a dedicated
+//! thread (`thread`). `checkpoint` and `wal` detect a log that has lost synced writes.
 //!
-//! What this does not do: decide anything. Records come decided and are applied as they are.
+//! This crate contains no controller logic. It applies the records that it is given, unchanged.
 
 mod bootstrap;
 mod checkpoint;

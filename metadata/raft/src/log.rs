@@ -1,7 +1,7 @@
-//! The raft log and the vote, as openraft wants to see them.
+//! Implements openraft's log storage traits for the raft log and the vote.
 //!
-//! A big-endian index is the key of an entry. The vote is on disk before `save_vote` returns; entries
-//! are readable at once and reported as flushed by the database's flusher.
+//! A big-endian index is the key of an entry. The vote is on disk before `save_vote` returns;
+//! entries are readable at once and reported as flushed by the database's flusher.
 
 use std::fmt::Debug;
 use std::io;
@@ -20,7 +20,7 @@ const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
 
-/// Encoded entries that one read returns, unless a single one is larger.
+/// The maximum size of the encoded entries that one read returns, unless a single entry is larger.
 pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The log. Clones share it; readers are clones.
@@ -34,8 +34,8 @@ impl LogStore {
         Self { database }
     }
 
-    /// The entries from `from` on, before `to`: at least one if there is one, and no more than
-    /// `bytes_max` encoded beyond that.
+    /// Reads the entries in `from..to`, up to `bytes_max` encoded bytes. The first entry is
+    /// returned even if it is larger.
     pub(crate) fn read(&self, from: u64, to: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
         let (mut entries, mut bytes) = (Vec::new(), 0);
         self.database.storage.scan(from..to, &mut |index, value| {
@@ -51,7 +51,7 @@ impl LogStore {
         Ok(entries.into_iter().collect::<Result<_, _>>()?)
     }
 
-    /// Fails if a newer version wrote this log, or if it is damaged where a start needs it.
+    /// Fails if a newer version wrote this log, or if the values needed at startup are corrupt.
     pub(crate) async fn check(&self) -> io::Result<()> {
         let mut log = self.clone();
         log.read_vote().await?;
@@ -59,8 +59,9 @@ impl LogStore {
         log.get_log_state().await.map(drop)
     }
 
-    /// Reads the whole log, which verifies its checksums, and returns the first lost index.
-    /// The newest valid snapshot has `covered`; `snapshot_index` is that of the newest snapshot file.
+    /// Reads the whole log, which verifies its checksums, and returns the first missing index.
+    /// `covered` is the last entry in the newest valid snapshot, and `snapshot_index` is the index
+    /// of the newest snapshot file.
     pub(crate) fn find_loss(
         &self,
         covered: Option<LogId>,
@@ -81,7 +82,7 @@ impl LogStore {
         Ok((snapshot_index >= Some(next)).then_some(next))
     }
 
-    /// Index up to which entries were removed.
+    /// The id of the last entry that was purged.
     pub(crate) fn purged(&self) -> io::Result<Option<LogId>> {
         Ok(self.database.get::<format::LogId>(PURGED)?.map(Into::into))
     }
@@ -148,8 +149,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.database.flushed().await
     }
 
-    /// Becomes durable with the next sync. A controller that restarts with an older value replays less of the log
-    /// before it hears from the leader, which does no harm.
+    /// The value is durable only after the next sync. A controller that restarts with an older
+    /// value replays less of the log before the leader contacts it, which is harmless.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.database.put(COMMITTED, &committed.map(format::LogId::from))
     }

@@ -1,6 +1,6 @@
 //! The replicated state machine: the cluster image, in memory, on every controller.
 //!
-//! Standbys apply what the leader commits as it comes, so a new leader has nothing to load.
+//! Standbys apply entries as the leader commits them, so a new leader has nothing to load.
 
 use std::collections::VecDeque;
 use std::io;
@@ -22,12 +22,13 @@ use crate::types::{
 
 type MachineSnapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotFile>;
 
-/// A larger batch takes milliseconds to apply, and heartbeats must not wait for it.
+/// Larger batches are applied on a blocking thread: they take milliseconds, and must not delay
+/// heartbeats.
 const INLINE_BYTES_MAX: usize = 32 << 10;
-/// Images that are kept beside the newest one. They share everything that did not change.
+/// The number of recent images that are kept. They share all unchanged data.
 const RECENT_IMAGES: usize = 16;
 
-/// Everything that the log has led to so far.
+/// The state that results from the entries applied so far.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
     pub applied: Option<LogId>,
@@ -35,7 +36,7 @@ pub(crate) struct State {
     /// The newest epoch that committed anything.
     pub epoch: ControllerEpoch,
     pub image: ClusterImage,
-    /// The newest entry that changed the image.
+    /// The index of the newest entry that changed the image.
     pub offset: Offset,
 }
 
@@ -44,7 +45,7 @@ impl State {
         SnapshotMeta { last_log_id: self.applied, last_membership: self.membership.clone() }
     }
 
-    /// What becomes of the state with one more entry of the log.
+    /// Applies one more log entry to this state.
     pub(crate) fn replay(&mut self, entry: Entry) -> io::Result<()> {
         if let EntryPayload::Normal(batch) = &entry.payload {
             self.apply(entry.log_id, batch.epoch, &records_of(entry.log_id, batch)?);
@@ -53,10 +54,10 @@ impl State {
         Ok(())
     }
 
-    /// Applies one committed batch, or refuses it.
+    /// Applies one committed batch, or rejects it as fenced.
     ///
-    /// The term of an entry is the term of the leader that appended it. A batch that was decided in
-    /// an earlier one must not count: what it was decided on may have changed in between.
+    /// An entry has the term of the leader that appended it. A batch that was computed in an
+    /// earlier term is rejected, because the image it was based on may have changed since.
     fn apply(&mut self, log_id: LogId, epoch: ControllerEpoch, records: &[Record]) -> Applied {
         let newest = self.epoch.max(ControllerEpoch {
             generation: self.epoch.generation,
@@ -77,14 +78,14 @@ impl State {
     }
 }
 
-/// The state behind a lock that is never held for long: a change is made on a copy, which shares
-/// almost everything with what it was copied from.
+/// The state behind a lock that is held only briefly. Changes are made on a clone, which shares
+/// almost all data with the original.
 #[derive(Clone, Default)]
 pub(crate) struct SharedState {
     state: Arc<Mutex<State>>,
-    /// The images of the last batches, for brokers that missed some when the leader changes.
+    /// The images after the latest batches, for brokers that missed updates during a leader change.
     recent: Arc<Mutex<VecDeque<(Offset, ClusterImage)>>>,
-    /// Says which store serves.
+    /// The latest mode record, which identifies the active store.
     mode: watch::Sender<Option<Arc<ModeRecord>>>,
 }
 
@@ -103,7 +104,7 @@ impl SharedState {
         self.mode.send_if_modified(|known| std::mem::replace(known, mode.clone()) != mode);
     }
 
-    /// Oldest first.
+    /// The recent images and their offsets, oldest first.
     pub(crate) fn recent(&self) -> Vec<(Offset, ClusterImage)> {
         let recent = self.recent.lock().expect("nothing panics while holding it");
         recent.iter().cloned().collect()
@@ -117,7 +118,7 @@ impl SharedState {
         recent.push_back((offset, image));
     }
 
-    /// Called by the state machine only, which is alone in changing the state.
+    /// Applies a batch. Only the state machine calls this, so there are no concurrent changes.
     fn apply(&self, log_id: LogId, batch: &Batch) -> io::Result<Applied> {
         let records = records_of(log_id, batch)?;
         let mut next = self.lock().clone();
@@ -255,7 +256,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 }
 
-/// Writes the state of one moment while the machine goes on.
+/// Writes a snapshot from a copy of the state, while the state machine continues to apply entries.
 pub(crate) struct Builder {
     directory: PathBuf,
     blocking_work: BlockingWork,
@@ -272,8 +273,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let write = move || snapshot::write(&directory, &state);
         let snapshot = match self.blocking_work.run(write).await {
             Ok(snapshot) => snapshot,
-            // openraft stops on an error. Given a snapshot that is no newer than its current one, it
-            // keeps the log and tries again after the next interval.
+            // openraft stops on an error. Given a snapshot that is no newer than its current one,
+            // it keeps the log and tries again after the next interval.
             Err(error) => {
                 tracing::error!("Failed to write a metadata snapshot; keeping the log: {error}");
                 let empty = || Snapshot {

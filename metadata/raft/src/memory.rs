@@ -1,8 +1,8 @@
-//! A disk in memory that knows what was synced, for tests and simulations.
+//! An in-memory disk that tracks which writes were synced, for tests and simulations.
 //!
-//! It outlives the store that is opened on it, as a disk outlives a process. RocksDB gathers its
-//! write-ahead log in the process, so a process that is killed loses what was not synced, too: there
-//! is one kind of crash.
+//! It outlives the store that is opened on it, as a disk outlives a process. RocksDB buffers its
+//! write-ahead log in the process, so a killed process loses unsynced writes just like a power
+//! failure. One kind of crash therefore models both.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -15,24 +15,25 @@ use bytes::Bytes;
 
 use crate::storage::{BlockingWork, Storage, closed};
 
-/// The disk of one controller. Clones are the same disk.
+/// The disk of one controller. Clones share it.
 #[derive(Clone)]
 pub struct MemoryDisk {
     contents: Arc<Mutex<Contents>>,
-    /// Asked at each sync.
+    /// Called at each sync to get its duration.
     sync_time: Arc<dyn Fn() -> Duration + Send + Sync>,
 }
 
 #[derive(Default)]
 struct Contents {
-    /// What a read finds.
+    /// The contents that reads see, including unsynced writes.
     written: Tables,
-    /// What was synced, and the changes since then, oldest first.
+    /// The synced contents, and the changes since then, oldest first.
     synced: Tables,
     unsynced: VecDeque<Change>,
-    /// How many changes were synced ever.
+    /// The total number of changes that have been synced.
     syncs: u64,
-    /// The process that opened it last. All before it have closed it or are dead.
+    /// Identifies the process that opened the disk last. All earlier ones have closed it or
+    /// crashed.
     owner: u64,
 }
 
@@ -50,21 +51,20 @@ enum Change {
 }
 
 impl MemoryDisk {
-    /// An empty disk, whose syncs take as long as `sync_time` says when they begin.
+    /// Creates an empty disk. Each sync calls `sync_time` when it starts, and takes that long.
     pub fn new(sync_time: impl Fn() -> Duration + Send + Sync + 'static) -> Self {
         Self { contents: Arc::default(), sync_time: Arc::new(sync_time) }
     }
 
-    /// For one process. The process that had it open before cannot reach it any more.
+    /// Opens the disk for one process. The previous process loses access.
     pub fn open(&self) -> Arc<dyn Storage> {
         let mut contents = self.lock();
         contents.owner += 1;
         Arc::new(Opened { disk: self.clone(), owner: contents.owner })
     }
 
-    /// The process has ended without a farewell, or its machine. Of the writes that were not synced
-    /// the oldest remain, as many as `keep` says when it is told their number. Returns how many are
-    /// gone.
+    /// Simulates a crash of the process or its machine. `keep` is given the number of unsynced
+    /// writes, and returns how many of the oldest survive. Returns the number of lost writes.
     pub fn crash(&self, keep: impl FnOnce(usize) -> usize) -> usize {
         let mut contents = self.lock();
         let unsynced = contents.unsynced.len();
@@ -94,7 +94,7 @@ impl Contents {
         self.unsynced.push_back(change);
     }
 
-    /// The oldest changes have reached the disk.
+    /// Makes the oldest `changes` unsynced changes durable.
     fn settle(&mut self, changes: usize) {
         for change in self.unsynced.drain(..changes) {
             self.synced.apply(change);
@@ -116,7 +116,7 @@ impl Tables {
     }
 }
 
-/// The disk as one process has it.
+/// One process's handle to the disk.
 struct Opened {
     disk: MemoryDisk,
     owner: u64,
@@ -179,7 +179,7 @@ impl Storage for Opened {
             tokio::time::sleep(time).await;
         }
         let mut contents = self.contents()?;
-        // Another sync may have been faster.
+        // A concurrent sync may already have covered some of these changes.
         let changes = end.saturating_sub(contents.syncs) as usize;
         contents.settle(changes);
         Ok(())

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use crate::format::{Entry, LogId, SnapshotMeta, Vote};
 use crate::types::{NodeKey, TypeConfig};
 
-/// Who a controller is, and whether it belongs to a quorum already.
+/// The response to Hello, which reports whether the controller already belongs to a quorum.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct HelloReply {
-    /// Neither log nor vote: it may take part in the founding of a cluster.
+    /// Whether the controller has neither a log nor a vote, and so may take part in a bootstrap.
     pub pristine: bool,
-    /// The members it knows, if it knows any.
+    /// The quorum members that the controller knows, if any.
     pub members: Vec<NodeKey>,
 }
 
@@ -118,7 +118,7 @@ impl From<VoteReply> for raft::VoteResponse<TypeConfig> {
     }
 }
 
-/// A leader tells every voter which one is to take over.
+/// The leader's request to every voter that names the next leader.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TransferRequest {
     from: Vote,

@@ -1,7 +1,8 @@
-//! Raft's outgoing half: one lazily connected channel per peer, a deadline on every call.
+//! The raft client: one lazily connected channel per peer, and a deadline on every call.
 //!
-//! Every request and response names both controllers. A channel is dropped when a call on it is
-//! rejected, because a stale name may have led to another server: the next call resolves it again.
+//! Every request and response identifies both controllers. A channel is dropped when a call on it
+//! is rejected, because a stale DNS record may have led to another server. The next call resolves
+//! the name again.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -45,16 +46,16 @@ use crate::wire::{CHUNK_BYTES_MAX, Identity, Receiver, message};
 type Client = RaftClient<InterceptedService<Channel, Sender>>;
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-/// How to reach the other controllers.
+/// The connections to the other controllers.
 pub(crate) struct Links {
     pub identity: Identity,
     pub timing: Timing,
-    /// Where snapshots are read and written.
+    /// Where the blocking file I/O of snapshots runs.
     pub blocking_work: BlockingWork,
     sender: Sender,
     /// Overrides of endpoints, by controller.
     addresses: BTreeMap<ControllerId, String>,
-    /// Connections by address. Holds as many as there ever were controllers.
+    /// Connections by address. The size is bounded by the number of controllers that ever existed.
     channels: Mutex<BTreeMap<String, Channel>>,
     refusals: Refusals,
     /// The runtime on which raft runs. Connections are served there, whichever thread opens them.
@@ -74,12 +75,12 @@ impl Links {
         Self { identity, timing, blocking_work, sender, addresses, channels, refusals, runtime }
     }
 
-    /// Where the controller is reached from here.
+    /// The address of a controller: its override if there is one, otherwise `endpoint`.
     pub(crate) fn address<'a>(&'a self, id: ControllerId, endpoint: &'a str) -> &'a str {
         self.addresses.get(&id).map_or(endpoint, String::as_str)
     }
 
-    /// Asks a controller who it is.
+    /// Asks a controller for its identity and its quorum membership.
     pub(crate) async fn hello(
         &self,
         id: ControllerId,
@@ -134,14 +135,16 @@ impl Links {
         Ok(channel)
     }
 
-    /// Connects with its first call, and again with the first call after it broke.
+    /// Creates a channel that connects on its first call, and reconnects on the first call after a
+    /// failure.
     fn new_channel(&self, address: &str) -> Result<Channel, Status> {
         let timeout = self.timing.election_timeout;
         let endpoint = Endpoint::from_shared(format!("http://{address}")).map_err(|error| {
             Status::invalid_argument(format!("'{address}' is not HOST:PORT: {error}"))
         })?;
         let _here = self.runtime.enter();
-        // A connection into a partition must not linger in TCP's retransmission back-off.
+        // Keep-alives close a connection across a network partition, which would otherwise linger
+        // in TCP's retransmission backoff.
         Ok(endpoint
             .connect_timeout(timeout / 2)
             .tcp_nodelay(true)
@@ -152,7 +155,7 @@ impl Links {
     }
 }
 
-/// Makes clients for openraft.
+/// Creates the peer clients for openraft.
 pub(crate) struct Peers(pub Arc<Links>);
 
 impl RaftNetworkFactory<TypeConfig> for Peers {
@@ -164,7 +167,7 @@ impl RaftNetworkFactory<TypeConfig> for Peers {
     }
 }
 
-/// One peer, for one of openraft's tasks.
+/// The client of one peer, used by one of openraft's tasks.
 pub(crate) struct Peer {
     target: NodeKey,
     address: String,
@@ -182,7 +185,7 @@ impl Peer {
         Ok(self.links.client(channel))
     }
 
-    /// The message in an answer of the peer that was asked.
+    /// Decodes a response after checking that it comes from the target peer.
     fn answer<T: DeserializeOwned>(&self, reply: &RaftFrame) -> Result<T, Status> {
         let from = self.links.identity.check(reply)?;
         if from != self.target {
@@ -199,7 +202,8 @@ impl Peer {
         T: DeserializeOwned,
         F: Future<Output = Result<Response<RaftFrame>, Status>>,
     {
-        // All of it: a voter syncs its vote before it answers, and an answer that comes later is worth nothing.
+        // Use the full timeout: a voter syncs its vote before it responds, and a response after the
+        // timeout is useless.
         let reply = within(option.hard_ttl(), call).await;
         reply
             .and_then(|reply| self.answer(&reply.into_inner()))
@@ -227,7 +231,7 @@ impl Peer {
         let first = self.frame(&start);
         let (identity, to) = (self.links.identity.clone(), Receiver::Exactly(self.target));
         let blocking_work = self.links.blocking_work;
-        // A local read error ends the stream early, and the receiver misses the rest of the file.
+        // A local read error ends the stream early, so the receiver sees an incomplete file.
         let chunks = stream::unfold((file, 0u64), move |(file, offset)| {
             let identity = identity.clone();
             async move {
@@ -242,7 +246,7 @@ impl Peer {
                 Some((identity.frame_bytes(to, chunk), (file, next)))
             }
         });
-        // On its own connection: megabytes of snapshot must not delay a heartbeat.
+        // Use a separate connection, so that a large snapshot does not delay heartbeats.
         let channel = self.links.new_channel(&self.address).map_err(|status| self.error(status))?;
         let mut client = self.links.client(channel);
         let frames = stream::iter([first]).chain(chunks);
@@ -293,8 +297,8 @@ impl NetBackoff<TypeConfig> for Peer {
 }
 
 impl NetStreamAppend<TypeConfig> for Peer {
-    /// Requests flow as openraft makes them and answers come back in order. An answer that stays
-    /// out for an election timeout ends the stream; an idle stream may last for ever.
+    /// Pipelines requests as openraft produces them; responses arrive in order. The stream ends if
+    /// a response is outstanding for an election timeout. An idle stream does not time out.
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
@@ -310,16 +314,17 @@ impl NetStreamAppend<TypeConfig> for Peer {
             counter.fetch_add(1, Relaxed);
             identity.frame(to, &AppendRequest::from(request))
         });
-        // openraft's stream must not be asked again after its end, which may come at once.
+        // openraft's stream must not be polled after it has ended, which may happen immediately.
         let mut frames = frames.fuse();
         Box::pin(async move {
-            // openraft rests after an error, but not before it is asked for the next request. A call that cannot
-            // connect never asks: a leader would try a dead peer two thousand times a second.
+            // openraft backs off after an error only when its stream is polled for the next
+            // request. A call that fails to connect never polls it, so poll first. Otherwise a
+            // leader would retry a dead peer two thousand times a second.
             let first = frames.next().await;
             let frames = stream::iter(first).chain(frames);
             let mut client = self.client()?;
-            // openraft allows a heartbeat interval. A follower that needs longer to answer would
-            // never be connected again, and a leader without such followers never commits.
+            // openraft's own timeout is one heartbeat interval. A slower follower could never be
+            // reconnected, and a leader that needs such followers could never commit.
             let timeout = self.links.timing.election_timeout;
             let opened = within(timeout, client.append(Request::new(frames))).await;
             let peer: &'s Self = self;
@@ -377,7 +382,7 @@ impl NetSnapshot<TypeConfig> for Peer {
     }
 }
 
-/// A call with a deadline.
+/// Runs a call with a timeout.
 async fn within<T>(
     timeout: Duration,
     call: impl Future<Output = Result<T, Status>>,
@@ -388,7 +393,7 @@ async fn within<T>(
     }
 }
 
-/// tonic says "transport error"; what happened stands at the end of its chain of sources.
+/// The root cause of an error. tonic's own message is only "transport error".
 fn innermost(status: &Status) -> String {
     let mut last: &(dyn std::error::Error + 'static) = status;
     while let Some(source) = last.source() {
@@ -417,7 +422,7 @@ mod tests {
             Sender::new(Credentials::none(), Uuid::nil()),
             BTreeMap::new(),
         );
-        // Nobody listens there.
+        // No server listens on this port.
         let member = Member { endpoint: "127.0.0.1:1".into() };
         let mut peer = Peers(Arc::new(links)).new_client(key(2), &member).await;
         let rested = Arc::new(AtomicBool::new(false));

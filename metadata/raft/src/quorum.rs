@@ -1,4 +1,5 @@
-//! The quorum as operators see and change it: describe, add, remove and update voters, hand over.
+//! Quorum administration: describes the quorum, adds, removes and updates voters, and transfers
+//! leadership.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,17 +18,18 @@ use crate::types::{Member as Node, Metrics, NodeKey, TypeConfig};
 
 /// A new voter must catch up within this time.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// A new controller responds before it has learned of the quorum and opened its log.
+/// How long to wait for a new controller to open its log. It accepts connections before it has
+/// learned of the quorum.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const OPEN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The quorum as one controller knows it (KIP-595's DescribeQuorum).
 #[derive(Clone, Debug, PartialEq)]
 pub struct QuorumView {
-    /// Whom this controller follows or is.
+    /// The current leader, which may be this controller.
     pub leader: Option<ControllerId>,
     pub term: u64,
-    /// Up to which entry a majority has the log; `None` before the first.
+    /// The last entry that a majority has replicated; `None` before the first commit.
     pub committed_offset: Option<u64>,
     /// The oldest entry of this controller's own log; those before it are in a snapshot.
     pub log_start_offset: u64,
@@ -36,7 +38,7 @@ pub struct QuorumView {
     /// The newest entry covered by a snapshot.
     pub snapshot_offset: Option<u64>,
     pub members: Vec<QuorumMember>,
-    /// Why raft stopped here, if it did. The process should end.
+    /// The error that stopped raft on this controller, if any. The process should then exit.
     pub failure: Option<String>,
 }
 
@@ -46,27 +48,28 @@ pub struct QuorumMember {
     pub id: ControllerId,
     pub directory_id: Uuid,
     pub endpoint: String,
-    /// Votes; the others are observers.
+    /// Whether the member is a voter rather than an observer.
     pub voter: bool,
-    /// Newest entry known to be on its disk. Only the leader knows those of others.
+    /// The newest entry known to be on the member's disk. Only the leader knows this for other
+    /// members.
     pub log_end_offset: Option<u64>,
-    /// Time since it last answered. Only the leader knows.
+    /// The time since the member last responded. Only the leader knows this for other members.
     pub last_contact: Option<Duration>,
 }
 
 /// Why the quorum was not changed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum QuorumError {
-    /// Ask the leader, if there is one.
+    /// This controller is not the leader. Retry on `leader`, if there is one.
     #[error("not the leader of the quorum")]
     NotLeader { leader: Option<ControllerId> },
-    /// Another change goes on: try again later.
+    /// Another change is in progress. Retry later.
     #[error("another voter change is in progress")]
     InProgress,
-    /// The change makes no sense. Nothing was changed.
+    /// The request is invalid. Nothing was changed.
     #[error("{0}")]
     Invalid(String),
-    /// The outcome is unknown: describe the quorum, then decide.
+    /// The outcome is unknown. Describe the quorum before retrying.
     #[error("the quorum is unavailable: {0}")]
     Unavailable(String),
 }
@@ -110,8 +113,8 @@ impl RaftStore {
         }
     }
 
-    /// Adds a voter: first as an observer, and once it has caught up with a vote. Its disk is asked
-    /// for its identity if the caller does not tell.
+    /// Adds a controller as an observer, and promotes it to voter once it has caught up. If the
+    /// caller gives no directory id, the one that the controller reports is used.
     pub async fn add_voter(&self, voter: Voter) -> Result<(), QuorumError> {
         self.check_leader()?;
         let key = self.identify(&voter).await?;
@@ -131,7 +134,8 @@ impl RaftStore {
         self.change(ChangeMembers::AddVoterIds([key].into()), true).await
     }
 
-    /// Returns when a member has everything that is in the log now. A vote that came earlier could stop the quorum.
+    /// Waits until a member has replicated the log up to its current end. Promoting it earlier
+    /// could stall the quorum.
     async fn wait_for_log_of(&self, key: NodeKey) -> Result<(), QuorumError> {
         let mut metrics = self.raft.metrics();
         let end = metrics.borrow_watched().last_log_index;
@@ -154,20 +158,21 @@ impl RaftStore {
         })
     }
 
-    /// Changes who is in the quorum.
+    /// Changes the membership of the quorum.
     async fn change(
         &self,
         change: ChangeMembers<NodeKey, Node>,
         retain: bool,
     ) -> Result<(), QuorumError> {
         let raft = self.raft.clone();
-        // openraft makes a change in two steps, and the second one in this future. Whoever asked may be gone by then.
+        // openraft performs the second step of a change in this future. Spawn it, so that it
+        // completes even if the caller is cancelled.
         let changing = tokio::spawn(async move { raft.change_membership(change, retain).await });
         let changed = async { changing.await.expect("a change does not panic") };
         within(CHANGE_TIMEOUT, changed).await
     }
 
-    /// Removes a voter or an observer, by number and disk.
+    /// Removes a voter or an observer, identified by its node id and directory id.
     pub async fn remove_voter(
         &self,
         id: ControllerId,
@@ -210,7 +215,7 @@ impl RaftStore {
         self.change(change, true).await
     }
 
-    /// Hands leadership to `to`, or to the voter that has most of the log, and returns when another
+    /// Transfers leadership to `to`, or to the voter with the longest log, and returns when another
     /// controller leads.
     pub async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), QuorumError> {
         self.check_leader()?;
@@ -280,7 +285,8 @@ impl RaftStore {
         let (key, reply) = hello.map_err(|status| {
             QuorumError::Unavailable(format!("{}: {}", voter.endpoint, status.message()))
         })?;
-        // openraft would take the log of that quorum for the beginning of this one's log.
+        // openraft would mistake the log of the controller's own quorum for a prefix of this
+        // quorum's log.
         if reply.members == [key] {
             return Err(QuorumError::Invalid(format!(
                 "controller {key} has formed its own quorum; stop it, remove its directory, format it again and start it"

@@ -1,11 +1,11 @@
-//! Says once what would otherwise be said with every heartbeat.
+//! Rate-limits warnings that would otherwise be logged with every heartbeat.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The same refusal is logged again after this time.
+/// The same message is logged again after this time.
 const REPEAT_AFTER: Duration = Duration::from_secs(30);
 const DISTINCT_MAX: usize = 32;
 

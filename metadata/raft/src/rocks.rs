@@ -1,9 +1,10 @@
-//! RocksDB as the storage of the raft log, tuned for little.
+//! RocksDB as the storage of the raft log, tuned for a small amount of data.
 //!
 //! A write goes to the memtable and to the buffer of the write-ahead log and returns. A sync writes
-//! that buffer out, on a thread for such work.
+//! that buffer to disk on a blocking thread.
 //!
-//! The linked library can be as old as 7.8, so only functions of that version's C API may be called.
+//! The linked library can be as old as 7.8, so only functions of that version's C API may be
+//! called.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -27,15 +28,16 @@ use crate::types::FormatError;
 use crate::wal;
 
 const LOG: &str = "log";
-/// Vote, identity and the like. It exists anyway, and every family costs syncs at the first start.
+/// The column family for the vote, the identity and other values. It is the default one, because
+/// every additional family costs syncs at the first start.
 const META: &str = rocksdb::DEFAULT_COLUMN_FAMILY_NAME;
 
-/// Held while the database is open. RocksDB has a lock of its own, but it moves and removes the
-/// files of its information log before it asks for it: those of the process that holds the lock.
+/// The lock file that is held while the database is open. RocksDB has its own lock, but before
+/// taking it, it rotates and deletes the info logs of the process that holds the lock.
 const LOCK: &str = "log.lock";
 
-/// The database, until it is closed: openraft's tasks may outlive it by a moment, and a switch of
-/// modes opens the directory again in the same process.
+/// The database, or `None` once it is closed. It is closed explicitly because openraft's tasks may
+/// briefly outlive it, and a mode switch reopens the directory in the same process.
 #[derive(Clone)]
 pub(crate) struct Rocks(Arc<RwLock<Option<Locked>>>);
 
@@ -56,7 +58,7 @@ impl Rocks {
             TryLockError::WouldBlock => OpenError::Locked(path.clone()),
             TryLockError::Error(error) => OpenError::Io(error),
         })?;
-        // Next to the directory, so that it survives the directory's removal.
+        // The checkpoint is outside the directory, so that it survives the directory's removal.
         let checkpoint = directory.with_extension("checkpoint");
         // Opening for writing discards whatever follows an invalid record, so check first.
         wal::check(&path)?;
@@ -74,7 +76,7 @@ impl Rocks {
     fn sync_blocking(&self) -> io::Result<()> {
         let open = self.0.read().expect("close does not panic");
         let Locked { db, checkpoint, .. } = open.as_ref().ok_or_else(closed)?;
-        // Taken first: later writes may miss this sync.
+        // Take the sync point before the flush, because this sync may not cover later writes.
         let point = sync_point(db).map_err(|error| io_error(db, error))?;
         db.flush_wal(true).map_err(|error| io_error(db, error))?;
         checkpoint.lock().unwrap_or_else(PoisonError::into_inner).advance(point)
@@ -236,7 +238,7 @@ fn family<'a>(db: &'a DB, name: &str) -> &'a ColumnFamily {
     db.cf_handle(name).expect("both column families are created when the database is opened")
 }
 
-/// Some thousand entries live here, and they are read once.
+/// Options for a database of a few thousand entries, each of which is read once.
 fn options() -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(1 << 20));
@@ -267,8 +269,8 @@ fn pin_file_formats(options: &mut Options, table: &mut BlockBasedOptions) {
     table.set_checksum_type(ChecksumType::XXH3);
     options.set_compression_type(DBCompressionType::None);
     options.set_level_compaction_dynamic_level_bytes(false);
-    // A compaction writes one file. If it splits a range deletion between files, RocksDB before 10.9
-    // can record a key type in the manifest that older versions reject.
+    // A compaction writes one file. If it splits a range deletion between files, RocksDB before
+    // 10.9 can record a key type in the manifest that older versions reject.
     options.set_target_file_size_base(1 << 40);
     // `wal` does not parse the record types of recycled logs.
     options.set_recycle_log_file_num(0);
@@ -277,8 +279,8 @@ fn pin_file_formats(options: &mut Options, table: &mut BlockBasedOptions) {
 fn open_error(path: &Path, error: rocksdb::Error) -> OpenError {
     let message = error.to_string();
     match error.kind() {
-        // RocksDB's words for its own lock, held here and elsewhere: by an older version, or by a database whose
-        // directory was removed and made anew.
+        // These messages mean that RocksDB's own lock is held, in this process or another: by an
+        // older version, or by a database whose directory was removed and recreated.
         rocksdb::ErrorKind::IOError
             if message.contains("lock hold by current process")
                 || message.contains("While lock file") =>

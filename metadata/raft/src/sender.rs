@@ -1,4 +1,4 @@
-//! What a controller says with every call to its peers: who it is, and which group it means.
+//! Adds the controller's credentials and the raft group id to every call to a peer.
 
 use grpc::auth::Credentials;
 use tonic::metadata::AsciiMetadataValue;
@@ -6,7 +6,8 @@ use tonic::service::Interceptor;
 use tonic::{Request, Status};
 use uuid::Uuid;
 
-/// Names the group of a call. It is missing for the group with which a cluster was founded.
+/// The header with the raft group id. It is omitted for the group that the cluster was bootstrapped
+/// with.
 pub(crate) const HEADER: &str = "janus-raft-group";
 
 #[derive(Clone)]

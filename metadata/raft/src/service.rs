@@ -1,4 +1,4 @@
-//! Raft's incoming half: checks who speaks and to whom, and hands the message to openraft.
+//! The raft server: checks the sender and receiver of each message, and passes it to openraft.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -29,7 +29,7 @@ use crate::wire::{Receiver, message};
 
 type Reply = Result<Response<RaftFrame>, Status>;
 
-/// A snapshot that stops coming is given up after this time.
+/// A snapshot transfer is aborted if no chunk arrives for this time.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The raft service of one controller.
@@ -39,13 +39,13 @@ pub(crate) struct RaftService {
     pub failover: Arc<Failover>,
     pub heard: Arc<Heard>,
     pub directory: std::path::PathBuf,
-    /// One snapshot at a time: it may be large.
+    /// Limits incoming snapshots to one at a time, because they may be large.
     pub incoming: Semaphore,
     pub refusals: Refusals,
 }
 
 impl RaftService {
-    /// The frame, and who sent it. `proven` is who the sender's token speaks for.
+    /// Validates the frame and returns its sender. `proven` is the identity in the sender's token.
     fn check(&self, frame: &RaftFrame, proven: Option<&Proven>) -> Result<NodeKey, Status> {
         self.links.identity.check(frame).and_then(|from| prove(from, proven)).inspect_err(
             |status| {
@@ -58,7 +58,7 @@ impl RaftService {
         )
     }
 
-    /// Refuses a candidate whose number a member with another disk bears.
+    /// Rejects a candidate whose node id belongs to a member with a different directory id.
     fn check_candidate(&self, from: NodeKey) -> Result<(), Status> {
         let metrics = self.raft.metrics().borrow_watched().membership_config.clone();
         let known: Vec<NodeKey> = metrics.nodes().map(|(key, _)| *key).collect();
@@ -142,7 +142,7 @@ impl Service for RaftService {
     ) -> Result<Response<Self::AppendStream>, Status> {
         let proven = request.extensions().get::<Proven>().copied();
         let mut frames = request.into_inner();
-        // The first frame names the sender; the others must come from the same.
+        // The first frame identifies the sender, and all later frames must have the same sender.
         let first = frames.message().await?;
         let Some(first) = first else {
             return Ok(Response::new(Box::pin(stream::empty())));
@@ -151,7 +151,8 @@ impl Service for RaftService {
         let (identity, failover) = (self.links.identity.clone(), self.failover.clone());
         let heard = self.heard.clone();
 
-        // openraft reads requests, so what ends them early is told through the answers.
+        // openraft consumes the request stream, so an error that ends it early is stored here and
+        // sent after the last response.
         let ended: Arc<Mutex<Option<Status>>> = Arc::default();
         let why = ended.clone();
         let frames = stream::iter([Ok(first)]).chain(frames);
@@ -182,7 +183,7 @@ impl Service for RaftService {
                     .map(|request| (request, frames))
             }
         });
-        // A heartbeat has a stream of its own.
+        // A heartbeat arrives on its own stream, as a first request without entries.
         let mut requests = Box::pin(requests);
         let (heartbeat, first) = match requests.next().await {
             Some(first) if first.entries.is_empty() => (Some(first), None),
@@ -256,11 +257,12 @@ impl Service for RaftService {
     }
 }
 
-/// Answers a request without entries: a leader's heartbeat.
+/// Responds to a leader's heartbeat, which is a request without entries.
 ///
-/// openraft answers once everything that came before is on disk. A leader whose followers write slowly
-/// would take itself for cut off. But an answer says only that this controller follows, and that its log
-/// is the leader's up to a place; where that place was synced earlier, it is true already.
+/// openraft responds only once all earlier entries are on disk, so a leader whose followers write
+/// slowly would lose its lease. The response only confirms that this controller follows the leader
+/// and that their logs match up to `prev_log_id`. If that entry is already synced, the response can
+/// be sent immediately.
 async fn follow(
     raft: Raft,
     request: AppendEntriesRequest<TypeConfig>,
@@ -287,7 +289,7 @@ async fn follow(
     }
 }
 
-/// A token speaks for one controller.
+/// Checks that the sender of a message is the controller that its token authenticates.
 fn prove(from: NodeKey, proven: Option<&Proven>) -> Result<NodeKey, Status> {
     match proven {
         Some(proven) if proven.node_id != from.id => Err(Status::permission_denied(format!(
@@ -298,7 +300,7 @@ fn prove(from: NodeKey, proven: Option<&Proven>) -> Result<NodeKey, Status> {
     }
 }
 
-/// Raft runs until it is shut down or its disk fails.
+/// The status for a request after raft has stopped, because of a shutdown or a disk failure.
 fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("raft is not running on this controller: {error}"))
 }

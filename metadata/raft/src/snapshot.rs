@@ -6,8 +6,8 @@
 //! end:   0:u32            crc32c:u32           over the checksums of all blocks
 //! ```
 //!
-//! A file is written under a temporary name, synced and renamed, so that a torn one is rare; its end
-//! marker and checksums make it visible nevertheless.
+//! A file is written under a temporary name, synced and renamed, so torn files are rare. The end
+//! marker and the checksums detect the remaining cases.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, BufWriter, Read, Write};
@@ -31,13 +31,13 @@ const MAGIC: &[u8; 8] = b"JANUSIMG";
 const PREFIX: &str = "snapshot-";
 const TEMPORARY: &str = ".tmp";
 
-/// Records of one block, and its size unless one record alone is larger.
+/// The maximum record count and size of one block. A single record may exceed the size.
 const BLOCK_RECORDS_MAX: usize = 512;
 const BLOCK_BYTES_MAX: usize = 1 << 20;
-/// Nothing that we write comes near: a longer block is damage, not data.
+/// No valid block comes close to this size, so a larger length indicates corruption.
 const BLOCK_BYTES_LIMIT: usize = 16 << 20;
 
-/// What stands before the records.
+/// The first block of a snapshot, which precedes the records.
 #[derive(Serialize, Deserialize)]
 struct Header {
     meta: format::SnapshotMeta,
@@ -52,23 +52,23 @@ pub(crate) struct SnapshotFile {
     path: PathBuf,
     file: Option<Arc<File>>,
     pub length: u64,
-    /// Of one that arrived and is not installed yet.
+    /// Set for a received snapshot that is not installed yet, to delete its file on drop.
     _temporary: Option<Arc<Temporary>>,
 }
 
-/// Removes a file, unless it got another name meanwhile.
+/// Deletes a file on drop, unless it has been renamed.
 #[derive(Debug)]
 struct Temporary(PathBuf);
 
 impl Drop for Temporary {
     fn drop(&mut self) {
-        // What stays is removed at the next start.
+        // If this fails, the file is removed at the next start.
         drop(fs::remove_file(&self.0));
     }
 }
 
-/// A file for a snapshot that is arriving. Each has a name of its own: the sender may give up and begin
-/// anew while the first one is being installed.
+/// The file of a snapshot that is being received. Each has a unique name, because the sender may
+/// time out and start again while the first snapshot is being installed.
 pub(crate) struct Incoming {
     file: File,
     temporary: Temporary,
@@ -85,7 +85,7 @@ impl Incoming {
         Ok(self)
     }
 
-    /// Once all of it is there.
+    /// Syncs the file after the last chunk has been written.
     pub(crate) fn finish(self) -> io::Result<SnapshotFile> {
         self.file.sync_all()?;
         let file = SnapshotFile::open(self.temporary.0.clone())?;
@@ -100,7 +100,7 @@ impl SnapshotFile {
         Ok(Self { path, file: Some(Arc::new(file)), length, _temporary: None })
     }
 
-    /// At most `length` bytes from `offset` on.
+    /// Reads at most `length` bytes, starting at `offset`.
     pub(crate) fn read_at(&self, offset: u64, length: usize) -> io::Result<Vec<u8>> {
         let left = usize::try_from(self.length.saturating_sub(offset)).unwrap_or(usize::MAX);
         let mut bytes = vec![0; length.min(left)];
@@ -110,20 +110,20 @@ impl SnapshotFile {
         Ok(bytes)
     }
 
-    /// The state in it, if it is whole.
+    /// Loads the state from the file. Fails if the file is incomplete or corrupt.
     pub(crate) fn load(&self) -> io::Result<State> {
         load(&self.path)
     }
 
-    /// Gives the file its final name, durably. Older ones are removed; a newer one stays, for one
-    /// may be installed while another is built.
+    /// Durably renames the file to its final name, and removes older snapshots. A newer one is
+    /// kept, because a snapshot may be installed while another is being built.
     pub(crate) fn settle(self, directory: &Path, index: u64) -> io::Result<Self> {
         let path = directory.join(format!("{PREFIX}{index:020}"));
         fs::rename(&self.path, &path)?;
         File::open(directory)?.sync_all()?;
         for (other, temporary) in list(directory)? {
             if !temporary && other < path {
-                // Another snapshot may be settled at the same time, and remove the same file.
+                // Another snapshot may be finalized concurrently, and remove the same file.
                 match fs::remove_file(other) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
                     _ => {}
@@ -134,7 +134,7 @@ impl SnapshotFile {
     }
 }
 
-/// Removes what a process left that ended while it wrote a snapshot.
+/// Removes the temporary files left by a process that exited while writing a snapshot.
 pub(crate) fn remove_unfinished(directory: &Path) -> io::Result<()> {
     if !directory.exists() {
         return Ok(());
@@ -143,13 +143,13 @@ pub(crate) fn remove_unfinished(directory: &Path) -> io::Result<()> {
     unfinished.try_for_each(|(path, _)| fs::remove_file(path))
 }
 
-/// Writes `state` to a new file of `directory`. Where that fails, nothing of it stays.
+/// Writes `state` to a new file in `directory`. On failure, the partial file is removed.
 pub(crate) fn write(directory: &Path, state: &State) -> io::Result<SnapshotFile> {
     let index = state.meta().last_log_id.map_or(0, |it| it.index);
     let path = directory.join(format!("{PREFIX}{index:020}.built{TEMPORARY}"));
     let written = write_to(&path, state).and_then(|()| SnapshotFile::open(path.clone()));
     written.and_then(|file| file.settle(directory, index)).inspect_err(|_| {
-        // The room may be needed for the log.
+        // Free the space, which the log may need.
         let _ = fs::remove_file(&path);
     })
 }
@@ -166,7 +166,8 @@ fn write_to(path: &Path, state: &State) -> io::Result<()> {
     blocks.finish()
 }
 
-/// The newest whole snapshot of `directory` and its state. Damaged ones are reported and left out.
+/// The newest valid snapshot in `directory` and its state. Corrupt snapshots are logged and
+/// skipped.
 pub(crate) fn newest(directory: &Path) -> Result<Option<(SnapshotFile, State)>, OpenError> {
     let mut files = list(directory)?;
     files.sort_by(|(a, _), (b, _)| b.cmp(a));
@@ -351,7 +352,7 @@ mod tests {
             assert_eq!(after.image, before.image);
             assert_eq!(list(directory.path()).unwrap().len(), 1);
         }
-        // One that was built while a newer one was installed.
+        // Simulate a snapshot that was built while a newer one was installed.
         write(directory.path(), &state(5)).unwrap();
         let (_, after) = newest(directory.path()).unwrap().unwrap();
         assert_eq!(after.image.topics.len(), 2000);

@@ -1,16 +1,16 @@
-//! What the raft log, the vote and a few small values are kept in.
+//! The storage interface for the raft log, the vote and a few small values.
 //!
-//! Production keeps them in RocksDB, tests in memory, where a crash takes what was not synced. The
-//! code that decides what must be synced before it counts lies above this trait and is the same.
+//! Production uses RocksDB. Tests use memory, where a crash loses unsynced writes. The code that
+//! decides when to sync is above this trait, and is the same for both.
 
 use std::io;
 use std::ops::Range;
 
 use async_trait::async_trait;
 
-/// Log entries by index, and values by name. Writes return at once, are read back at once, and are
-/// durable after a [`sync`](Storage::sync) that began later. A crash may take the newest writes, never
-/// one from the middle.
+/// Log entries by index, and values by name. Writes return immediately, are visible to reads
+/// immediately, and are durable after a later [`sync`](Storage::sync). A crash may lose the newest
+/// writes, but never leaves a gap.
 #[async_trait]
 pub trait Storage: Send + Sync + 'static {
     /// A value, or `None` when it was never put.
@@ -18,13 +18,13 @@ pub trait Storage: Send + Sync + 'static {
 
     fn put(&self, name: &str, value: Vec<u8>) -> io::Result<()>;
 
-    /// Writes all these entries or, after a crash, none of them.
+    /// Appends the entries atomically: after a crash, all or none of them exist.
     fn append(&self, entries: Vec<(u64, Vec<u8>)>) -> io::Result<()>;
 
-    /// Removes entries, and puts a value in the same step if there is one.
+    /// Removes entries, and atomically writes `value` if it is given.
     fn remove(&self, entries: Range<u64>, value: Option<(&str, Vec<u8>)>) -> io::Result<()>;
 
-    /// Shows entries in order, as long as `take` wants more.
+    /// Passes the entries to `take` in order, until it returns false.
     fn scan(&self, entries: Range<u64>, take: &mut dyn FnMut(u64, &[u8]) -> bool)
     -> io::Result<()>;
 
@@ -34,19 +34,19 @@ pub trait Storage: Send + Sync + 'static {
     /// Returns once everything written before the call is durable.
     async fn sync(&self) -> io::Result<()>;
 
-    /// Lets go of the storage, so that it can be opened again. Later calls fail.
+    /// Closes the storage, so that it can be opened again. Later calls fail.
     async fn close(&self);
 
-    /// Where the store on top runs its own work with files.
+    /// Where the raft store runs its own blocking file I/O.
     fn blocking_work(&self) -> BlockingWork;
 }
 
-/// Where work runs that takes a disk's time.
+/// Where blocking disk I/O runs.
 #[derive(Clone, Copy, Debug)]
 pub enum BlockingWork {
-    /// On tokio's threads for such work: heartbeats go on meanwhile.
+    /// On tokio's blocking threads, so that heartbeats continue meanwhile.
     OnThreads,
-    /// In place. A simulation can replay only what happens on one thread.
+    /// On the calling thread. A simulation is deterministic only if it runs on one thread.
     InPlace,
 }
 

@@ -41,17 +41,17 @@ use crate::ticking::{self, Heard};
 use crate::types::{Applied, Batch, Raft};
 use crate::wire::Identity;
 
-/// A commit that is not known to be durable after this time is given up, its outcome unknown.
+/// A commit that is not known to be durable after this time fails with an unknown outcome.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A disk that answers nothing must not keep a controller from stopping.
+/// Limits how long an unresponsive disk can delay the controller's shutdown.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Cluster metadata in a raft quorum of controllers.
 ///
-/// Every controller holds one open, whether it leads or not. [`RaftStore::raft_service`] must be
-/// mounted where `initial_controllers` and the other members say that this controller is reached.
-/// Close it before the process ends: RocksDB must not be at work then.
+/// Every controller keeps one open, whether it leads or not. [`RaftStore::raft_service`] must be
+/// served at the endpoint that `initial_controllers` and the other members have for this
+/// controller. Close the store before the process exits, because RocksDB must not be running then.
 pub struct RaftStore {
     pub(crate) raft: Raft,
     pub(crate) links: Arc<Links>,
@@ -60,20 +60,20 @@ pub struct RaftStore {
     state: SharedState,
     pub(crate) service: Arc<RaftService>,
     leadership: watch::Receiver<Leadership>,
-    /// Ends with the store.
+    /// Background tasks, which are aborted when the store is closed or dropped.
     tasks: Mutex<JoinSet<()>>,
     /// `None` in a simulation, which has one thread for everything.
     thread: Option<Arc<RaftThread>>,
 }
 
 impl RaftStore {
-    /// Opens the store, replays it, and joins the quorum or the founding of one.
+    /// Opens the store, replays its log, and joins or bootstraps the quorum.
     ///
-    /// Returns as soon as the store is usable; an election follows in its own time. Must be called
+    /// Returns as soon as the store is usable, without waiting for an election. Must be called
     /// inside a tokio runtime.
     pub async fn open(config: RaftConfig) -> Result<Self, OpenError> {
         config.check()?;
-        // A snapshot that did not fit may have taken the last room.
+        // An unfinished snapshot may have filled the disk.
         snapshot::remove_unfinished(&config.directory)?;
         let storage = Arc::new(Rocks::open(&config.directory, config.directory_id)?);
         Self::open_on(storage, config).await
@@ -93,7 +93,8 @@ impl RaftStore {
         }
     }
 
-    /// As [`RaftStore::join`], on a thread of raft's own: the tasks that this starts stay there.
+    /// Runs [`RaftStore::join`] on a dedicated raft thread, where the tasks that it spawns also
+    /// run.
     async fn join_apart(storage: Arc<dyn Storage>, config: RaftConfig) -> Result<Self, OpenError> {
         let thread = RaftThread::start()?;
         let joined = thread.spawn(Self::join(storage, config)).await;
@@ -128,7 +129,8 @@ impl RaftStore {
         let raft = Raft::new(key, Arc::new(openraft), Peers(links.clone()), log, machine)
             .await
             .map_err(|error| OpenError::Io(std::io::Error::other(error)))?;
-        // openraft publishes what it read from disk before it answers anybody.
+        // Wait for the metrics: openraft publishes the state it read from disk before it handles
+        // any request.
         raft.with_raft_state(|_| ()).await.map_err(std::io::Error::other)?;
         let failover = Failover::new(raft.clone(), links.clone(), config.fast_failover);
 
@@ -159,7 +161,8 @@ impl RaftStore {
         Ok(Self { raft, links, config, database, state, service, leadership, tasks, thread: None })
     }
 
-    /// The gRPC service through which the other controllers reach this store alone. It checks tokens.
+    /// The gRPC service through which the other controllers reach this store alone. It checks
+    /// tokens.
     pub fn raft_service(
         &self,
     ) -> InterceptedService<RaftServer<impl grpc::raft_server::Raft + use<>>, Guard> {
@@ -168,32 +171,33 @@ impl RaftStore {
         groups.service(self.config.secret.clone(), &self.config.cluster_id)
     }
 
-    /// Answers its peers there from now on.
+    /// Registers this store in `groups`, which then routes its peers' requests to it.
     pub fn answer_in(&self, groups: &Groups) {
         groups.add(self.config.group, &self.service);
     }
 
-    /// Which quorum of the cluster this store belongs to.
+    /// The id of this store's raft group.
     pub fn group(&self) -> Uuid {
         self.config.group
     }
 
-    /// The record that says which store serves, as far as this controller has applied it.
+    /// The latest mode record that this controller has applied. It identifies the active store.
     pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.state.mode()
     }
 
-    /// What this controller has applied so far. A standby lags behind the leader by a heartbeat.
+    /// The image that this controller has applied so far. A standby lags behind the leader by a
+    /// heartbeat.
     ///
-    /// The offset is that of the batch which led to this image, not of entries without content
-    /// after it: an election leaves it as it is, and brokers that have the image need no other.
+    /// The offset is that of the batch that produced this image, and ignores later blank entries.
+    /// An election therefore does not change it, and brokers that have the image need no update.
     pub fn image(&self) -> (Offset, ClusterImage) {
         let state = self.state.lock();
         (state.offset, state.image.clone())
     }
 
-    /// Everything that is on this controller's disk, also what no majority is known to have: where the others are
-    /// lost, this may be the only copy of what they acknowledged.
+    /// Replays the whole local log, including entries that are not known to be committed. If the
+    /// other controllers are lost, this may be the only copy of acknowledged changes.
     pub fn read(&self) -> std::io::Result<(Position, ClusterImage)> {
         let mut state = self.state.lock().clone();
         let log = LogStore::new(self.database.clone());
@@ -207,7 +211,7 @@ impl RaftStore {
         }
     }
 
-    /// Hands leadership over if this controller has it, and closes the store.
+    /// Transfers leadership if this controller is the leader, and closes the store.
     pub async fn shutdown(&self) {
         if self.describe().members.len() > 1
             && let Err(error) = self.transfer_leadership(None).await
@@ -217,8 +221,9 @@ impl RaftStore {
         self.close().await;
     }
 
-    /// Closes the store as it is. The directory can be opened again at once. Closing goes on if this future is dropped: a
-    /// store that was closed only in part could not be closed again.
+    /// Closes the store without a leadership transfer. The directory can be reopened immediately.
+    /// Closing continues if this future is dropped, because a partly closed store could not be
+    /// closed again.
     pub async fn close(&self) {
         self.tasks.lock().expect("nothing panics while holding it").abort_all();
         let (raft, database) = (self.raft.clone(), self.database.clone());
@@ -230,7 +235,8 @@ impl RaftStore {
             if let Err(error) = database.flushed().await {
                 tracing::warn!("cannot sync the raft log while closing it: {error}");
             }
-            // Tasks of openraft outlive it. They would find the log closed, and report that as an error.
+            // Some of openraft's tasks outlive its shutdown. Stop them first, or they would log
+            // errors about the closed log.
             if let Some(thread) = thread {
                 thread.end().await;
             }
@@ -242,8 +248,8 @@ impl RaftStore {
         }
     }
 
-    /// The error for a commit that was refused before it was written. A controller that did not lead may be the
-    /// last to hear of a newer epoch, so it waits for the next heartbeat.
+    /// The error for a commit that was rejected before it was written. A controller that is not the
+    /// leader may learn of a newer epoch late, so this waits for the next heartbeat.
     async fn refused(&self, ours: ControllerEpoch, reason: impl Display) -> CommitError {
         let mut leadership = self.leadership.clone();
         let newer = leadership.wait_for(|now| now.epoch > ours);
@@ -257,7 +263,7 @@ impl RaftStore {
     async fn deposed(&self, epoch: ControllerEpoch) {
         let mut leadership = self.leadership.clone();
         let us = Leadership { epoch, leader: Some(self.config.node_id) };
-        // An error means that raft stopped, and nobody leads then.
+        // An error means that raft has stopped, so this controller no longer leads either.
         let _ = leadership.wait_for(|now| *now != us).await;
     }
 }
@@ -297,8 +303,8 @@ impl MetadataStore for RaftStore {
         self.leadership.clone()
     }
 
-    /// Commits an entry without content first: everything that was ever proposed by this leader is
-    /// decided then, so a commit whose outcome was unknown is in the image or never will be.
+    /// Commits a blank entry first, which resolves all earlier proposals of this leader. A commit
+    /// whose outcome was unknown is then either in the image or never will be.
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
         match tokio::time::timeout(COMMIT_TIMEOUT, self.raft.write_blank()).await {
             Ok(Ok(_)) => Ok(self.image()),
@@ -325,7 +331,7 @@ impl MetadataStore for RaftStore {
         let unknown = |reason: &dyn Display| CommitError::Unavailable(reason.to_string());
         let records = encode_records(records);
         if records.len() > BATCH_BYTES_MAX {
-            // It would be refused by every peer, for ever.
+            // Every peer would reject the entry on every retry.
             let reason = format!("a batch of {} bytes cannot be sent", records.len());
             return Err(CommitError::Refused(reason));
         }

@@ -1,8 +1,9 @@
-//! A thread that serves raft alone.
+//! A dedicated thread for raft.
 //!
-//! When a broker dies that has 100,000 partitions, the active controller is busy for half a second: it chooses new
-//! leaders and tells the other brokers. Raft's heartbeats must go on meanwhile. Otherwise the other controllers elect a
-//! new leader, which has the same work to do and loses its leadership in the same way.
+//! When a broker with 100,000 partitions fails, the active controller is busy for half a second
+//! electing partition leaders and notifying the other brokers. Raft's heartbeats must continue
+//! meanwhile. Otherwise the other controllers elect a new leader, which has the same work to do and
+//! loses its leadership in the same way.
 
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,11 +12,11 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::JoinHandle;
 
-/// How long the end waits for work that cannot be broken off. The look-up of a peer's name may take longer, and nobody
-/// needs its answer any more.
+/// How long the shutdown waits for work that cannot be cancelled. A DNS lookup of a peer may take
+/// longer, but its result is no longer needed.
 const END_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A runtime that may be dropped anywhere; its tasks end then.
+/// A runtime that is safe to drop in any context. Dropping it stops its tasks.
 pub(crate) struct RaftThread(Mutex<Option<Runtime>>);
 
 impl RaftThread {
@@ -25,7 +26,7 @@ impl RaftThread {
         Ok(Self(Mutex::new(Some(runtime.build()?))))
     }
 
-    /// Runs a task on the thread. Tasks that it starts stay there.
+    /// Runs a task on the thread. The tasks that it spawns also run there.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
         task: impl Future<Output = T> + Send + 'static,
@@ -33,8 +34,8 @@ impl RaftThread {
         self.runtime().as_ref().expect("nothing is started after the end").spawn(task)
     }
 
-    /// Ends all tasks of this thread, and returns once none of them runs any more. A caller who comes while another one
-    /// is ending them waits, too.
+    /// Stops all tasks of this thread, and returns once none is running. A concurrent caller waits
+    /// too.
     pub(crate) async fn end(self: Arc<Self>) {
         let ended = tokio::task::spawn_blocking(move || {
             let mut running = self.runtime();

@@ -1,10 +1,10 @@
-//! openraft's timers rest while none of them can run out.
+//! Suspends openraft's timer ticks while no timer can expire.
 //!
-//! openraft wakes twenty times a second to look at its timers, and in a cluster without work that is
-//! most of what a controller does. A follower has one timer, the lease that it grants to its leader,
-//! and each message of the leader begins it anew: it looks again only when it has heard nothing for
-//! half of the lease. A leader has only heartbeats to send, which are sent from here. A candidate, and a
-//! follower that knows no leader, always look.
+//! openraft wakes twenty times a second to check its timers, which is most of the work of a
+//! controller in an idle cluster. A follower's only timer is the lease that it grants to its
+//! leader, and every message from the leader resets it, so ticks resume only after half a lease
+//! without a message. A leader only needs to send heartbeats, which this module triggers. A
+//! candidate, and a follower without a leader, always tick.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,17 +15,18 @@ use openraft::async_runtime::WatchReceiver;
 use crate::config::Timing;
 use crate::types::{NodeKey, Raft};
 
-/// The controller that spoke last as a leader, and when.
+/// The sender and the time of the last message received from a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Heard(Mutex<Option<(NodeKey, Instant)>>);
 
 impl Heard {
-    /// A message of `from` was let in.
+    /// Records that a message from `from` was accepted.
     pub(crate) fn note(&self, from: NodeKey) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((from, Instant::now()));
     }
 
-    /// For how long `leader` has been silent. One that was not the last to speak counts as silent.
+    /// The time since the last message from `leader`, or `None` if the last message came from
+    /// another controller.
     fn silence_of(&self, leader: NodeKey) -> Option<Duration> {
         let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         last.filter(|(from, _)| *from == leader).map(|(_, at)| at.elapsed())
@@ -34,15 +35,15 @@ impl Heard {
 
 /// What the timers are needed for.
 enum Need {
-    /// Nothing for so long.
+    /// No timer can expire for this long.
     Nothing(Duration),
-    /// The next heartbeat.
+    /// The leader must send the next heartbeat.
     Heartbeat,
     /// An election may be due.
     Election,
 }
 
-/// Lets the timers of `raft` rest and wakes them, until it is shut down.
+/// Suspends and resumes the ticks of `raft` until it is shut down.
 pub(crate) async fn run(raft: Raft, heard: Arc<Heard>, timing: Timing) {
     let patience = timing.lease / 2;
     let mut metrics = raft.server_metrics();
@@ -68,7 +69,7 @@ pub(crate) async fn run(raft: Raft, heard: Arc<Heard>, timing: Timing) {
             }
             Need::Election => patience,
         };
-        // Only a shutdown ends the metrics.
+        // The metrics channel closes only on shutdown.
         let changed = tokio::time::timeout(again, metrics.changed());
         if changed.await.is_ok_and(|changed| changed.is_err()) {
             return;

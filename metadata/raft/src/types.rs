@@ -1,7 +1,7 @@
 //! The types that openraft is instantiated with, and the version prefix of stored values.
 //!
-//! Whatever is kept or sent starts with a format version, so that a newer one is refused with a
-//! clear word instead of being misread.
+//! Everything that is stored or sent starts with a format version, so that a newer format is
+//! rejected with a clear error instead of being misread.
 
 use std::fmt;
 use std::io;
@@ -16,8 +16,8 @@ use uuid::Uuid;
 
 /// Version of everything that this crate keeps on disk or sends to a peer.
 ///
-/// Peers reject frames of any other version, so a new one may be written only after a new `janus.version` has been
-/// finalized. The records inside have their own version.
+/// Peers reject frames of any other version, so a new one may be written only after a new
+/// `janus.version` has been finalized. The records inside have their own version.
 pub(crate) const FORMAT: u32 = 1;
 
 openraft::declare_raft_types!(
@@ -38,10 +38,10 @@ pub(crate) type Membership = openraft::type_config::alias::StoredMembershipOf<Ty
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Metrics = openraft::RaftMetrics<TypeConfig>;
 
-/// What raft knows a controller by: its number and its disk.
+/// A controller's identity in raft: its node id and its directory id, as in KIP-853.
 ///
-/// A wiped controller is another node to raft. It has no vote until it is added, and nobody can
-/// mistake what it says for a promise of the one whose number it bears (KIP-853 keys voters alike).
+/// A wiped controller is a different node to raft. It cannot vote until it is added, and its
+/// messages cannot be mistaken for votes or acknowledgements of the previous node with the same id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub(crate) struct NodeKey {
     pub id: ControllerId,
@@ -54,14 +54,14 @@ impl fmt::Display for NodeKey {
     }
 }
 
-/// What the membership tells about a controller.
+/// The data that the membership stores for a controller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Member {
     /// `host:port` of its gRPC services.
     pub endpoint: String,
 }
 
-/// One raft entry: a batch of records, all or nothing, decided under one epoch.
+/// One raft entry: an atomic batch of records, computed in one controller epoch.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Batch {
     pub epoch: ControllerEpoch,
@@ -82,11 +82,11 @@ impl fmt::Display for Batch {
     }
 }
 
-/// What became of an entry.
+/// The result of applying an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Applied {
     Done,
-    /// Decided under an epoch that had ended: nothing was changed. Carries the newest epoch.
+    /// The batch is from a stale epoch, and changed nothing. Carries the newest epoch.
     Fenced(ControllerEpoch),
 }
 
@@ -96,7 +96,7 @@ impl fmt::Display for Applied {
     }
 }
 
-/// Bytes that cannot be read.
+/// An error from decoding stored or received bytes.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FormatError {
     #[error("{what} has format {found}, but this version supports up to {known}")]
@@ -106,7 +106,7 @@ pub(crate) enum FormatError {
 }
 
 impl FormatError {
-    /// For records that the crate `metadata` cannot read.
+    /// Converts a record decoding error of the crate `metadata`.
     pub(crate) fn of_records(what: String, error: DecodeError) -> Self {
         match error {
             DecodeError::NewerFormat { found } => {
@@ -125,12 +125,12 @@ impl From<FormatError> for io::Error {
     }
 }
 
-/// The value behind its format version.
+/// Encodes a value, prefixed with the format version.
 pub(crate) fn encode(value: &impl Serialize) -> Vec<u8> {
     postcard::to_extend(value, vec![FORMAT as u8]).expect("a Vec takes everything")
 }
 
-/// `what` names the bytes in errors.
+/// Decodes a value that [`encode`] wrote. `what` describes the bytes in error messages.
 pub(crate) fn decode<T: DeserializeOwned>(
     what: impl FnOnce() -> String,
     bytes: &[u8],
@@ -145,7 +145,7 @@ pub(crate) fn decode<T: DeserializeOwned>(
     }
 }
 
-/// Byte strings as byte strings: serde would visit them byte by byte.
+/// Serializes `Bytes` as one byte string. By default, serde would visit each byte separately.
 mod blob {
     use std::fmt;
 

@@ -2,8 +2,8 @@
 //!
 //! Neither of RocksDB's recovery modes does: the default drops everything after the first invalid
 //! record, and the stricter one takes a corrupt length in the last block for a torn write. Here an
-//! invalid record is a torn tail only if no valid record follows it. This needs no checkpoint, so it
-//! also covers logs of earlier releases.
+//! invalid record is a torn tail only if no valid record follows it. This needs no checkpoint, so
+//! it also covers logs of earlier releases.
 //!
 //! ```text
 //! file:   blocks of 32 KiB, padded where no header fits

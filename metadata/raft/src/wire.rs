@@ -1,7 +1,8 @@
-//! What every raft message says about its sender and its receiver.
+//! The sender and receiver identities in every raft message.
 //!
-//! A frame names cluster, controller and disk on both sides. A controller answers only to the name it
-//! bears now: what is meant for the disk it had before it was wiped never reaches raft.
+//! A frame carries the cluster id, and the node id and directory id of both sides. A controller
+//! accepts only frames for its current identity, so a message for the directory that it had before
+//! it was wiped never reaches raft.
 
 use std::sync::Arc;
 
@@ -14,21 +15,21 @@ use uuid::Uuid;
 
 use crate::types::{FORMAT, NodeKey};
 
-/// Bytes of one frame of a snapshot.
+/// The maximum payload of one snapshot frame.
 pub(crate) const CHUNK_BYTES_MAX: usize = 1 << 20;
 
-/// This controller's name, on every frame it sends.
+/// This controller's identity, which is included in every frame that it sends.
 #[derive(Clone, Debug)]
 pub(crate) struct Identity {
     pub cluster_id: Arc<str>,
     pub key: NodeKey,
 }
 
-/// Who a frame is for.
+/// The intended receiver of a frame.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Receiver {
     Exactly(NodeKey),
-    /// Whatever disk that controller has.
+    /// The controller with this node id, whatever its directory id.
     AnyDisk(ControllerId),
 }
 
@@ -54,7 +55,8 @@ impl Identity {
         }
     }
 
-    /// Who sent the frame, if it is for this controller and its present disk.
+    /// Checks that the frame is for this controller and its current directory id, and returns the
+    /// sender.
     pub(crate) fn check(&self, frame: &RaftFrame) -> Result<NodeKey, Status> {
         let from = self.check_but_disk(frame)?;
         if frame.to_directory_id != self.key.directory_id.to_string() {
@@ -67,7 +69,8 @@ impl Identity {
         Ok(from)
     }
 
-    /// Who sent the frame, if it is for this controller, whatever its disk.
+    /// Checks that the frame is for this controller, ignoring the directory id, and returns the
+    /// sender.
     pub(crate) fn check_but_disk(&self, frame: &RaftFrame) -> Result<NodeKey, Status> {
         if frame.format != FORMAT {
             return Err(Status::failed_precondition(format!(
@@ -97,7 +100,7 @@ impl Identity {
     }
 }
 
-/// The message in a frame that was checked.
+/// Decodes the message in a frame that has been checked.
 pub(crate) fn message<T: DeserializeOwned>(frame: &RaftFrame) -> Result<T, Status> {
     postcard::from_bytes(&frame.payload).map_err(|error| {
         Status::invalid_argument(format!("raft message from {}: {error}", frame.from_id))

@@ -47,7 +47,7 @@ impl Samples {
         let bytes = postcard::to_allocvec(&L::from(value.clone())).unwrap();
         let decoded: T = postcard::from_bytes::<L>(&bytes).unwrap().into();
         assert_eq!(format!("{decoded:?}"), format!("{value:?}"), "{name}");
-        // A batch does not print its records.
+        // Also compare the bytes, because the `Debug` output of a batch omits its records.
         assert_eq!(postcard::to_allocvec(&L::from(decoded)).unwrap(), bytes, "{name}");
         self.add_bytes(name, &bytes);
     }

@@ -1,4 +1,4 @@
-//! The contract of every store, on three controllers.
+//! Runs the contract test of `MetadataStore` on a quorum of three controllers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use metadata::contract::{Contenders, contract};
 use metadata::{ControllerId, MetadataStore};
 
-/// Leaders leave by turns in every way there is.
+/// A quorum that deposes its leaders by leadership transfers and by restarts, in rotation.
 struct Quorum {
     cluster: Cluster,
     deposed: usize,
@@ -29,7 +29,8 @@ impl Contenders for Quorum {
             self.cluster.start(leader).await;
         } else {
             let heir = leader % 3 + 1;
-            // An heir that was killed a moment ago may decline; then the timers decide.
+            // A successor that was just restarted may decline. Restart the leader to force an
+            // election.
             if let Err(error) = self.cluster.store(leader).transfer_leadership(Some(heir)).await {
                 println!("{leader} stays: {error}");
                 self.cluster.stop(leader).await;

@@ -1,4 +1,5 @@
-//! Whatever happens to its files, a store opens with everything that it acknowledged, or not at all.
+//! However its files are corrupted, a store either opens with every acknowledged commit or fails to
+//! open.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -51,7 +52,7 @@ fn read_files(root: &Path, below: &Path) -> Files {
     files
 }
 
-/// What a store with these files contains, and the files afterwards.
+/// Opens a store on these files. Returns its image, and the files after it was closed.
 async fn open(files: &Files) -> (Result<ClusterImage, OpenError>, Files) {
     let root = tempfile::tempdir().unwrap();
     for (path, bytes) in files {
@@ -153,7 +154,8 @@ async fn a_torn_write_after_the_last_sync_is_dropped() {
     }
 }
 
-/// A release that does not know the checkpoint leaves it behind, and so does a power failure.
+/// The checkpoint can be stale after a power failure, or after running a release that does not
+/// update it.
 #[tokio::test]
 async fn a_stale_checkpoint_is_accepted_and_a_stale_log_is_not() {
     let (older, _) = written(1, 1000).await;

@@ -1,6 +1,6 @@
-//! `kill -9` in the middle of commits: what was acknowledged is there.
+//! Acknowledged commits survive a `kill -9` in the middle of commits.
 //!
-//! The controller is this test binary itself, started once more with a directory to work in.
+//! The controller is a child process that runs this test binary with a data directory.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -24,7 +24,7 @@ pub(crate) fn config(directory: &Path) -> RaftConfig {
         initial_controllers: vec![Voter { id: 1, endpoint, directory_id: None }],
         election_timeout_ms: 1000,
         heartbeat_interval_ms: 150,
-        // Several snapshots and purges within the run.
+        // Small enough to cause several snapshots and purges during the run.
         snapshot_after_entries: 15,
         generation: 1,
         peer_address_map: Default::default(),
@@ -39,7 +39,8 @@ pub(crate) async fn leader_of(store: &RaftStore) -> metadata::ControllerEpoch {
     eventually(leadership.wait_for(|it| it.leader.is_some())).await.unwrap().epoch
 }
 
-/// The child: commits and reports for ever. A test like others when nobody asks for it.
+/// The child process, which commits and prints in an endless loop. In a normal test run it returns
+/// immediately.
 #[tokio::test]
 async fn child() {
     let Some(directory) = std::env::var_os(DIRECTORY) else { return };

@@ -1,4 +1,5 @@
-//! What a quorum must survive: partitions, lagging and wiped members, damaged files, hand-overs.
+//! Faults that a quorum must survive: network partitions, lagging and wiped members, corrupt files
+//! and leadership transfers.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +15,8 @@ use metadata_raft::memory::MemoryDisk;
 use metadata_raft::{OpenError, QuorumError};
 use tokio_stream::wrappers::TcpListenerStream;
 
-/// For tests in which a timer has to run out. A machine that stands still for longer changes the leader by itself.
+/// Shortens the election timeout for tests that wait for it. A machine that stalls for longer
+/// causes a spurious election.
 fn quick(config: &mut metadata_raft::RaftConfig) {
     config.election_timeout_ms = 3000;
 }
@@ -77,7 +79,7 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
     let store = cluster.store(leader);
     store.commit(epoch, &[record("orders", 1)]).await.unwrap();
     let other = 6 - leader - follower;
-    // It has asked for votes more than once.
+    // Wait until the follower has requested votes more than once.
     until(|| cluster.wire_between(follower, other).attempts() >= 3).await;
     cluster.rejoin(follower);
     applied(cluster.store(follower), |image| value(image, "orders").is_some()).await;
@@ -114,7 +116,7 @@ async fn a_leader_is_followed_while_its_followers_write() {
     })
     .await;
     assert_eq!(store.leadership().borrow().epoch, epoch);
-    // Nobody closes a log in order whose disk does not answer.
+    // Kill the controllers, because a clean close would wait for their stalled disks.
     [1, 2, 3].into_iter().for_each(|id| cluster.kill(id));
 }
 
@@ -127,7 +129,7 @@ async fn followers_that_answer_later_than_a_heartbeat_are_connected_again() {
     let store = cluster.store(leader);
     store.commit(epoch, &[record("orders", 1)]).await.unwrap();
 
-    // There and back takes longer than a heartbeat interval, and less than the election timeout.
+    // Make the round trip longer than a heartbeat interval, but shorter than the election timeout.
     cluster.isolate(leader);
     let followers = || [1, 2, 3].into_iter().filter(|id| *id != leader);
     until(|| followers().all(|id| cluster.wire_between(leader, id).attempts() > 0)).await;
@@ -167,12 +169,12 @@ async fn a_lagging_controller_is_sent_a_snapshot() {
     assert_eq!(copy.image().1, cluster.store(leader).load().await.unwrap().1);
     assert!(copy.describe().log_start_offset > behind + 1, "it did not get the log");
 
-    // It starts from what it was sent.
+    // After a restart, the controller loads the snapshot that it received.
     cluster.kill(lagging);
     cluster.start(lagging).await;
     assert!(value(&cluster.store(lagging).image().1, "first").is_some());
 
-    // Damage to a file that the log no longer covers is not papered over.
+    // A corrupt snapshot whose entries are no longer in the log must fail the start.
     cluster.kill(lagging);
     for entry in std::fs::read_dir(&cluster.configs[&lagging].directory).unwrap() {
         let path = entry.unwrap().path();
@@ -198,7 +200,7 @@ async fn a_wiped_voter_has_no_vote_until_it_is_added_again() {
     cluster.wipe(wiped);
     cluster.start(wiped).await;
 
-    // The leader and the wiped one are no majority.
+    // The leader and the wiped controller do not form a majority.
     cluster.kill(other);
     let refused = cluster.store(leader).commit(epoch, &[record("orders", "lost?")]).await;
     assert!(matches!(refused, Err(CommitError::Unavailable(_))), "{refused:?}");
@@ -228,7 +230,7 @@ async fn wiped_controllers_do_not_found_a_second_cluster() {
     let offset = cluster.store(leader).commit(epoch, &[record("orders", 1)]).await.unwrap();
     applied(cluster.store(3), |image| value(image, "orders").is_some()).await;
     [1, 2, 3].into_iter().for_each(|id| cluster.kill(id));
-    // A majority is wiped while the last one with data is out of reach.
+    // Wipe a majority while the only controller with data is unreachable.
     for id in [1, 2] {
         cluster.wipe(id);
         cluster.start(id).await;
@@ -240,7 +242,7 @@ async fn wiped_controllers_do_not_found_a_second_cluster() {
     }
     cluster.rejoin(3);
     cluster.start(3).await;
-    // The one with data still has it, and knows whose it is.
+    // Controller 3 still has its log and the original membership.
     let view = cluster.store(3).describe();
     assert_eq!(view.members.len(), 3);
     assert!(view.log_end_offset >= Some(offset));
@@ -303,7 +305,7 @@ async fn the_quorum_grows_and_shrinks() {
     .await;
     assert!(view.members.iter().all(|it| it.last_contact < Some(Duration::from_secs(60))));
 
-    // The first leaves while it leads: somebody else takes over.
+    // Remove the current leader. Another voter must take over.
     let directory_id = cluster.configs[&1].directory_id;
     cluster.store(1).remove_voter(1, directory_id).await.unwrap();
     let (second, new) = cluster.leader_after(epoch).await;
@@ -380,7 +382,7 @@ async fn a_snapshot_that_cannot_be_written_stops_nobody() {
     commit(0..30).await;
     until(|| store.describe().snapshot_offset.is_some()).await;
     let first = store.describe().snapshot_offset.unwrap();
-    // A directory is where each of the next ones would be written.
+    // Make the next snapshots fail by creating directories at their paths.
     for index in first + 1..first + 400 {
         let path = format!("snapshot-{index:020}.built.tmp");
         std::fs::create_dir(cluster.configs[&1].directory.join(path)).unwrap();
@@ -409,7 +411,7 @@ async fn a_first_snapshot_that_fails_is_retried_later() {
 async fn a_name_that_led_to_the_wrong_controller_is_resolved_again() {
     let mut cluster = Cluster::new([1, 2], quick);
     cluster.wire().await;
-    // First while the quorum is bootstrapped, then in an election after a restart.
+    // Round 0 tests the bootstrap, and round 1 an election after a restart.
     for round in 0..2 {
         let before = cluster.wire_between(1, 2).connections();
         let reverse = cluster.wire_between(2, 1).connections();
@@ -432,7 +434,7 @@ async fn a_directory_belongs_to_one_controller() {
     let mut cluster = Cluster::started([1], |_| {}).await;
     cluster.leader().await;
     let config = cluster.configs[&1].clone();
-    // RocksDB begins a new information log with every start.
+    // RocksDB starts a new info log every time it is opened.
     let logs = || {
         let files = std::fs::read_dir(config.directory.join("log")).unwrap();
         let names = files.map(|it| it.unwrap().file_name().into_string().unwrap());
@@ -483,7 +485,7 @@ async fn as_root_a_controller_survives_a_disk_that_its_first_snapshot_fills() {
         let large = record(&index.to_string(), "x".repeat(50_000));
         store.commit(epoch, &[large]).await.unwrap();
     }
-    // The log has room for small entries, but the snapshot needs 1 MB.
+    // Leave enough space for small log entries, but not for the snapshot of 1 MB.
     let filler = disk.fill(256 << 10);
     for round in 0..200 {
         store.commit(epoch, &[record("orders", round)]).await.unwrap();

@@ -21,7 +21,7 @@ use tokio_stream::wrappers::TcpListenerStream;
 use uuid::Uuid;
 use wire::Wire;
 
-/// Nothing here takes as long, however slow the machine.
+/// The timeout of every wait, long enough for a slow machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Node {
@@ -36,14 +36,14 @@ pub(crate) struct Cluster {
     listeners: BTreeMap<i32, TcpListener>,
     pub(crate) ports: BTreeMap<i32, u16>,
     directories: TempDir,
-    /// Cables by (from, to), in a wired cluster.
+    /// The proxies by (from, to). Empty unless [`Cluster::wire`] was called.
     wires: BTreeMap<(i32, i32), Wire>,
-    /// Controllers whose log is in memory.
+    /// The disks of the controllers whose log is in memory.
     pub(crate) disks: BTreeMap<i32, MemoryDisk>,
 }
 
 impl Cluster {
-    /// `ids` found the cluster. Nobody is started yet.
+    /// Configures a cluster with the initial controllers `ids`, without starting them.
     pub(crate) fn new(
         ids: impl IntoIterator<Item = i32>,
         change: impl Fn(&mut RaftConfig),
@@ -69,7 +69,7 @@ impl Cluster {
         cluster
     }
 
-    /// A cable between every two controllers. Before they are started.
+    /// Puts a proxy between every two controllers. Must be called before they are started.
     pub(crate) async fn wire(&mut self) {
         let ids: Vec<i32> = self.configs.keys().copied().collect();
         for (from, to) in ids.iter().flat_map(|from| ids.iter().map(move |to| (*from, *to))) {
@@ -82,7 +82,7 @@ impl Cluster {
         }
     }
 
-    /// Cuts a controller off.
+    /// Partitions a controller from all others.
     pub(crate) fn isolate(&self, id: i32) {
         self.wires_of(id).for_each(Wire::cut);
     }
@@ -91,7 +91,7 @@ impl Cluster {
         self.wires_of(id).for_each(Wire::mend);
     }
 
-    /// Everything to and from a controller takes so long, in each direction.
+    /// Delays all traffic to and from a controller by `delay` in each direction.
     pub(crate) fn slow_down(&self, id: i32, delay: Duration) {
         self.wires_of(id).for_each(|wire| wire.delay(delay));
     }
@@ -104,7 +104,7 @@ impl Cluster {
         self.wires.iter().filter(move |((from, to), _)| *from == id || *to == id).map(|(_, it)| it)
     }
 
-    /// Gives a controller that does not run a new disk.
+    /// Gives a stopped controller an empty disk with a new directory id.
     pub(crate) fn wipe(&mut self, id: i32) {
         let config = self.configs.get_mut(&id).unwrap();
         std::fs::remove_dir_all(&config.directory).unwrap();
@@ -127,7 +127,7 @@ impl Cluster {
             directory: self.directories.path().join(id.to_string()),
             directory_id: Uuid::new_v4(),
             initial_controllers: voters,
-            // Nobody is deposed because the machine is slow.
+            // Long enough that a slow machine does not cause an election.
             election_timeout_ms: 5000,
             heartbeat_interval_ms: 150,
             snapshot_after_entries: 10_000,
@@ -141,7 +141,7 @@ impl Cluster {
         self.configs.insert(id, config);
     }
 
-    /// Another controller, not in the quorum.
+    /// Configures another controller that is not in the quorum.
     pub(crate) fn newcomer(&mut self, id: i32, change: impl Fn(&mut RaftConfig)) -> Voter {
         let voter = self.reserve(id);
         self.configure(id, Vec::new(), change);
@@ -178,7 +178,8 @@ impl Cluster {
                     None => RaftStore::open(config.clone()).await,
                 };
                 match opened {
-                    // The tasks of a killed controller let go of its directory a moment later.
+                    // The tasks of a killed controller release its directory lock with a short
+                    // delay.
                     Err(OpenError::Locked(_)) if Instant::now() < deadline => {
                         tokio::time::sleep(Duration::from_millis(5)).await;
                     }
@@ -232,27 +233,28 @@ impl Cluster {
         runtime.spawn(async move { std::thread::sleep(time) }).await.unwrap();
     }
 
-    /// Ends a controller without any farewell.
+    /// Kills a controller without closing its store.
     pub(crate) fn kill(&mut self, id: i32) {
         let mut node = self.nodes.remove(&id).unwrap();
         node.runtime.take().unwrap().shutdown_background();
     }
 
-    /// Ends a controller without any farewell, while somebody still holds its store.
+    /// Stops a controller without a leadership transfer. Closes its store, because the test may
+    /// still hold a reference to it.
     pub(crate) async fn stop(&mut self, id: i32) {
         let mut node = self.nodes.remove(&id).unwrap();
         node.store.close().await;
         node.runtime.take().unwrap().shutdown_background();
     }
 
-    /// Ends a controller as an operator would.
+    /// Shuts a controller down gracefully, with a leadership transfer.
     pub(crate) async fn shut_down(&mut self, id: i32) {
         let mut node = self.nodes.remove(&id).unwrap();
         node.store.shutdown().await;
         node.runtime.take().unwrap().shutdown_background();
     }
 
-    /// A controller that leads according to itself.
+    /// Waits for a controller that considers itself the leader.
     pub(crate) async fn leader(&self) -> (i32, ControllerEpoch) {
         let (_, leadership) = self.leader_in(|_| true).await;
         (leadership.leader.unwrap(), leadership.epoch)
@@ -276,7 +278,7 @@ impl Cluster {
     }
 }
 
-/// RocksDB must not be at work when the process ends.
+/// Closes the store, because RocksDB must not be running when the process exits.
 impl Drop for Node {
     fn drop(&mut self) {
         let Some(runtime) = self.runtime.take() else { return };
@@ -290,12 +292,12 @@ impl Drop for Node {
     }
 }
 
-/// Fails instead of hanging.
+/// Awaits `event`, and panics after a timeout instead of hanging.
 pub(crate) async fn eventually<T>(event: impl Future<Output = T>) -> T {
     tokio::time::timeout(WAIT_TIMEOUT, event).await.expect("it happens")
 }
 
-/// Waits until something that sends no events is so.
+/// Polls until `check` returns true.
 pub(crate) async fn until(check: impl Fn() -> bool) {
     eventually(async {
         while !check() {
@@ -310,7 +312,7 @@ pub(crate) async fn applied(store: &RaftStore, check: impl Fn(&metadata::Cluster
     until(|| check(&store.image().1)).await;
 }
 
-/// A record that can be told apart.
+/// A config record for the topic `name` that carries `value`.
 pub(crate) fn record(name: &str, value: impl ToString) -> Record {
     Record::Config(Config {
         resource: ConfigResource::Topic(name.into()),
@@ -318,7 +320,7 @@ pub(crate) fn record(name: &str, value: impl ToString) -> Record {
     })
 }
 
-/// What [`record`] left in an image.
+/// The value that [`record`] stored for `name` in an image.
 pub(crate) fn value(image: &metadata::ClusterImage, name: &str) -> Option<String> {
     let values = image.configs.get(&ConfigResource::Topic(name.into()))?;
     values.get("retention.ms").cloned()

@@ -1,4 +1,4 @@
-//! A cable between two controllers that can be cut, or become slow.
+//! A TCP proxy between two controllers that can be disconnected or slowed down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU16, AtomicU64, AtomicUsize, Ordering::SeqCst};
@@ -18,7 +18,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    /// Connects whoever connects to its port with `target`.
+    /// Starts a proxy that forwards connections to the port `target`.
     pub(crate) async fn to(target: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -56,8 +56,8 @@ impl Wire {
         Self { port, target, connections, cut, attempts, delay_ms }
     }
 
-    /// Leads new connections to another port and keeps the open ones, as a changed DNS record would.
-    /// Returns the previous port.
+    /// Sends new connections to another port and keeps the open ones, as a changed DNS record
+    /// would. Returns the previous port.
     pub(crate) fn redirect(&self, target: u16) -> u16 {
         self.target.swap(target, SeqCst)
     }
@@ -76,18 +76,18 @@ impl Wire {
         self.cut.send_replace(false);
     }
 
-    /// How long everything takes from now on, in each direction.
+    /// Sets the delay of all further traffic, in each direction.
     pub(crate) fn delay(&self, delay: Duration) {
         self.delay_ms.store(delay.as_millis() as u64, SeqCst);
     }
 
-    /// Connections attempted since it was cut.
+    /// The number of connection attempts since the last [`Wire::cut`].
     pub(crate) fn attempts(&self) -> usize {
         self.attempts.load(SeqCst)
     }
 }
 
-/// Returns when the connection ends.
+/// Copies bytes with the configured delay until the connection ends.
 async fn carry(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
