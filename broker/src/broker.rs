@@ -1,4 +1,4 @@
-//! What one broker is made of: the values that every request handler shares.
+//! The broker state that all request handlers share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::replica::{Contacts, FetchSessions, Replicas};
 use crate::self_fencing::SelfFencing;
 use crate::transactions::Transactions;
 
-/// Longer than any broker runs, and short enough to be added to any moment.
+/// Longer than any broker's uptime, but short enough to add to an `Instant` without overflow.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 /// Settings that are read on every request, in the types that the code uses.
@@ -79,7 +79,7 @@ pub struct Broker {
     pub replicas: Arc<Replicas>,
     pub sessions: FetchSessions,
     pub deleted_topics: DeletedTopics,
-    /// What clients have used of their quotas.
+    /// Each client's usage of its quotas.
     pub quotas: TokenBuckets<(QuotaKey, QuotaEntity)>,
     pub contacts: Arc<Contacts>,
     pub self_fencing: SelfFencing,
@@ -87,26 +87,28 @@ pub struct Broker {
     pub transactions: Transactions,
     pub producer_ids: Arc<ProducerIds>,
     pub metrics: Arc<Metrics>,
-    /// What requests and answers of clients may take.
+    /// The memory limits for client requests and responses.
     pub memory: Memory,
 }
 
 impl Broker {
-    /// The cluster as this broker knows it. A request takes it once, so that it sees no half of a change.
+    /// The current metadata image. A request loads it once, so that it sees a consistent state.
     pub fn image(&self) -> Arc<ClusterImage> {
         self.membership.images.load()
     }
 
-    /// Whether another leader may have been elected for partitions that this broker leads: its lease
-    /// has run out. Its own word is worth nothing then; what its followers still fetch is.
+    /// Whether this broker's lease has expired, so that other leaders may have been elected for its
+    /// partitions. A local append then proves nothing; only followers that keep fetching show that
+    /// it still leads.
     pub fn may_have_been_replaced(&self) -> bool {
         self.self_fencing.may_have_been_replaced()
     }
 
-    /// Whether this broker leads a partition, as far as it knows, and no other member of the ISR fetches from it any more.
-    /// If the broker also [may have been replaced](Broker::may_have_been_replaced), clients are sent to other brokers.
-    pub fn is_deserted(&self, partition: &Partition) -> bool {
-        self.self_fencing.is_deserted(partition)
+    /// Whether this broker leads a partition according to its metadata, but no other ISR member
+    /// fetches from it any more. If the broker also [may have been
+    /// replaced](Broker::may_have_been_replaced), clients are sent to other brokers.
+    pub fn has_lost_followers(&self, partition: &Partition) -> bool {
+        self.self_fencing.has_lost_followers(partition)
     }
 
     /// (partitions, replication factor, configuration) of `__consumer_offsets`.

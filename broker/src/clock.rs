@@ -3,14 +3,14 @@
 use std::sync::OnceLock;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-/// Wall-clock time in milliseconds since 1970: record timestamps, retention.
+/// Wall-clock time in milliseconds since the Unix epoch, for record timestamps and retention.
 pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |it| it.as_millis() as i64)
 }
 
-/// Milliseconds since the process started, never set back: leases, lags, sessions.
+/// Monotonic time in milliseconds, for leases, replica lag and sessions.
 pub fn monotonic_ms() -> i64 {
     static START: OnceLock<Instant> = OnceLock::new();
-    // Starts at one day, so that "a while ago" stays positive.
+    // Start at one day, so that subtracting a timeout gives a positive time.
     86_400_000 + START.get_or_init(Instant::now).elapsed().as_millis() as i64
 }

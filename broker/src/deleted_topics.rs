@@ -1,7 +1,8 @@
 //! The names of recently deleted topics.
 //!
-//! A Metadata request that creates a topic usually describes it at once, where Kafka reports it as unknown. After a
-//! deletion it must respond as Kafka does, or a client that waits for the topic to disappear would wait forever.
+//! A Metadata request that auto-creates a topic usually describes it immediately, whereas Kafka
+//! reports it as unknown. After a deletion the broker must respond as Kafka does, or a client that
+//! waits for the topic to disappear would wait forever.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};

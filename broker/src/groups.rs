@@ -1,5 +1,5 @@
-//! Consumer groups on this broker: the pure core of the crate `group`, on the runtime of all
-//! coordinators.
+//! The group coordinator of this broker: runs the state machine of `group_state` on the shared
+//! coordinator runtime.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,7 +47,8 @@ pub enum ConsumerProtocolDisabled {
     Configuration,
 }
 
-/// Runs assignors and regular expressions on at most `group.coordinator.background.threads` threads.
+/// Runs assignors and regular expressions on at most `group.coordinator.background.threads`
+/// threads.
 #[derive(Clone)]
 pub struct Background(Arc<Semaphore>);
 
@@ -69,12 +70,12 @@ impl Background {
 }
 
 impl Groups {
-    /// `damaged` hears of partitions whose logs cannot be read here.
+    /// Partitions whose logs cannot be read on this broker are sent to `unreadable`.
     pub fn new(
         settings: &Settings,
         images: Images,
         self_fencing: SelfFencing,
-        damaged: mpsc::Sender<Arc<Partition>>,
+        unreadable: mpsc::Sender<Arc<Partition>>,
     ) -> Self {
         let threads = settings.i32("group.coordinator.background.threads") as usize;
         let background = Background(Arc::new(Semaphore::new(threads)));
@@ -86,7 +87,7 @@ impl Groups {
                 .list("group.coordinator.rebalance.protocols")
                 .contains(&"consumer"),
             consumer_config: config.consumer.clone(),
-            runtime: Runtime::new(config, images.clone(), damaged, calls),
+            runtime: Runtime::new(config, images.clone(), unreadable, calls),
             images,
             self_fencing,
             background,
@@ -103,7 +104,8 @@ impl Groups {
         }
     }
 
-    /// Ends a transaction in a partition of the offsets topic, and waits until the marker is replicated.
+    /// Ends a transaction in a partition of the offsets topic, and waits until the marker is
+    /// replicated.
     pub async fn write_marker(&self, partition: i32, marker: Marker) -> ErrorCode {
         match self.runtime.ask(partition, Request::WriteMarker(marker)).await {
             Reply::WriteMarker(result) => result.map_or_else(ErrorCode::from, |()| ErrorCode::None),
@@ -116,7 +118,7 @@ impl Groups {
         self.runtime.follow(change);
     }
 
-    /// Asks the coordinator of a group.
+    /// Sends a request to the coordinator shard of a group.
     pub async fn ask(&self, group_id: &str, request: Request) -> Reply {
         match self.partitions() {
             Some(_) if self.is_stale(group_id) => request.refuse(GroupError::NotCoordinator),
@@ -127,19 +129,20 @@ impl Groups {
         }
     }
 
-    /// A replaced coordinator would let members keep partitions that its successor assigns to others.
+    /// Whether this broker may have been replaced as the group's coordinator. A replaced
+    /// coordinator would let members keep partitions that its successor assigns to others.
     fn is_stale(&self, group_id: &str) -> bool {
         self.self_fencing.may_have_been_replaced()
             && offsets_partition(&self.images.load(), group_id)
                 .is_some_and(|it| self.self_fencing.is_stale_coordinator(it))
     }
 
-    /// Asks every shard of this broker the same.
+    /// Sends a request to every shard on this broker.
     pub async fn ask_all(&self, request: Request) -> Vec<Reply> {
         self.runtime.ask_all(request).await
     }
 
-    /// Groups by the shard that they belong to.
+    /// Partitions group ids by their coordinator shard.
     pub fn by_shard(&self, group_ids: Vec<Name>) -> BTreeMap<i32, Vec<Name>> {
         let partitions = self.partitions().unwrap_or(1);
         let mut by_shard: BTreeMap<i32, Vec<Name>> = BTreeMap::new();
@@ -154,12 +157,12 @@ impl Groups {
         self.images.load().topics.get(OFFSETS_TOPIC).map(|it| it.partitions)
     }
 
-    /// Topics, configurations or feature levels have changed in the newest image.
+    /// Notifies the shards that topics, configurations or feature levels have changed.
     pub fn metadata_changed(&self) {
         self.runtime.metadata_changed();
     }
 
-    /// The newest image lacks topics that the one before had: their offsets go too.
+    /// Notifies the shards that topics were deleted, so that they remove those topics' offsets.
     pub fn topics_deleted(&self) {
         self.runtime.topics_deleted();
     }

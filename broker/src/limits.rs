@@ -1,61 +1,64 @@
-//! Bounds of what others can make grow in a broker: clients, the metadata, the number of logs. They are no
-//! settings of Kafka. A bound that one file alone has to know stands in that file.
+//! Fixed limits on resources that grow with clients, the metadata or the number of logs. They are
+//! not Kafka settings. A limit that only one file uses is defined in that file.
 
 use std::time::Duration;
 
-/// Requests of one connection that are being answered. Beyond it the connection is not read.
+/// The limit on in-flight requests per connection. At the limit, the connection is not read.
 pub const REQUESTS_PER_CONNECTION: usize = 64;
 
-/// Answers waiting in memory for a slow reader, in bytes. Beyond it nothing more is answered.
+/// The limit on buffered response bytes per connection. At the limit, no further responses are
+/// produced until the client reads.
 pub const UNSENT_BYTES_PER_CONNECTION: usize = 64 << 20;
 
-/// What a connection may leave unread, and the size of a fetch, beyond `janus.queued.max.response.bytes`.
-pub const ANSWER_BYTES_CROWDED: usize = 1 << 20;
+/// The limit on a connection's buffered response bytes, and on the size of a fetch response, while
+/// `janus.queued.max.response.bytes` is exceeded.
+pub const RESPONSE_BYTES_UNDER_PRESSURE: usize = 1 << 20;
 
-/// Requests that are larger share half of `queued.max.request.bytes`, all others the other half.
+/// Requests above this size share one half of `queued.max.request.bytes`, and smaller ones share
+/// the other half.
 pub const LARGE_REQUEST_BYTES: usize = 2 << 20;
 
-/// While others wait for memory, a request that has some must bring so many bytes in so much time, or
-/// its end.
+/// While other requests wait for memory, a request that holds some must complete or deliver this
+/// many bytes per [`SLOW_REQUEST_TIME`].
 pub const SLOW_REQUEST_BYTES: usize = 1 << 20;
 pub const SLOW_REQUEST_TIME: Duration = Duration::from_secs(3);
 
-/// What a connection reads at once when it is idle; it grows while data keeps coming.
+/// The read size of an idle connection. It grows while data keeps arriving.
 pub const READ_BYTES_MIN: usize = 4 << 10;
 pub const READ_BYTES_MAX: usize = 256 << 10;
 
-/// Reads and writes of one connection before another one has its turn on this thread.
-pub const ROUNDS_PER_TURN: usize = 8;
+/// How many rounds of reads and writes a connection runs before it yields its thread.
+pub const ROUNDS_BEFORE_YIELD: usize = 8;
 
-/// A larger frame gets a buffer of its own, so that records kept in memory pin nothing else.
+/// A larger frame gets its own buffer, so that cached records do not pin unrelated memory.
 pub const SHARED_FRAME_BYTES: usize = 16 << 10;
 
-/// Connections of one listener that have not authenticated yet.
+/// The limit on connections per listener that have not authenticated yet.
 pub const PENDING_HANDSHAKES: usize = 1_024;
 
-/// A frame during a login: the largest OAuth token and its headers.
+/// The largest frame during a login. It fits the largest OAuth token and its headers.
 pub const LOGIN_FRAME_BYTES: usize = 68 << 10;
 
-/// Buffers handed to the kernel in one write.
+/// The limit on buffers in one vectored write.
 pub const WRITE_SLICES: usize = 64;
 
-/// Partitions waiting for the ISR task; where more have something for it, it looks at all.
+/// The capacity of the ISR task's partition queue. If it overflows, the task checks all partitions.
 pub const ISR_QUEUE: usize = 4_096;
 
-/// Lists of partition changes waiting for one fetcher. Each comes from one update of the metadata.
+/// The capacity of a fetcher's queue. Each item is the partition changes of one metadata update.
 pub const FETCHER_QUEUE: usize = 64;
 
-/// Requests waiting for one coordinator shard.
+/// The capacity of a coordinator shard's request queue.
 pub const COORDINATOR_QUEUE: usize = 1_024;
 
-/// Coordinator shards that replay their logs at a time.
+/// How many coordinator shards may replay their logs concurrently.
 pub const COORDINATOR_LOADS: usize = 2;
 
-/// Partitions and groups that have series of their own in /metrics.
+/// The limits on partitions and groups that have their own series in /metrics.
 pub const MEASURED_PARTITIONS: usize = 10_000;
 pub const MEASURED_GROUPS: usize = 1_000;
 
-/// Memory that a decompressed batch may take when the broker has to look inside.
+/// The limit on the decompressed size of a batch whose records the broker must inspect.
 pub const DECOMPRESSED_BYTES: usize = 64 << 20;
 
 /// How the open file limit is divided. The remainder is for outgoing connections and for files that

@@ -1,4 +1,5 @@
-//! Appends transaction markers to the partitions that this broker leads, and waits until they are replicated.
+//! Appends transaction markers to the partitions that this broker leads, and waits until they are
+//! replicated.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -84,8 +85,9 @@ fn code_of(completion: &Completion, slot: usize) -> Option<ErrorCode> {
     Some(completion.outcome(slot)?.map_or_else(|error| error.code(), |()| ErrorCode::None))
 }
 
-/// A coordinator whose log was restored from an older copy can be behind the partitions. It would retry for ever, so its
-/// marker counts as written once the records that supersede it are replicated.
+/// A coordinator whose log was restored from an older copy can be behind the partitions. It would
+/// retry for ever, so its marker counts as written once the records that supersede it are
+/// replicated.
 async fn skip_superseded(
     hosted: Result<Arc<Partition>, ReplicaError>,
     marker: Marker,
@@ -104,7 +106,8 @@ async fn skip_superseded(
     Ok(code_of(&completion, 0).unwrap_or(ErrorCode::RequestTimedOut))
 }
 
-/// The group coordinator writes the markers of its topic, because they decide its pending offsets.
+/// The group coordinator writes the markers of `__consumer_offsets`, because they commit or abort
+/// its pending offsets.
 async fn complete_offsets(groups: &Groups, partition: i32, marker: Marker) -> ErrorCode {
     let Marker { producer_id, producer_epoch, coordinator_epoch, commit, transaction_version } =
         marker;

@@ -1,12 +1,12 @@
-//! How much memory the requests and answers of all clients together may take.
+//! Limits the total memory of all clients' requests and responses.
 //!
-//! A request pays for its whole length before anything is kept for it, and gets it back when it is
-//! answered. Who cannot pay is not read: the wait is handed on to the client by TCP. Waiting is fair,
-//! and nobody waits while holding a part. Requests of large size have a share of their own, so that a
-//! few that come slowly do not stand before the many that do not. Other brokers do not pay: what
-//! clients wait for comes from them.
+//! A request reserves its full length before it is buffered, and releases it when its response is
+//! ready. A connection that cannot reserve is not read, so TCP applies backpressure to the client.
+//! Reservations are granted in FIFO order, and never in part. Large requests have a separate pool,
+//! so that a few slow ones do not block the many ordinary ones. Other brokers are exempt, because
+//! client requests wait for replication.
 //!
-//! Answers are bounded softly: while too much is unread, each connection gets little ahead.
+//! The limit on responses is soft: while it is exceeded, each connection may buffer only a little.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -17,21 +17,22 @@ use std::task::{Context, Poll};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::limits::{
-    ANSWER_BYTES_CROWDED, LARGE_REQUEST_BYTES, SHARED_FRAME_BYTES, UNSENT_BYTES_PER_CONNECTION,
+    LARGE_REQUEST_BYTES, RESPONSE_BYTES_UNDER_PRESSURE, SHARED_FRAME_BYTES,
+    UNSENT_BYTES_PER_CONNECTION,
 };
 
-/// What all connections share.
+/// The memory accounting that all connections share.
 #[derive(Debug)]
 pub struct Memory {
-    ordinary: Share,
-    large: Share,
+    ordinary: Pool,
+    large: Pool,
     unsent: AtomicUsize,
     /// `janus.queued.max.response.bytes`
     response_bytes_max: usize,
 }
 
 #[derive(Debug)]
-struct Share {
+struct Pool {
     bytes: usize,
     free: Arc<Semaphore>,
     waiting: Arc<AtomicUsize>,
@@ -42,20 +43,20 @@ impl Memory {
     pub fn new(request_bytes_max: Option<usize>, response_bytes_max: usize) -> Self {
         let half = request_bytes_max.map_or(Semaphore::MAX_PERMITS, |bytes| bytes / 2);
         Self {
-            ordinary: Share::new(half),
-            large: Share::new(half),
+            ordinary: Pool::new(half),
+            large: Pool::new(half),
             unsent: AtomicUsize::new(0),
             response_bytes_max,
         }
     }
 
-    fn share(&self, length: usize) -> &Share {
+    fn pool(&self, length: usize) -> &Pool {
         if length > LARGE_REQUEST_BYTES { &self.large } else { &self.ordinary }
     }
 
-    /// Whether somebody waits for what a request of this length has.
-    pub fn is_wanted(&self, length: usize) -> bool {
-        self.share(length).waiting.load(Relaxed) > 0
+    /// Whether any request is waiting for the pool that a request of this length uses.
+    pub fn has_waiters(&self, length: usize) -> bool {
+        self.pool(length).waiting.load(Relaxed) > 0
     }
 
     pub fn unsent(&self, bytes: usize) {
@@ -66,42 +67,51 @@ impl Memory {
         self.unsent.fetch_sub(bytes, Relaxed);
     }
 
-    /// Whether clients leave so much unread that nobody gets far ahead any more.
-    fn is_crowded(&self) -> bool {
+    /// Whether the unsent responses of all connections have reached
+    /// `janus.queued.max.response.bytes`.
+    fn is_under_pressure(&self) -> bool {
         self.unsent.load(Relaxed) >= self.response_bytes_max
     }
 
-    /// How much one connection may leave unread before it is answered no further.
+    /// How many unsent bytes a connection may buffer before it stops producing responses.
     pub fn unsent_bytes_max(&self) -> usize {
-        if self.is_crowded() { ANSWER_BYTES_CROWDED } else { UNSENT_BYTES_PER_CONNECTION }
+        if self.is_under_pressure() {
+            RESPONSE_BYTES_UNDER_PRESSURE
+        } else {
+            UNSENT_BYTES_PER_CONNECTION
+        }
     }
 
-    /// How large the answer to one fetch of a client may be, of `configured` bytes.
+    /// The size limit of a client's fetch response: `configured`, or less under memory pressure.
     pub fn fetch_bytes_max(&self, configured: usize) -> usize {
-        if self.is_crowded() { configured.min(ANSWER_BYTES_CROWDED) } else { configured }
+        if self.is_under_pressure() {
+            configured.min(RESPONSE_BYTES_UNDER_PRESSURE)
+        } else {
+            configured
+        }
     }
 }
 
-impl Share {
+impl Pool {
     fn new(bytes: usize) -> Self {
         let bytes = bytes.clamp(1, Semaphore::MAX_PERMITS);
         Self { bytes, free: Arc::new(Semaphore::new(bytes)), waiting: Arc::default() }
     }
 }
 
-/// What the next request of a connection has, or waits for.
+/// The memory reservation for the next request of a connection.
 #[derive(Default)]
-pub enum Claim {
+pub enum Reservation {
     #[default]
     Nothing,
     Waiting(Pin<Box<dyn Future<Output = OwnedSemaphorePermit> + Send>>),
-    /// `None`: it is free.
+    /// `None` if the request is small enough to need no reservation.
     Granted(Option<OwnedSemaphorePermit>),
 }
 
-impl Claim {
-    /// Ready when a request of this length may be read. Small ones are free: they come whole with
-    /// what a connection reads anyway.
+impl Reservation {
+    /// Ready when a request of this length may be read. Small requests need no reservation, because
+    /// they fit into the connection's ordinary read buffer.
     pub fn poll(&mut self, memory: &Memory, length: usize, context: &mut Context<'_>) -> Poll<()> {
         if matches!(self, Self::Nothing) {
             *self = Self::new(memory, length);
@@ -119,14 +129,14 @@ impl Claim {
         if length <= SHARED_FRAME_BYTES {
             return Self::Granted(None);
         }
-        let share = memory.share(length);
-        // What is larger than the share goes alone.
-        let bytes = u32::try_from(length.min(share.bytes)).expect("a length is an i32");
-        if let Ok(permit) = share.free.clone().try_acquire_many_owned(bytes) {
+        let pool = memory.pool(length);
+        // A request that is larger than the pool reserves the whole pool.
+        let bytes = u32::try_from(length.min(pool.bytes)).expect("a length is an i32");
+        if let Ok(permit) = pool.free.clone().try_acquire_many_owned(bytes) {
             return Self::Granted(Some(permit));
         }
-        let free = share.free.clone();
-        let waiter = Waiter::new(&share.waiting);
+        let free = pool.free.clone();
+        let waiter = Waiter::new(&pool.waiting);
         Self::Waiting(Box::pin(async move {
             let permit = free.acquire_many_owned(bytes).await.expect("never closed");
             drop(waiter);
@@ -138,12 +148,12 @@ impl Claim {
         matches!(self, Self::Waiting(_))
     }
 
-    /// Whether it holds what others may wait for.
-    pub fn holds(&self) -> bool {
+    /// Whether this reservation holds memory from a pool.
+    pub fn holds_memory(&self) -> bool {
         matches!(self, Self::Granted(Some(_)))
     }
 
-    /// Hands over what the request has paid.
+    /// Takes the granted permit, and resets the reservation for the next request.
     pub fn take(&mut self) -> Option<OwnedSemaphorePermit> {
         match std::mem::take(self) {
             Self::Granted(permit) => permit,
@@ -152,7 +162,7 @@ impl Claim {
     }
 }
 
-/// One of those who wait.
+/// Counts a request as waiting for memory until it is dropped.
 struct Waiter(Arc<AtomicUsize>);
 
 impl Waiter {
@@ -176,28 +186,28 @@ mod tests {
 
     const RESPONSE_BYTES: usize = 256 << 20;
 
-    fn poll(claim: &mut Claim, memory: &Memory, length: usize) -> bool {
-        claim.poll(memory, length, &mut Context::from_waker(Waker::noop())).is_ready()
+    fn poll(reservation: &mut Reservation, memory: &Memory, length: usize) -> bool {
+        reservation.poll(memory, length, &mut Context::from_waker(Waker::noop())).is_ready()
     }
 
     #[test]
-    fn a_request_waits_until_there_is_room_and_others_wait_behind_it() {
+    fn requests_wait_for_memory_in_fifo_order() {
         let memory = Memory::new(Some(2 << 20), RESPONSE_BYTES);
         let (mut first, mut second, mut third) = Default::default();
         assert!(poll(&mut first, &memory, 600 << 10));
-        assert!(!memory.is_wanted(1));
+        assert!(!memory.has_waiters(1));
         assert!(!poll(&mut second, &memory, 600 << 10));
         assert!(!poll(&mut third, &memory, 100 << 10), "there is room, but the second came first");
-        assert!(memory.is_wanted(1));
-        let answered = first.take();
+        assert!(memory.has_waiters(1));
+        let permit = first.take();
         assert!(!poll(&mut second, &memory, 600 << 10));
-        drop(answered);
+        drop(permit);
         assert!(poll(&mut second, &memory, 600 << 10) && poll(&mut third, &memory, 100 << 10));
-        assert!(!memory.is_wanted(1));
+        assert!(!memory.has_waiters(1));
     }
 
     #[test]
-    fn who_gives_up_lets_the_next_one_go_on() {
+    fn a_cancelled_reservation_unblocks_the_next_one() {
         let memory = Memory::new(Some(2 << 20), RESPONSE_BYTES);
         let (mut first, mut second, mut third) = Default::default();
         assert!(poll(&mut first, &memory, 600 << 10));
@@ -205,41 +215,45 @@ mod tests {
         assert!(!poll(&mut third, &memory, 100 << 10));
         drop(second);
         assert!(poll(&mut third, &memory, 100 << 10));
-        assert!(!memory.is_wanted(1));
+        assert!(!memory.has_waiters(1));
     }
 
     #[test]
-    fn a_request_that_is_larger_than_everything_goes_alone() {
+    fn a_request_larger_than_the_pool_reserves_all_of_it() {
         let memory = Memory::new(Some(8 << 20), RESPONSE_BYTES);
         let (mut small, mut huge) = Default::default();
         assert!(poll(&mut small, &memory, 3 << 20));
         assert!(!poll(&mut huge, &memory, 100 << 20));
         drop(small);
         assert!(poll(&mut huge, &memory, 100 << 20));
-        let mut next = Claim::default();
+        let mut next = Reservation::default();
         assert!(!poll(&mut next, &memory, 3 << 20));
         drop(huge);
         assert!(poll(&mut next, &memory, 3 << 20));
     }
 
     #[test]
-    fn large_requests_do_not_stand_before_ordinary_ones_and_small_ones_are_free() {
+    fn large_requests_do_not_block_ordinary_ones_and_small_ones_need_no_reservation() {
         let memory = Memory::new(Some(8 << 20), RESPONSE_BYTES);
         let (mut large, mut ordinary, mut small) = Default::default();
         assert!(poll(&mut large, &memory, 64 << 20));
-        assert!(poll(&mut ordinary, &memory, 1 << 20) && ordinary.holds());
-        assert!(poll(&mut small, &memory, SHARED_FRAME_BYTES) && !small.holds());
+        assert!(poll(&mut ordinary, &memory, 1 << 20) && ordinary.holds_memory());
+        assert!(poll(&mut small, &memory, SHARED_FRAME_BYTES) && !small.holds_memory());
         let unlimited = Memory::new(None, RESPONSE_BYTES);
-        let mut claims: Vec<Claim> = (0..100).map(|_| Claim::default()).collect();
-        assert!(claims.iter_mut().all(|claim| poll(claim, &unlimited, 100 << 20)));
+        let mut reservations: Vec<Reservation> = (0..100).map(|_| Reservation::default()).collect();
+        assert!(reservations.iter_mut().all(|reservation| poll(
+            reservation,
+            &unlimited,
+            100 << 20
+        )));
     }
 
     #[test]
-    fn unread_answers_of_all_make_each_connection_wait_sooner() {
+    fn unsent_responses_over_the_total_limit_lower_the_connection_limits() {
         let memory = Memory::new(None, RESPONSE_BYTES);
         memory.unsent(RESPONSE_BYTES);
-        assert_eq!(memory.unsent_bytes_max(), ANSWER_BYTES_CROWDED);
-        assert_eq!(memory.fetch_bytes_max(50 << 20), ANSWER_BYTES_CROWDED);
+        assert_eq!(memory.unsent_bytes_max(), RESPONSE_BYTES_UNDER_PRESSURE);
+        assert_eq!(memory.fetch_bytes_max(50 << 20), RESPONSE_BYTES_UNDER_PRESSURE);
         memory.sent(1);
         assert_eq!(memory.unsent_bytes_max(), UNSENT_BYTES_PER_CONNECTION);
         assert_eq!(memory.fetch_bytes_max(50 << 20), 50 << 20);

@@ -13,7 +13,7 @@ use tokio::sync::watch;
 /// The dynamic keys that affect the network.
 const KEY_PREFIXES: [&str; 5] = ["listener", "max.connection", "principal.", "sasl.", "ssl."];
 
-/// Their values: the cluster default, and this broker's own.
+/// The dynamic values of the network keys: the cluster-wide default, then this broker's own.
 pub type Dynamic = [BTreeMap<String, String>; 2];
 
 pub struct Network {
@@ -40,7 +40,7 @@ pub struct ListenerConfig {
     pub limits: Limits,
 }
 
-/// `None` is no limit.
+/// Connection limits. `None` means unlimited.
 #[derive(Clone, Copy, Default)]
 pub struct Limits {
     /// `max.connections`
@@ -89,7 +89,8 @@ impl Network {
         )
     }
 
-    /// The dynamic values after a change, if it affects the network. The controller rejects a malformed one.
+    /// The dynamic values after a change, if it affects the network. The controller rejects a
+    /// malformed one.
     pub fn preview(&self, image: &ClusterImage, change: &AlterConfigs) -> Option<Dynamic> {
         let index = match change.resource {
             ConfigResource::BrokerDefault => 0,
@@ -134,9 +135,10 @@ impl Network {
         Ok(())
     }
 
-    /// For a start with values that [`Self::apply`] rejects. Applies them without the dynamic listeners, which an edit
-    /// of the configuration file may have outdated. If that fails too, returns the listeners that must not serve,
-    /// because the file alone may protect them less. Blocks.
+    /// Handles dynamic values that [`Self::apply`] rejects at startup. Applies them without the
+    /// dynamic listeners, which an edit of the configuration file may have outdated. If that fails
+    /// too, returns the listeners that must not serve, because the static configuration alone may
+    /// be less secure. Blocks.
     pub fn fall_back(&self, mut dynamic: Dynamic) -> BTreeSet<String> {
         for values in &mut dynamic {
             values.remove("listeners");
@@ -149,7 +151,7 @@ impl Network {
         let security = |settings: &Settings, name: &str| {
             let mut properties = settings.listener_properties(name, None);
             properties.retain(|key, _| !key.starts_with("max.connection"));
-            // SASL_SSL ignores the same value without a prefix.
+            // Compare the listener-prefixed key too, because SASL_SSL ignores the unprefixed one.
             (properties, settings.listener_override(name, "ssl.client.auth").is_some())
         };
         let affected = self.registered.listeners.iter().filter(|it| {
@@ -162,7 +164,8 @@ impl Network {
     fn prepare(&self, [default, own]: &Dynamic) -> Result<(Settings, NetworkConfig), ConfigErrors> {
         let settings = self.settings.with_dynamic(default, own);
         let wanted = Listeners::of_broker(&settings, &config::host_name())?;
-        // Controllers take a closed port for a dead broker, and clients are still sent there.
+        // Registered listeners must not change: controllers treat a closed port as a dead broker,
+        // and clients would still be sent to it.
         let changed = self
             .registered
             .listeners
@@ -266,7 +269,8 @@ fn per_ip_overrides(settings: &Settings) -> Result<BTreeMap<IpAddr, usize>, Conf
 mod tests {
     use super::*;
 
-    /// Starts with one of two mechanisms disabled dynamically, next to a value that cannot be applied.
+    /// Starts with one of two mechanisms disabled dynamically, next to a value that cannot be
+    /// applied.
     fn start_with(invalid: (&str, &str)) -> (Network, BTreeSet<String>) {
         let text = "node.id=1\nsasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512\n\
                     listeners=PLAINTEXT://127.0.0.1:1,SASL_PLAINTEXT://127.0.0.1:2";

@@ -1,7 +1,7 @@
 //! Continuing without a failed log directory.
 //!
-//! After a failed write, nothing that a process knows about the disk can be trusted. The broker therefore executes
-//! itself again, and starts as after a crash with that directory missing.
+//! After a failed write, nothing that a process knows about the disk can be trusted. The broker
+//! therefore executes itself again, and starts as after a crash with that directory missing.
 
 use std::env;
 use std::io;
@@ -15,8 +15,8 @@ use rustix::io::Errno;
 /// Passes the failed directories to the next process. Entries of `log.dirs` contain no comma.
 const VARIABLE: &str = "JANUS_OFFLINE_LOG_DIRS";
 
-/// The directories that failed before this process replaced the last one, and those whose disk rejects a write now.
-/// None if no directory would remain: opening them then reports the cause.
+/// The directories that failed before the broker re-executed itself, and those whose disk fails a
+/// write now. Empty if no directory would remain: opening them then reports the cause.
 pub fn find(log_dirs: &[PathBuf]) -> Vec<PathBuf> {
     let inherited = env::var(VARIABLE).unwrap_or_default();
     let has_failed = |directory: &&PathBuf| {
@@ -40,7 +40,8 @@ pub fn restart_without(offline: &[PathBuf]) -> io::Error {
         command.arg0(arguments.next().unwrap_or_default()).args(arguments);
         command.env(VARIABLE, &offline).exec()
     };
-    // The path keeps the name of the process. It is gone if an upgrade has replaced the file.
+    // Try the executable's path first, which preserves the process name. That fails if an upgrade
+    // has replaced the file.
     env::current_exe().map(execute).ok();
     execute("/proc/self/exe".into())
 }

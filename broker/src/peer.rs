@@ -1,8 +1,9 @@
 //! A connection to another broker's inter-broker listener.
 //!
-//! After TLS and the listener's SASL login, if any, comes the mechanism `JANUS`, whose token proves membership
-//! of the cluster and names the broker: only such a connection may fetch as a replica. The cluster id and
-//! node id of the peer are verified too, since a stale name can lead to another broker.
+//! After TLS and the listener's SASL login, if any, comes the mechanism `JANUS`, whose token proves
+//! membership of the cluster and names the broker: only such a connection may fetch as a replica.
+//! The cluster id and node id of the peer are verified too, since a stale name can lead to another
+//! broker.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -34,7 +35,7 @@ const TLS_TIMEOUT: Duration = Duration::from_secs(3);
 const PREFETCH_INTERVAL: Duration = Duration::from_secs(1);
 /// The resource type of a broker in DescribeConfigs.
 const BROKER_RESOURCE: i8 = 4;
-/// Larger than any fetch answer that a broker asks for.
+/// Larger than any fetch response that a broker requests.
 const FRAME_BYTES_MAX: usize = 128 << 20;
 
 #[derive(Clone, Debug)]
@@ -43,7 +44,7 @@ pub struct PeerOptions {
     pub cluster_id: Arc<str>,
     pub inter_broker_listener: String,
     pub security: Arc<PeerSecurity>,
-    /// Where to reach brokers instead of where they say (`janus.peer.address.map`).
+    /// Addresses that override the brokers' advertised ones (`janus.peer.address.map`).
     pub addresses: BTreeMap<BrokerId, String>,
 }
 
@@ -58,7 +59,7 @@ pub struct PeerSecurity {
     pub log: LogLimit,
 }
 
-/// Why talking to a broker failed: connect again, to whoever leads by then.
+/// A failed exchange with another broker. The caller reconnects, to the leader at that time.
 #[derive(Debug, thiserror::Error)]
 pub enum PeerError {
     #[error("broker {0} is not registered with listener {1}")]
@@ -93,12 +94,12 @@ pub struct PeerConnection {
     received: BytesMut,
     client_id: Str,
     correlation_id: i32,
-    /// Correlation ids of requests without an answer so far, oldest first, and when each is given up.
-    due: std::collections::VecDeque<(i32, Instant)>,
+    /// The correlation ids and deadlines of the in-flight requests, oldest first.
+    in_flight: std::collections::VecDeque<(i32, Instant)>,
 }
 
 impl PeerConnection {
-    /// Connects to the broker's inter-broker endpoint and proves who this broker is.
+    /// Connects to a broker's inter-broker endpoint and authenticates as this broker.
     pub async fn connect(
         options: &PeerOptions,
         image: &ClusterImage,
@@ -160,7 +161,8 @@ impl PeerConnection {
         Ok(())
     }
 
-    /// Proves who this broker is and checks who the peer is, in two round trips. Returns what does not match.
+    /// Authenticates as this broker and verifies the peer's cluster id and node id, in two round
+    /// trips. Returns a description of any mismatch.
     async fn identify(
         &mut self,
         options: &PeerOptions,
@@ -215,7 +217,7 @@ impl PeerConnection {
             received: BytesMut::new(),
             client_id: Str::from(format!("broker-{me}")),
             correlation_id: 0,
-            due: std::collections::VecDeque::new(),
+            in_flight: std::collections::VecDeque::new(),
         }
     }
 
@@ -228,8 +230,8 @@ impl PeerConnection {
         self.receive::<R>(version).await
     }
 
-    /// Sends a request; its answer comes with a later [`PeerConnection::receive`], within `time_limit`
-    /// from now on.
+    /// Sends a request. A later [`PeerConnection::receive`] returns the response, which must arrive
+    /// within `time_limit` from now.
     pub async fn send<R: Request>(
         &mut self,
         request: &R,
@@ -250,19 +252,19 @@ impl PeerConnection {
             written.map_err(|_| PeerError::TimedOut)??;
         }
         timeout_at(deadline, self.stream.flush()).await.map_err(|_| PeerError::TimedOut)??;
-        self.due.push_back((self.correlation_id, deadline));
+        self.in_flight.push_back((self.correlation_id, deadline));
         Ok(())
     }
 
-    /// Waits for the answer to the oldest request. Cancel-safe: what has arrived is kept, and waiting
-    /// again gives the other side no more time.
+    /// Waits for the response to the oldest request. Cancel-safe: received bytes are kept, and
+    /// calling it again does not extend the deadline.
     pub async fn receive<R: Request>(&mut self, version: i16) -> Result<R::Response, PeerError> {
-        let oldest = self.due.front().copied();
+        let oldest = self.in_flight.front().copied();
         let (due, deadline) =
             oldest.ok_or_else(|| PeerError::Garbled("no request is in flight".into()))?;
         let frame = timeout_at(deadline, self.read_frame()).await;
         let frame = frame.map_err(|_| PeerError::TimedOut)??;
-        self.due.pop_front();
+        self.in_flight.pop_front();
         kafka::decode_response::<R>(frame, due, version)
             .map_err(|error| PeerError::Garbled(error.to_string()))
     }
@@ -350,19 +352,19 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whatever_else_happens_a_silent_broker_is_given_up() {
+    async fn a_request_times_out_even_if_receive_is_cancelled_repeatedly() {
         let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(silent.local_addr().unwrap()).await.unwrap();
         let mut connection = PeerConnection::over(stream.into(), 1);
         let time_limit = Duration::from_millis(100);
         connection.send(&FetchRequest::default(), 17, time_limit).await.unwrap();
-        let answer = loop {
+        let response = loop {
             tokio::select! {
-                answer = connection.receive::<FetchRequest>(17) => break answer,
-                // News of other things come more often than that.
+                response = connection.receive::<FetchRequest>(17) => break response,
+                // Other events cancel the receive more often than the timeout.
                 () = tokio::time::sleep(time_limit / 10) => {}
             }
         };
-        assert!(matches!(answer, Err(PeerError::TimedOut)));
+        assert!(matches!(response, Err(PeerError::TimedOut)));
     }
 }

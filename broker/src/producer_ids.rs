@@ -1,5 +1,5 @@
-//! Ids for idempotent producers. They come in blocks from the controller, so that no two brokers ever
-//! give out the same one.
+//! Ids for idempotent producers. The controller allocates them in blocks, so that no two brokers
+//! assign the same id.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -10,24 +10,26 @@ use tokio::sync::Mutex;
 
 use crate::control::{Membership, Requester};
 
-/// Ids in one block of the controller (Kafka's ProducerIdsBlock).
+/// The number of ids in a block from the controller (Kafka's ProducerIdsBlock).
 const BLOCK: i64 = 1_000;
 const BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The ids of the current block that are left.
+/// The unused ids of the current block.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
-    /// With the generation of the metadata store in which they were requested.
+    /// The metadata store generation in which the block was requested, and its unused ids.
     left: Mutex<(u32, Range<i64>)>,
 }
 
 impl ProducerIds {
-    /// An id that no producer of this cluster has had. `me`: this broker.
+    /// Returns a producer id that is unique in the cluster. `me` is this broker's id.
     pub async fn next(&self, me: BrokerId, membership: &Membership) -> Result<i64, ErrorCode> {
-        // Held while a block is fetched: others wait for the same block.
+        // The lock is held while a block is requested, so concurrent callers wait for the same
+        // block.
         let (requested_in, left) = &mut *self.left.lock().await;
         let generation = membership.images.published().epoch.generation;
-        // A block from before a recovery may come from a restored store, which assigns blocks a second time.
+        // Discard a block from before a recovery, because a restored store may assign it a second
+        // time.
         if left.is_empty() || *requested_in != generation {
             *left = allocate(me, membership).await?;
             *requested_in = generation;

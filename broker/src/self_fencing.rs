@@ -1,6 +1,8 @@
-//! Whether this broker may have lost the partitions that its metadata says it leads (`janus.self.fencing`).
+//! Detects that this broker may have lost the leadership that its metadata shows
+//! (`janus.self.fencing`).
 //!
-//! A valid lease rules that out. Without one, clients are sent elsewhere once the possible successors stop fetching.
+//! A valid lease rules that out. Without one, clients are sent elsewhere once the possible
+//! successors stop fetching.
 
 use std::sync::Arc;
 
@@ -40,18 +42,22 @@ impl SelfFencing {
         self.is_enabled && !self.membership.is_in_touch() && !mutants::active(Mutant::TrustOldLease)
     }
 
-    /// Whether this broker leads a partition, as far as it knows, and no other member of the ISR fetches from it.
-    pub fn is_deserted(&self, partition: &Partition) -> bool {
-        is_deserted(partition, self.me, &[], |id| self.fetches(id))
+    /// Whether this broker leads a partition according to its metadata, but no other ISR member
+    /// fetches from it.
+    pub fn has_lost_followers(&self, partition: &Partition) -> bool {
+        has_lost_followers(partition, self.me, &[], |id| self.fetches(id))
     }
 
-    /// Whether another broker may be the coordinator for a partition of an internal topic that this one leads.
+    /// Whether another broker may be the coordinator for a partition of an internal topic that this
+    /// one leads.
     ///
-    /// A coordinator responds to heartbeats without a write that would expose its successor, so the ELR counts too.
+    /// A coordinator responds to heartbeats without a write that would expose its successor, so the
+    /// ELR counts too.
     pub fn is_stale_coordinator(&self, partition: &Partition) -> bool {
         let since_ms = monotonic_ms() - 2 * self.silence_max_ms;
         let follows = |id| self.fetches(id) && self.contacts.keeps_fetching(id, since_ms);
-        self.may_have_been_replaced() && is_deserted(partition, self.me, &partition.elr, follows)
+        self.may_have_been_replaced()
+            && has_lost_followers(partition, self.me, &partition.elr, follows)
     }
 
     fn fetches(&self, broker: BrokerId) -> bool {
@@ -60,7 +66,7 @@ impl SelfFencing {
     }
 }
 
-fn is_deserted(
+fn has_lost_followers(
     partition: &Partition,
     me: BrokerId,
     eligible: &[BrokerId],
@@ -77,18 +83,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_is_deserted_when_no_other_replica_in_sync_fetches() {
+    fn a_leader_has_lost_its_followers_when_no_other_isr_member_fetches() {
         let partition = contract::partition("orders", 0, &[1, 2, 3]);
-        let is_deserted = |partition: &Partition, me, fetching: &[BrokerId]| {
-            is_deserted(partition, me, &partition.elr, |id| fetching.contains(&id))
+        let has_lost_followers = |partition: &Partition, me, fetching: &[BrokerId]| {
+            has_lost_followers(partition, me, &partition.elr, |id| fetching.contains(&id))
         };
         assert_eq!((partition.leader, &*partition.isr), (Some(1), &[1, 2, 3][..]));
-        assert!(is_deserted(&partition, 1, &[]));
-        assert!(!is_deserted(&partition, 1, &[3]));
-        assert!(!is_deserted(&partition, 2, &[]), "others may know better");
+        assert!(has_lost_followers(&partition, 1, &[]));
+        assert!(!has_lost_followers(&partition, 1, &[3]));
+        assert!(!has_lost_followers(&partition, 2, &[]), "others may know better");
         let alone = Partition { isr: vec![1].into(), ..partition };
-        assert!(!is_deserted(&alone, 1, &[2, 3]), "nobody else could lead");
+        assert!(!has_lost_followers(&alone, 1, &[2, 3]), "nobody else could lead");
         let replaceable = Partition { elr: vec![3].into(), ..alone };
-        assert!(is_deserted(&replaceable, 1, &[2]) && !is_deserted(&replaceable, 1, &[3]));
+        assert!(
+            has_lost_followers(&replaceable, 1, &[2]) && !has_lost_followers(&replaceable, 1, &[3])
+        );
     }
 }

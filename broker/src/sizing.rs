@@ -1,8 +1,10 @@
-//! Defaults that follow the machine: threads by its CPU cores, memory budgets by the process's memory limit.
+//! Defaults that scale with the machine: thread counts with its CPU cores, and memory budgets with
+//! the process's memory limit.
 
 use config::Settings;
 
-/// Each budget, and the divisor of the memory limit that caps its default. They reach their full size at 2 GiB.
+/// Each budget, and the divisor of the memory limit that caps its default. They reach their full
+/// size at 2 GiB.
 const MEMORY_SHARES: [(&str, u64); 5] = [
     ("queued.max.request.bytes", 8),
     ("janus.queued.max.response.bytes", 8),
@@ -13,17 +15,17 @@ const MEMORY_SHARES: [(&str, u64); 5] = [
 const BUDGET_BYTES_MIN: u64 = 1 << 20;
 const FETCHERS_MAX: usize = 8;
 
-/// What a process may use, within the limits of its cgroup.
+/// The CPU and memory available to a process, within the limits of its cgroup.
 #[derive(Clone, Copy, Debug)]
 pub struct Resources {
     /// CPU cores.
     pub cores: usize,
-    /// `None` if it cannot be read.
+    /// The memory limit, or `None` if it cannot be read.
     pub memory_bytes: Option<u64>,
 }
 
 impl Resources {
-    /// Reads them from the operating system.
+    /// Reads this process's limits from the operating system.
     pub fn of_process() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         Self { cores, memory_bytes: procinfo::memory_limit_bytes() }
@@ -55,7 +57,7 @@ pub fn blocking_threads(settings: &Settings) -> usize {
     (2 * network_threads(settings)).max(16)
 }
 
-/// One line for the log.
+/// Formats the thread counts and memory budgets as one log line.
 pub(crate) fn describe(settings: &Settings) -> String {
     let threads = ["num.network.threads", "num.io.threads", "num.replica.fetchers"];
     let keys = threads.into_iter().chain(MEMORY_SHARES.map(|(key, _)| key));

@@ -18,7 +18,7 @@ use security::{
 
 use super::Context;
 use super::forward::{CHANGES_MAX, DEFAULT_TIMEOUT, current_image, forward};
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 
 /// The ACLs of a request are one command, which must fit into a gRPC message.
 const COMMAND_BYTES_MAX: usize = 3 << 20;
@@ -82,18 +82,18 @@ pub(super) async fn delete_acls(
 async fn delete(
     context: &Context,
     filters: &[DeleteAclsFilter],
-) -> Result<Vec<Result<Vec<AclBinding>, Refusal>>, Refusal> {
+) -> Result<Vec<Result<Vec<AclBinding>, ApiError>>, ApiError> {
     check_enabled(context, "No Authorizer is configured.")?;
     let image = current_image(context).await?;
     let (mut results, mut all) = (Vec::new(), Vec::new());
     for requested in filters {
-        let found = filter(requested).map(|it| image.acls.find(&it)).map_err(Refusal::from);
+        let found = filter(requested).map(|it| image.acls.find(&it)).map_err(ApiError::from);
         all.extend(found.iter().flatten().cloned());
         if all.len() > CHANGES_MAX {
             return Err(too_large());
         }
         results.push(found);
-        // Each filter may scan all ACLs.
+        // Yield between filters, because each may scan all ACLs.
         tokio::task::coop::consume_budget().await;
     }
     submit(context, Command::DeleteAcls, all).await?;
@@ -104,7 +104,7 @@ async fn submit(
     context: &Context,
     command: fn(Vec<AclBinding>) -> Command,
     acls: Vec<AclBinding>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let bytes: usize = acls.iter().flat_map(AclBinding::texts).map(str::len).sum();
     if acls.len() > CHANGES_MAX || bytes > COMMAND_BYTES_MAX {
         return Err(too_large());
@@ -116,26 +116,26 @@ async fn submit(
         .try_for_each(|it| it.map(drop))
 }
 
-fn too_large() -> Refusal {
-    Refusal::invalid_request(format!(
+fn too_large() -> ApiError {
+    ApiError::invalid_request(format!(
         "one request can change at most {CHANGES_MAX} ACLs of {COMMAND_BYTES_MAX} bytes in total; send several requests"
     ))
 }
 
-fn check_enabled(context: &Context, message: &str) -> Result<(), Refusal> {
+fn check_enabled(context: &Context, message: &str) -> Result<(), ApiError> {
     match context.broker.options.authorizer {
         Some(_) => Ok(()),
-        None => Err(Refusal::new(ErrorCode::SecurityDisabled, message)),
+        None => Err(ApiError::new(ErrorCode::SecurityDisabled, message)),
     }
 }
 
-fn binding(creation: &AclCreation) -> Result<AclBinding, Refusal> {
+fn binding(creation: &AclCreation) -> Result<AclBinding, ApiError> {
     let pattern = ResourcePattern::new(
         ResourceType::from_code(creation.resource_type)?,
         PatternType::from_code(creation.resource_pattern_type)?,
         &creation.resource_name,
     );
-    let invalid = |error: InvalidPrincipal| Refusal::invalid_request(error.to_string());
+    let invalid = |error: InvalidPrincipal| ApiError::invalid_request(error.to_string());
     let entry = AclEntry {
         principal: creation.principal.parse().map_err(invalid)?,
         host: (&*creation.host).into(),
@@ -163,7 +163,7 @@ fn filter(filter: &DeleteAclsFilter) -> Result<AclFilter, AclError> {
     })
 }
 
-/// `acls` share a pattern.
+/// Describes ACLs that all have the same resource pattern.
 fn described(acls: &[AclBinding]) -> DescribeAclsResource {
     let describe = |AclBinding { entry, .. }: &AclBinding| AclDescription {
         principal: entry.principal.as_str().into(),
@@ -195,7 +195,7 @@ fn matching(acl: &AclBinding) -> DeleteAclsMatchingAcl {
     }
 }
 
-impl From<AclError> for Refusal {
+impl From<AclError> for ApiError {
     fn from(error: AclError) -> Self {
         Self::invalid_request(error.to_string())
     }

@@ -1,4 +1,5 @@
-//! AlterConfigs, which replaces everything, and IncrementalAlterConfigs, which changes single keys.
+//! AlterConfigs, which replaces a resource's whole configuration, and IncrementalAlterConfigs,
+//! which changes individual keys.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,9 +15,9 @@ use metadata::{BrokerId, Command, ConfigResource};
 use super::Context;
 use super::config_resource::{ResourceType, resource};
 use super::forward::forward;
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 
-/// Neither request says how long it may take.
+/// Neither request has a timeout field.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const SET: i8 = 0;
@@ -24,7 +25,7 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-/// What is asked for one resource, in both requests.
+/// The requested changes to one resource, for either API.
 struct Change {
     kind: i8,
     name: Str,
@@ -32,10 +33,10 @@ struct Change {
     operations: Vec<(Str, i8, Option<Str>)>,
 }
 
-/// How a request changes resources.
+/// Options that apply to all resources of a request.
 #[derive(Clone, Copy)]
-struct How {
-    /// What is not named goes back to its default.
+struct AlterOptions {
+    /// Keys that the request omits are reset to their defaults.
     replace: bool,
     validate_only: bool,
 }
@@ -44,13 +45,13 @@ pub(super) async fn alter_configs(
     context: Context,
     request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let how = How { replace: true, validate_only: request.validate_only };
+    let options = AlterOptions { replace: true, validate_only: request.validate_only };
     let changes = request.resources.into_iter().map(|it| Change {
         kind: it.resource_type,
         name: it.resource_name,
         operations: it.configs.into_iter().map(|it| (it.name, SET, it.value)).collect(),
     });
-    let changed = alter(&context, changes.collect(), how).await.into_iter();
+    let changed = alter(&context, changes.collect(), options).await.into_iter();
     let responses = changed.map(|(resource_type, resource_name, outcome)| {
         let (error_code, error_message) = error_fields(&outcome);
         alter_configs::AlterConfigsResourceResponse {
@@ -67,7 +68,7 @@ pub(super) async fn incremental_alter_configs(
     context: Context,
     request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    let how = How { replace: false, validate_only: request.validate_only };
+    let options = AlterOptions { replace: false, validate_only: request.validate_only };
     let changes = request.resources.into_iter().map(|it| Change {
         kind: it.resource_type,
         name: it.resource_name,
@@ -77,7 +78,7 @@ pub(super) async fn incremental_alter_configs(
             .map(|it| (it.name, it.config_operation, it.value))
             .collect(),
     });
-    let changed = alter(&context, changes.collect(), how).await.into_iter();
+    let changed = alter(&context, changes.collect(), options).await.into_iter();
     let responses = changed.map(|(resource_type, resource_name, outcome)| {
         let (error_code, error_message) = error_fields(&outcome);
         incremental::AlterConfigsResourceResponse {
@@ -90,24 +91,24 @@ pub(super) async fn incremental_alter_configs(
     IncrementalAlterConfigsResponse { responses: responses.collect(), ..Default::default() }
 }
 
-/// One outcome for each change, in order.
+/// Returns one result for each change, in request order.
 async fn alter(
     context: &Context,
     changes: Vec<Change>,
-    how: How,
-) -> Vec<(i8, Str, Result<(), Refusal>)> {
-    let mut once = BTreeSet::new();
-    let twice: BTreeSet<(i8, Str)> = changes
+    options: AlterOptions,
+) -> Vec<(i8, Str, Result<(), ApiError>)> {
+    let mut seen = BTreeSet::new();
+    let duplicates: BTreeSet<(i8, Str)> = changes
         .iter()
         .map(|it| (it.kind, it.name.clone()))
-        .filter(|it| !once.insert(it.clone()))
+        .filter(|it| !seen.insert(it.clone()))
         .collect();
     let me = context.broker.options.id;
-    let mut commands: Vec<Result<AlterConfigs, Refusal>> = changes
+    let mut commands: Vec<Result<AlterConfigs, ApiError>> = changes
         .iter()
-        .map(|change| match twice.contains(&(change.kind, change.name.clone())) {
-            true => Err(Refusal::invalid_request("Each resource must appear at most once.")),
-            false => command(change, how, me).and_then(|it| check_group(context, it)),
+        .map(|change| match duplicates.contains(&(change.kind, change.name.clone())) {
+            true => Err(ApiError::invalid_request("Each resource must appear at most once.")),
+            false => command(change, options, me).and_then(|it| check_group(context, it)),
         })
         .collect();
     for command in &mut commands {
@@ -117,21 +118,22 @@ async fn alter(
             *command = Err(rejection);
         }
     }
-    let asked: Vec<Command> =
+    let valid_commands: Vec<Command> =
         commands.iter().flatten().map(|it| Command::AlterConfigs(it.clone())).collect();
-    let mut outcomes = forward(context, &asked, TIMEOUT).await.into_iter();
+    let mut outcomes = forward(context, &valid_commands, TIMEOUT).await.into_iter();
     let results = changes.into_iter().zip(commands).map(|(change, command)| {
         let outcome = command.and_then(|command| {
             let outcome = outcomes.next().expect("one outcome for each command");
-            outcome.map(drop).map_err(|it| as_kafka_says(&command.resource, it))
+            outcome.map(drop).map_err(|it| to_kafka_error(&command.resource, it))
         });
         (change.kind, change.name, outcome)
     });
     results.collect()
 }
 
-/// The limits of a group's timeouts are broker settings, which the controller does not know.
-fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs, Refusal> {
+/// Validates a group's timeouts here, because their limits are broker settings that the controller
+/// does not know.
+fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs, ApiError> {
     if let ConfigResource::Group(_) = command.resource {
         let image = context.broker.image();
         let old = |key: &str| image.configs.get(&command.resource)?.get(key).map(String::as_str);
@@ -141,35 +143,36 @@ fn check_group(context: &Context, command: AlterConfigs) -> Result<AlterConfigs,
             _ => None,
         };
         let checked = context.broker.groups.consumer_config.validate_change(old, new);
-        checked.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        checked.map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
     }
     Ok(command)
 }
 
-/// Only this broker can tell whether it has the ports and files that a change needs.
-async fn check_network(context: &Context, change: &AlterConfigs) -> Result<(), Refusal> {
+/// Validates a listener change here, because only this broker can check the ports and files that it
+/// needs.
+async fn check_network(context: &Context, change: &AlterConfigs) -> Result<(), ApiError> {
     let broker = context.broker.clone();
     let Some(dynamic) = broker.network.preview(&broker.image(), change) else { return Ok(()) };
     match crate::blocking::run(move || broker.network.validate(&dynamic)).await {
-        Ok(checked) => checked.map_err(|error| Refusal::invalid_request(error.to_string())),
+        Ok(checked) => checked.map_err(|error| ApiError::invalid_request(error.to_string())),
         Err(_) => Err(ErrorCode::UnknownServerError.into()),
     }
 }
 
-/// Only for topics and groups Kafka calls a value that cannot be used an invalid configuration
+/// Kafka returns INVALID_CONFIG only for topics and groups, and INVALID_REQUEST for other resources
 /// (KAFKA-13609).
-fn as_kafka_says(resource: &ConfigResource, refusal: Refusal) -> Refusal {
-    match (refusal.code, resource) {
-        (_, ConfigResource::Topic(_) | ConfigResource::Group(_)) => refusal,
-        (ErrorCode::InvalidConfig, _) => Refusal::invalid_request(refusal.message),
-        _ => refusal,
+fn to_kafka_error(resource: &ConfigResource, error: ApiError) -> ApiError {
+    match (error.code, resource) {
+        (_, ConfigResource::Topic(_) | ConfigResource::Group(_)) => error,
+        (ErrorCode::InvalidConfig, _) => ApiError::invalid_request(error.message),
+        _ => error,
     }
 }
 
-fn command(change: &Change, how: How, me: BrokerId) -> Result<AlterConfigs, Refusal> {
+fn command(change: &Change, options: AlterOptions, me: BrokerId) -> Result<AlterConfigs, ApiError> {
     let mut seen = BTreeSet::new();
     if change.operations.iter().any(|(key, ..)| !seen.insert(key)) {
-        return Err(Refusal::invalid_request("Error due to duplicate config keys"));
+        return Err(ApiError::invalid_request("Error due to duplicate config keys"));
     }
     let unset: Vec<&str> = change
         .operations
@@ -179,14 +182,14 @@ fn command(change: &Change, how: How, me: BrokerId) -> Result<AlterConfigs, Refu
         .collect();
     if !unset.is_empty() {
         let unset = unset.join(", ");
-        return Err(Refusal::invalid_request(format!("Null value not supported for : {unset}")));
+        return Err(ApiError::invalid_request(format!("Null value not supported for : {unset}")));
     }
     let resource = match ResourceType::parse(change.kind)? {
         ResourceType::Topic if change.name.is_empty() => {
-            return Err(Refusal::invalid_request("Default topic resources are not allowed."));
+            return Err(ApiError::invalid_request("Default topic resources are not allowed."));
         }
         ResourceType::Group if change.name.is_empty() => {
-            return Err(Refusal::invalid_request("Default group resources are not allowed."));
+            return Err(ApiError::invalid_request("Default group resources are not allowed."));
         }
         _ => resource(change.kind, &change.name, me)?,
     };
@@ -198,16 +201,16 @@ fn command(change: &Change, how: How, me: BrokerId) -> Result<AlterConfigs, Refu
             APPEND => ConfigOperation::Append(value()),
             SUBTRACT => ConfigOperation::Subtract(value()),
             other => {
-                return Err(Refusal::invalid_request(format!("Unknown operations type {other}")));
+                return Err(ApiError::invalid_request(format!("Unknown operations type {other}")));
             }
         };
         Ok((key.to_string(), operation))
     });
     Ok(AlterConfigs {
         resource,
-        replace: how.replace,
+        replace: options.replace,
         operations: operations.collect::<Result<_, _>>()?,
-        validate_only: how.validate_only,
+        validate_only: options.validate_only,
     })
 }
 
@@ -215,7 +218,7 @@ fn command(change: &Change, how: How, me: BrokerId) -> Result<AlterConfigs, Refu
 mod tests {
     use super::*;
 
-    const HOW: How = How { replace: false, validate_only: true };
+    const OPTIONS: AlterOptions = AlterOptions { replace: false, validate_only: true };
 
     fn change(operations: &[(&'static str, i8, Option<&'static str>)]) -> Change {
         let operations = operations.iter().map(|(key, operation, value)| {
@@ -232,7 +235,7 @@ mod tests {
             ("c", APPEND, Some("x")),
             ("d", SUBTRACT, Some("y")),
         ];
-        let command = command(&change(&wanted), HOW, 1).unwrap();
+        let command = command(&change(&wanted), OPTIONS, 1).unwrap();
         assert_eq!(command.resource, ConfigResource::Topic("a".into()));
         assert!(command.validate_only && !command.replace);
         let operations: Vec<ConfigOperation> =
@@ -249,8 +252,8 @@ mod tests {
     }
 
     #[test]
-    fn senseless_operations_are_refused() {
-        for (operations, why) in [
+    fn invalid_operations_are_rejected() {
+        for (operations, expected) in [
             (
                 vec![("a", SET, Some("1")), ("a", DELETE, None)],
                 "Error due to duplicate config keys",
@@ -258,8 +261,8 @@ mod tests {
             (vec![("a", SET, None), ("b", APPEND, None)], "Null value not supported for : a, b"),
             (vec![("a", 9, Some("1"))], "Unknown operations type 9"),
         ] {
-            let refusal = command(&change(&operations), HOW, 1).unwrap_err();
-            assert_eq!((refusal.code, &*refusal.message), (ErrorCode::InvalidRequest, why));
+            let error = command(&change(&operations), OPTIONS, 1).unwrap_err();
+            assert_eq!((error.code, &*error.message), (ErrorCode::InvalidRequest, expected));
         }
     }
 }

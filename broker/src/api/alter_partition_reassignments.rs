@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments: moves partitions to other brokers, or takes a move back.
+//! AlterPartitionReassignments: starts or cancels partition reassignments.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use metadata::{BrokerId, Command, Partition, TopicPartition};
 
 use super::Context;
 use super::forward::{forward, request_timeout};
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 
 pub(super) async fn alter_partition_reassignments(
     context: Context,
     request: AlterPartitionReassignmentsRequest,
 ) -> AlterPartitionReassignmentsResponse {
     let image = context.broker.image();
-    let mut checked: Vec<Result<(), Refusal>> = Vec::new();
+    let mut checked: Vec<Result<(), ApiError>> = Vec::new();
     let mut commands = Vec::new();
     for topic in &request.topics {
         let name: Arc<str> = Arc::from(&*topic.name);
@@ -40,10 +40,11 @@ pub(super) async fn alter_partition_reassignments(
         }
     }
     let outcomes = forward(&context, &commands, request_timeout(request.timeout_ms)).await;
-    // Kafka's clients ask again if the whole answer says so, and give up if a partition's does.
-    let elsewhere = |refusal: &&Refusal| refusal.code == ErrorCode::NotController;
-    if let Some(refusal) = outcomes.iter().filter_map(|it| it.as_ref().err()).find(elsewhere) {
-        let (error_code, error_message) = refusal.fields();
+    // Kafka's clients retry a top-level NOT_CONTROLLER, but not a partition-level one.
+    let is_not_controller = |error: &&ApiError| error.code == ErrorCode::NotController;
+    if let Some(error) = outcomes.iter().filter_map(|it| it.as_ref().err()).find(is_not_controller)
+    {
+        let (error_code, error_message) = error.fields();
         return AlterPartitionReassignmentsResponse {
             error_code,
             error_message,
@@ -81,14 +82,14 @@ pub(super) async fn alter_partition_reassignments(
     }
 }
 
-/// KIP-860: a move that must not change the number of replicas.
-fn check_factor(partition: &Partition, wanted: &[BrokerId]) -> Result<(), Refusal> {
+/// KIP-860: rejects a reassignment that would change the replication factor.
+fn check_factor(partition: &Partition, wanted: &[BrokerId]) -> Result<(), ApiError> {
     let stays = |it: &&BrokerId| !partition.removing_replicas.contains(it);
     let current = partition.replicas.iter().filter(stays).count();
     if current == wanted.len() {
         return Ok(());
     }
-    Err(Refusal::new(
+    Err(ApiError::new(
         ErrorCode::InvalidReplicationFactor,
         format!("The replication factor is changed from {current} to {}", wanted.len()),
     ))

@@ -1,4 +1,4 @@
-//! ApiVersions (KIP-511): which APIs and versions are served, from the one table, and the feature levels (KIP-584).
+//! ApiVersions (KIP-511): the supported APIs and versions, and the feature levels (KIP-584).
 
 use kafka::ErrorCode;
 use kafka::messages::api_versions::{FinalizedFeatureKey, SupportedFeatureKey};
@@ -41,7 +41,8 @@ pub(super) async fn api_versions(
     response
 }
 
-/// KIP-511: letters, digits, dashes and dots, neither first nor last a dash or dot.
+/// KIP-511: a client software name or version consists of letters, digits, dashes and dots, and
+/// starts and ends with a letter or digit.
 fn is_valid(text: &str) -> bool {
     let inner = |it: char| it.is_ascii_alphanumeric() || it == '-' || it == '.';
     let outer = |it: Option<char>| it.is_some_and(|it| it.is_ascii_alphanumeric());

@@ -19,13 +19,13 @@ static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
 /// The state that the requests of one connection share.
 #[derive(Debug)]
 pub struct Caller {
-    /// The listener that accepted the connection. Responses name endpoints of the same one.
+    /// The listener that accepted the connection. Responses contain the endpoints of this listener.
     pub listener: Arc<str>,
     pub address: SocketAddr,
     /// Notified when a broker has sent its next request, which ends a long poll.
-    pub hurry: Notify,
+    pub next_request: Notify,
     pub(super) throttle: Throttle,
-    /// From the first request.
+    /// The client id of the first request.
     client_id: OnceLock<Str>,
     principal: OnceLock<Principal>,
     broker: OnceLock<BrokerId>,
@@ -36,7 +36,7 @@ impl Caller {
         Self {
             listener,
             address,
-            hurry: Notify::new(),
+            next_request: Notify::new(),
             throttle: Throttle::default(),
             client_id: OnceLock::new(),
             principal: OnceLock::new(),
@@ -44,8 +44,8 @@ impl Caller {
         }
     }
 
-    /// Copies the client id of a request, because a slice would keep the whole frame in memory. Clients use one id for
-    /// all requests, so the first copy is reused.
+    /// Copies the client id of a request, because a slice would keep the whole frame in memory.
+    /// Clients use one id for all requests, so the first copy is reused.
     pub(super) fn client_id(&self, sent: &str) -> Str {
         let sent = &sent[..sent.floor_char_boundary(CLIENT_ID_BYTES_MAX)];
         let first = self.client_id.get_or_init(|| Str::from(sent));
@@ -61,7 +61,8 @@ impl Caller {
         *self.principal.get_or_init(|| principal.clone()) == principal
     }
 
-    /// The broker that has authenticated with the cluster secret. ACLs and quotas do not apply to it.
+    /// The broker that has authenticated with the cluster secret. ACLs and quotas do not apply to
+    /// it.
     pub fn broker(&self) -> Option<BrokerId> {
         self.broker.get().copied()
     }
@@ -71,7 +72,7 @@ impl Caller {
         self.broker.set(id).is_ok()
     }
 
-    /// Until when a quota keeps further requests from being dispatched.
+    /// The end of the throttle time, during which no further requests are dispatched.
     pub fn muted_until(&self) -> Option<Instant> {
         self.throttle.remaining().map(|remaining| Instant::now() + remaining)
     }

@@ -17,7 +17,7 @@ use security::{QuotaEntity, QuotaError, QuotaKey, QuotaValues, Rate};
 
 use super::Context;
 use super::forward::forward_valid;
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 
 /// The match types of a filter component.
 const EXACT: i8 = 0;
@@ -42,16 +42,16 @@ pub(super) async fn describe(
     }
 }
 
-fn check_filter(components: &[ComponentData]) -> Result<(), Refusal> {
+fn check_filter(components: &[ComponentData]) -> Result<(), ApiError> {
     for ComponentData { entity_type, match_type, r#match } in components {
         if !entity_type.is_empty() && QuotaEntity::from_parts([(&**entity_type, None)]).is_err() {
-            return Err(Refusal::new(
+            return Err(ApiError::new(
                 ErrorCode::UnsupportedVersion,
                 QuotaError::Entity.to_string(),
             ));
         }
         if !matches!((*match_type, r#match), (EXACT, Some(_)) | (DEFAULT | ANY, None)) {
-            return Err(Refusal::invalid_request(
+            return Err(ApiError::invalid_request(
                 "expected match type 0 with a name, or 1 or 2 without a name",
             ));
         }
@@ -98,7 +98,7 @@ pub(super) async fn alter(
     let command = |alteration: &Alteration| {
         let entity = entity(alteration)?;
         if counts[&entity] > 1 {
-            return Err(Refusal::invalid_request("the request names this entity more than once"));
+            return Err(ApiError::invalid_request("the request names this entity more than once"));
         }
         let changes = changes(&entity, alteration)?;
         Ok(Command::AlterClientQuota(AlterClientQuota {
@@ -122,7 +122,7 @@ fn entity(alteration: &Alteration) -> Result<QuotaEntity, QuotaError> {
 fn changes(
     entity: &QuotaEntity,
     alteration: &Alteration,
-) -> Result<BTreeMap<QuotaKey, Option<Rate>>, Refusal> {
+) -> Result<BTreeMap<QuotaKey, Option<Rate>>, ApiError> {
     let mut changes = BTreeMap::new();
     for operation in &alteration.ops {
         let key: QuotaKey = match operation.key.parse() {
@@ -132,13 +132,13 @@ fn changes(
         let rate = (!operation.remove).then(|| Rate::new(operation.value)).transpose()?;
         rate.map_or(Ok(()), |rate| entity.validate(key, rate))?;
         if changes.insert(key, rate).is_some() {
-            return Err(Refusal::invalid_request(format!("{key} is listed more than once")));
+            return Err(ApiError::invalid_request(format!("{key} is listed more than once")));
         }
     }
     Ok(changes)
 }
 
-pub(super) fn result(alteration: &Alteration, outcome: Result<(), Refusal>) -> ResponseEntryData {
+pub(super) fn result(alteration: &Alteration, outcome: Result<(), ApiError>) -> ResponseEntryData {
     let (error_code, error_message) = error_fields(&outcome);
     let entity = alteration.entity.iter().map(|it| ResponseEntityData {
         entity_type: it.entity_type.clone(),
@@ -147,7 +147,7 @@ pub(super) fn result(alteration: &Alteration, outcome: Result<(), Refusal>) -> R
     ResponseEntryData { error_code, error_message, entity: entity.collect() }
 }
 
-impl From<QuotaError> for Refusal {
+impl From<QuotaError> for ApiError {
     fn from(error: QuotaError) -> Self {
         Self::invalid_request(error.to_string())
     }

@@ -1,12 +1,12 @@
-//! What a configuration belongs to, as requests name it: a type and a name.
+//! Parses the resource type and name in config requests.
 
 use kafka::Str;
 use metadata::control::check_topic_name;
 use metadata::{BrokerId, ConfigResource};
 
-use super::refusal::Refusal;
+use super::refusal::ApiError;
 
-/// A resource type as it goes over the wire.
+/// A config resource type of the Kafka protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ResourceType {
     Topic,
@@ -30,36 +30,36 @@ impl ResourceType {
         }
     }
 
-    pub(super) fn parse(wire: i8) -> Result<Self, Refusal> {
+    pub(super) fn parse(wire: i8) -> Result<Self, ApiError> {
         let known = Self::ALL.into_iter().find(|it| it.wire() == wire);
-        let unknown = || Refusal::invalid_request(format!("Unknown resource type {wire}"));
+        let unknown = || ApiError::invalid_request(format!("Unknown resource type {wire}"));
         known.ok_or_else(unknown)
     }
 }
 
-/// The resource itself. A broker answers and changes its own configuration and that of all brokers:
-/// clients send requests to the broker that they are about.
-pub(super) fn resource(kind: i8, name: &Str, me: BrokerId) -> Result<ConfigResource, Refusal> {
+/// Resolves a resource type and name. A broker describes and alters only its own configuration and
+/// the cluster-wide default, because clients send these requests to the broker concerned.
+pub(super) fn resource(kind: i8, name: &Str, me: BrokerId) -> Result<ConfigResource, ApiError> {
     let named = |what: &str| match name.is_empty() {
-        true => Err(Refusal::invalid_request(format!("{what} must not be empty"))),
+        true => Err(ApiError::invalid_request(format!("{what} must not be empty"))),
         false => Ok(()),
     };
     match ResourceType::parse(kind)? {
         ResourceType::Topic => {
-            check_topic_name(name).map_err(Refusal::from)?;
+            check_topic_name(name).map_err(ApiError::from)?;
             Ok(ConfigResource::Topic((&**name).into()))
         }
         ResourceType::Broker if name.is_empty() => Ok(ConfigResource::BrokerDefault),
         ResourceType::Broker => match name.parse::<BrokerId>() {
             Ok(id) if id == me => Ok(ConfigResource::Broker(id)),
-            Ok(_) => Err(Refusal::invalid_request(format!(
+            Ok(_) => Err(ApiError::invalid_request(format!(
                 "Unexpected broker id, expected {me} or empty string, but received {name}"
             ))),
-            Err(_) => Err(Refusal::invalid_request(format!(
+            Err(_) => Err(ApiError::invalid_request(format!(
                 "Node id must be an integer, but it is: {name}"
             ))),
         },
-        ResourceType::BrokerLogger => Err(Refusal::invalid_request(
+        ResourceType::BrokerLogger => Err(ApiError::invalid_request(
             "Log levels cannot be read or changed while a broker runs: start it with RUST_LOG, for \
              example RUST_LOG=info,janus_broker=debug",
         )),
@@ -81,20 +81,20 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_broker_speaks_for_itself_and_for_the_default() {
+    fn a_broker_accepts_only_its_own_id_and_the_default() {
         let parse = |kind, name: &'static str| resource(kind, &Str::from_static(name), 7);
         assert_eq!(parse(4, ""), Ok(ConfigResource::BrokerDefault));
         assert_eq!(parse(4, "7"), Ok(ConfigResource::Broker(7)));
         assert_eq!(parse(2, "a"), Ok(ConfigResource::Topic("a".into())));
-        for (kind, name, why) in [
+        for (kind, name, expected) in [
             (4, "8", "Unexpected broker id, expected 7 or empty string, but received 8"),
             (4, "x", "Node id must be an integer, but it is: x"),
             (16, "", "Client metrics subscription name must not be empty"),
             (32, "", "Group name must not be empty"),
             (3, "a", "Unknown resource type 3"),
         ] {
-            let refusal = parse(kind, name).unwrap_err();
-            assert_eq!((refusal.code, &*refusal.message), (ErrorCode::InvalidRequest, why));
+            let error = parse(kind, name).unwrap_err();
+            assert_eq!((error.code, &*error.message), (ErrorCode::InvalidRequest, expected));
         }
         assert_eq!(parse(2, "").unwrap_err().code, ErrorCode::InvalidTopicException);
         assert!(parse(8, "7").unwrap_err().message.contains("RUST_LOG"));

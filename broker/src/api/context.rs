@@ -1,4 +1,4 @@
-//! What every handler is given besides the body of the request.
+//! The request context that every handler receives along with the request body.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::broker::Broker;
 use crate::clock::monotonic_ms;
 use crate::control::Requester;
 
-/// One request: at which broker, from whom, in which version.
+/// The broker, the caller and the header fields of one request.
 #[derive(Clone)]
 pub(super) struct Context {
     pub(super) broker: Arc<Broker>,
@@ -23,14 +23,14 @@ pub(super) struct Context {
 }
 
 impl Context {
-    /// The client, for the controller to authorize, throttle and log.
+    /// The client's identity, which the controller uses for authorization, quotas and logging.
     pub(super) fn requester(&self) -> Requester {
         let Client { principal, address, id } = self.client();
         let forwarded = grpc::ForwardedClient {
             principal: principal.to_string(),
             address: address.to_string(),
             client_id: id.to_owned(),
-            // The versions that know THROTTLING_QUOTA_EXCEEDED (KIP-599).
+            // The versions that support THROTTLING_QUOTA_EXCEEDED (KIP-599).
             strict_quota: matches!(
                 (self.api, self.version),
                 (ApiKey::CreateTopics, 6..)

@@ -1,4 +1,4 @@
-//! CreatePartitions: more partitions for topics that exist.
+//! CreatePartitions: adds partitions to existing topics.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,31 +12,31 @@ use metadata::Command;
 
 use super::Context;
 use super::forward::{forward, request_timeout};
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 use crate::transactions::STATE_TOPIC;
 
 pub(super) async fn create_partitions(
     context: Context,
     request: CreatePartitionsRequest,
 ) -> CreatePartitionsResponse {
-    let mut once = BTreeSet::new();
-    let twice: BTreeSet<Str> =
-        request.topics.iter().map(|it| &it.name).filter(|it| !once.insert(*it)).cloned().collect();
+    let mut seen = BTreeSet::new();
+    let duplicates: BTreeSet<Str> =
+        request.topics.iter().map(|it| &it.name).filter(|it| !seen.insert(*it)).cloned().collect();
     let (fixed, wanted): (Vec<_>, Vec<&CreatePartitionsTopic>) = request
         .topics
         .iter()
-        .filter(|it| !twice.contains(&it.name))
+        .filter(|it| !duplicates.contains(&it.name))
         .partition(|it| &*it.name == STATE_TOPIC);
     let commands: Vec<Command> =
         wanted.iter().map(|it| command(it, request.validate_only)).collect();
     let outcomes = forward(&context, &commands, request_timeout(request.timeout_ms)).await;
-    let duplicate = || Err(Refusal::invalid_request("Duplicate topic name."));
+    let duplicate = || Err(ApiError::invalid_request("Duplicate topic name."));
     let moves_ids = || {
-        Err(Refusal::invalid_request(
+        Err(ApiError::invalid_request(
             "Cannot add partitions: transactional IDs would lose their open transactions.",
         ))
     };
-    let results = twice
+    let results = duplicates
         .iter()
         .map(|name| result(name, duplicate()))
         .chain(fixed.iter().map(|it| result(&it.name, moves_ids())))
@@ -55,7 +55,7 @@ fn command(wanted: &CreatePartitionsTopic, validate_only: bool) -> Command {
     }
 }
 
-fn result(name: &Str, outcome: Result<(), Refusal>) -> CreatePartitionsTopicResult {
+fn result(name: &Str, outcome: Result<(), ApiError>) -> CreatePartitionsTopicResult {
     let (error_code, error_message) = error_fields(&outcome);
     CreatePartitionsTopicResult { name: name.clone(), error_code, error_message }
 }

@@ -1,4 +1,4 @@
-//! CreateTopics: each topic succeeds or fails for itself.
+//! CreateTopics: each topic succeeds or fails independently.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,12 +14,13 @@ use metadata::{BrokerId, Command, Record, Uuid};
 
 use super::Context;
 use super::forward::{forward, request_timeout};
-use super::refusal::Refusal;
+use super::refusal::ApiError;
 use crate::replica::dynamic_settings;
 
-/// Kafka's name of the log of its own metadata, which nobody may create.
+/// The name of Kafka's metadata log, which clients may not create as a topic.
 const CLUSTER_METADATA: &str = "__cluster_metadata";
-/// The answer describes the topic (KIP-525).
+/// The first version whose response includes the topic's partition count, replication factor and
+/// configs (KIP-525).
 const DESCRIBES_FROM: i16 = 5;
 
 pub(super) async fn create_topics(
@@ -27,48 +28,48 @@ pub(super) async fn create_topics(
     request: CreateTopicsRequest,
 ) -> CreateTopicsResponse {
     let timeout = request_timeout(request.timeout_ms);
-    let mut once = BTreeSet::new();
-    let twice: BTreeSet<Str> =
-        request.topics.iter().map(|it| &it.name).filter(|it| !once.insert(*it)).cloned().collect();
+    let mut seen = BTreeSet::new();
+    let duplicates: BTreeSet<Str> =
+        request.topics.iter().map(|it| &it.name).filter(|it| !seen.insert(*it)).cloned().collect();
     let mut topics = Vec::with_capacity(request.topics.len());
-    let mut asked = Vec::new();
+    let mut submitted = Vec::new();
     let mut commands = Vec::new();
-    for topic in request.topics.iter().filter(|it| !twice.contains(&it.name)) {
+    for topic in request.topics.iter().filter(|it| !duplicates.contains(&it.name)) {
         match command(topic, request.validate_only) {
             Ok(command) => {
                 commands.push(Command::CreateTopic(command.clone()));
-                asked.push(command);
+                submitted.push(command);
             }
-            Err(refusal) => topics.push(refused(&topic.name, &refusal)),
+            Err(error) => topics.push(error_result(&topic.name, &error)),
         }
     }
     let outcomes = forward(&context, &commands, timeout).await;
     let image = context.broker.image();
     let settings = dynamic_settings(&context.broker.settings, &image, context.broker.options.id);
-    for (command, outcome) in asked.iter().zip(outcomes) {
+    for (command, outcome) in submitted.iter().zip(outcomes) {
         if let Ok(records) = &outcome {
             warn_of_other_defaults(command, records, &settings);
         }
         topics.push(match outcome {
             Ok(records) => created(command, &records, &settings, context.version),
-            Err(refusal) => refused(&Str::from(&*command.name), &refusal),
+            Err(error) => error_result(&Str::from(&*command.name), &error),
         });
     }
-    let duplicate = Refusal::invalid_request("Duplicate topic name.");
-    topics.extend(twice.iter().map(|name| refused(name, &duplicate)));
+    let duplicate = ApiError::invalid_request("Duplicate topic name.");
+    topics.extend(duplicates.iter().map(|name| error_result(name, &duplicate)));
     CreateTopicsResponse { topics, ..Default::default() }
 }
 
-fn command(topic: &CreatableTopic, validate_only: bool) -> Result<CreateTopic, Refusal> {
+fn command(topic: &CreatableTopic, validate_only: bool) -> Result<CreateTopic, ApiError> {
     if topic.name == CLUSTER_METADATA {
-        return Err(Refusal::invalid_request(format!(
+        return Err(ApiError::invalid_request(format!(
             "Creation of internal topic {CLUSTER_METADATA} is prohibited."
         )));
     }
     let unset: Vec<&str> =
         topic.configs.iter().filter(|it| it.value.is_none()).map(|it| &*it.name).collect();
     if !unset.is_empty() {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidConfig,
             format!("Null value not supported for topic configs: {}", unset.join(",")),
         ));
@@ -88,9 +89,9 @@ fn command(topic: &CreatableTopic, validate_only: bool) -> Result<CreateTopic, R
     })
 }
 
-/// Replicas by partition, which must be numbered from 0 without gaps.
-fn assignments(wanted: &[CreatableReplicaAssignment]) -> Result<Vec<Vec<BrokerId>>, Refusal> {
-    let invalid = |why: String| Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
+/// Returns the replicas of each partition. Partitions must be numbered from 0 without gaps.
+fn assignments(wanted: &[CreatableReplicaAssignment]) -> Result<Vec<Vec<BrokerId>>, ApiError> {
+    let invalid = |reason: String| Err(ApiError::new(ErrorCode::InvalidReplicaAssignment, reason));
     let mut by_partition = BTreeMap::new();
     for assignment in wanted {
         let partition = assignment.partition_index;
@@ -122,7 +123,7 @@ fn created(
         };
     }
     let (num_partitions, replication_factor) =
-        counted(records).unwrap_or_else(|| expected(command, settings));
+        actual_counts(records).unwrap_or_else(|| expected(command, settings));
     let mut configs: Vec<CreatableTopicConfigs> = settings
         .describe_topic(&command.configs)
         .into_iter()
@@ -146,8 +147,8 @@ fn created(
     }
 }
 
-/// What the controller made.
-fn counted(records: &[Record]) -> Option<(i32, i16)> {
+/// The partition count and replication factor in the controller's records.
+fn actual_counts(records: &[Record]) -> Option<(i32, i16)> {
     let partitions = records.iter().find_map(|record| match record {
         Record::Topic(topic) => Some(topic.partitions),
         _ => None,
@@ -159,9 +160,11 @@ fn counted(records: &[Record]) -> Option<(i32, i16)> {
     Some((partitions, factor))
 }
 
-/// CreateTopics takes its defaults from the controller, as in KRaft.
+/// Warns if a default in this broker's configuration had no effect. CreateTopics takes its defaults
+/// from the controller, as in KRaft.
 fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &Settings) {
-    let Some((partitions, factor)) = counted(records).filter(|_| command.assignments.is_empty())
+    let Some((partitions, factor)) =
+        actual_counts(records).filter(|_| command.assignments.is_empty())
     else {
         return;
     };
@@ -181,24 +184,25 @@ fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &
     }
 }
 
-/// What the controller would have made, had it not been asked to check only.
+/// The expected partition count and replication factor for a `validate_only` request, which yields
+/// no records.
 fn expected(command: &CreateTopic, settings: &Settings) -> (i32, i16) {
     if let Some(first) = command.assignments.first() {
         return (command.assignments.len() as i32, first.len() as i16);
     }
     let partitions = match command.partitions {
         -1 => settings.i32("num.partitions"),
-        wish => wish,
+        explicit => explicit,
     };
     let factor = match command.replication_factor {
         -1 => settings.i32("default.replication.factor") as i16,
-        wish => wish,
+        explicit => explicit,
     };
     (partitions, factor)
 }
 
-fn refused(name: &Str, refusal: &Refusal) -> CreatableTopicResult {
-    let (error_code, error_message) = refusal.fields();
+fn error_result(name: &Str, error: &ApiError) -> CreatableTopicResult {
+    let (error_code, error_message) = error.fields();
     CreatableTopicResult { name: name.clone(), error_code, error_message, ..Default::default() }
 }
 
@@ -220,15 +224,15 @@ mod tests {
     }
 
     #[test]
-    fn assignments_have_no_gaps_and_no_doubles() {
+    fn assignments_have_no_gaps_or_duplicates() {
         for wanted in [
             vec![assignment(0, &[1]), assignment(2, &[1])],
             vec![assignment(1, &[1])],
             vec![assignment(-1, &[1]), assignment(0, &[1])],
             vec![assignment(0, &[1]), assignment(0, &[2])],
         ] {
-            let refusal = assignments(&wanted).unwrap_err();
-            assert_eq!(refusal.code, ErrorCode::InvalidReplicaAssignment, "{wanted:?}");
+            let error = assignments(&wanted).unwrap_err();
+            assert_eq!(error.code, ErrorCode::InvalidReplicaAssignment, "{wanted:?}");
         }
     }
 
@@ -260,8 +264,8 @@ mod tests {
             name: "retention.ms".into(),
             value: None,
         });
-        let refusal = command(&topic, false).unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::InvalidConfig);
-        assert_eq!(refusal.message, "Null value not supported for topic configs: retention.ms");
+        let error = command(&topic, false).unwrap_err();
+        assert_eq!(error.code, ErrorCode::InvalidConfig);
+        assert_eq!(error.message, "Null value not supported for topic configs: retention.ms");
     }
 }

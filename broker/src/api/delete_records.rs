@@ -1,5 +1,5 @@
-//! DeleteRecords: everything below an offset goes. The answer comes when no replica that is alive
-//! has any of it, so that no later leader brings it back.
+//! DeleteRecords: deletes all records below an offset. The response is sent once every live replica
+//! has deleted them, so that a later leader cannot bring them back.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,13 +15,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::Context;
 use super::forward::request_timeout;
-use super::refusal::Refusal;
+use super::refusal::ApiError;
 use crate::replica::{Moves, Partition, ReplicaError, Signal, is_internal};
 
-/// Stands for the high watermark.
+/// The requested offset that means the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 const NO_LOW_WATERMARK: i64 = -1;
-/// How often brokers that have died are looked for: their replicas are not waited for.
+/// How often a waiting request checks for fenced brokers, whose replicas it does not wait for.
 const LIVENESS_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) async fn delete_records(
@@ -41,7 +41,7 @@ pub(super) async fn delete_records(
             let index = waiting.len();
             let deleted = match (found, seen.insert((topic.name.clone(), wanted.partition_index))) {
                 (Some(topic), true) => delete(&context, &image, topic, wanted),
-                (Some(_), false) => Err(Refusal::invalid_request("Duplicate partition.")),
+                (Some(_), false) => Err(ApiError::invalid_request("Duplicate partition.")),
                 (None, _) => Err(ErrorCode::UnknownTopicOrPartition.into()),
             };
             let deleted = deleted.map(|(partition, required)| {
@@ -76,18 +76,18 @@ pub(super) async fn delete_records(
     DeleteRecordsResponse { topics, ..Default::default() }
 }
 
-/// Deletes on this broker. Returns the offset that the low watermark must reach.
+/// Deletes the records on the leader. Returns the offset that the low watermark must reach.
 fn delete(
     context: &Context,
     image: &ClusterImage,
     topic: &Topic,
     wanted: &DeleteRecordsPartition,
-) -> Result<(Arc<Partition>, i64), Refusal> {
+) -> Result<(Arc<Partition>, i64), ApiError> {
     if image.partition(&topic.name, wanted.partition_index).is_none() {
         return Err(ErrorCode::UnknownTopicOrPartition.into());
     }
     if is_internal(&topic.name) {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::InvalidTopicException,
             format!("Cannot delete records of internal topic {}", topic.name),
         ));
@@ -96,7 +96,7 @@ fn delete(
     let is_compacted =
         partition.with_leader_log(-1, |log, _| log.config().compact && !log.config().delete)?;
     if is_compacted {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::PolicyViolation,
             format!(
                 "Records of partition {} can not be deleted due to the configured policy",
@@ -109,17 +109,17 @@ fn delete(
     Ok((partition, required))
 }
 
-/// What was deleted here and is waited for elsewhere.
+/// A deletion that is done on the leader and waits for the followers.
 struct Deletion {
     partition: Arc<Partition>,
-    /// What the low watermark must reach.
+    /// The offset that the low watermark must reach.
     required: i64,
-    /// The subscription.
+    /// The key of the subscription to the partition's log start offset.
     key: usize,
 }
 
 impl Deletion {
-    /// Brings the answer up to date; true once it is final.
+    /// Updates the partition's result. Returns true once it is final.
     fn update(&self, image: &ClusterImage, result: &mut DeleteRecordsPartitionResult) -> bool {
         let is_alive = |id| image.brokers.get(&id).is_some_and(|it| !it.fenced);
         let low_watermark = self.partition.low_watermark(self.key, is_alive);

@@ -1,7 +1,7 @@
 //! DeleteTopics, by name or by id.
 //!
-//! The controller is told ids only. A command whose answer was lost is sent again, and by then the same name
-//! may belong to another topic.
+//! Commands to the controller contain only topic ids. A command whose response was lost is resent,
+//! and by then the name may belong to another topic.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,10 +15,10 @@ use metadata::{ClusterImage, Command, ControlError, Record, Uuid};
 use mutants::Mutant;
 
 use super::Context;
-use super::forward::{forward, request_timeout, while_in_touch};
-use super::refusal::{Refusal, error_fields};
+use super::forward::{forward, request_timeout, while_lease_valid};
+use super::refusal::{ApiError, error_fields};
 
-/// The version that has a code of its own for clusters where topics cannot be deleted.
+/// The first version that supports TOPIC_DELETION_DISABLED.
 const DISABLED_FROM: i16 = 3;
 
 pub(super) async fn delete_topics(
@@ -29,34 +29,36 @@ pub(super) async fn delete_topics(
     let mut wanted = request.topics;
     wanted.extend(request.topic_names.into_iter().map(by_name));
     if !context.broker.settings.bool("delete.topic.enable") {
-        let refusal = if context.version < DISABLED_FROM {
-            Refusal::invalid_request("Topic deletion is disabled.")
+        let error = if context.version < DISABLED_FROM {
+            ApiError::invalid_request("Topic deletion is disabled.")
         } else {
-            Refusal::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.")
+            ApiError::new(ErrorCode::TopicDeletionDisabled, "Topic deletion is disabled.")
         };
-        let responses = wanted.iter().map(|it| answer(it, Err(refusal.clone()))).collect();
+        let responses = wanted.iter().map(|it| topic_result(it, Err(error.clone()))).collect();
         return DeleteTopicsResponse { responses, ..Default::default() };
     }
     let timeout = request_timeout(request.timeout_ms);
     let mut image = context.broker.image();
-    let mut news = Ok(());
+    let mut caught_up = Ok(());
     if wanted.iter().any(|it| id_of(&image, it).is_none()) {
-        // It may have been created a moment ago, by way of another broker.
-        news =
-            while_in_touch(&context, context.broker.membership.controller.catch_up(timeout)).await;
+        // The topic may just have been created through another broker, so catch up with the
+        // controller.
+        caught_up =
+            while_lease_valid(&context, context.broker.membership.controller.catch_up(timeout))
+                .await;
         image = context.broker.image();
     }
     let (accepted, mut responses) = select(&image, wanted);
     let mut known = Vec::new();
     for wanted in accepted {
-        match (id_of(&image, &wanted), &news) {
+        match (id_of(&image, &wanted), &caught_up) {
             (Some(id), _) => known.push((wanted, id)),
             (None, Ok(())) => {
                 let name = wanted.name.as_deref().map(str::to_owned);
                 let unknown = ControlError::UnknownTopicOrPartition(name);
-                responses.push(answer(&wanted, Err(unknown.into())));
+                responses.push(topic_result(&wanted, Err(unknown.into())));
             }
-            (None, Err(error)) => responses.push(answer(&wanted, Err(error.clone().into()))),
+            (None, Err(error)) => responses.push(topic_result(&wanted, Err(error.clone().into()))),
         }
     }
     let commands: Vec<Command> = known.iter().map(|(wanted, id)| command(wanted, *id)).collect();
@@ -67,7 +69,7 @@ pub(super) async fn delete_topics(
     DeleteTopicsResponse { responses, ..Default::default() }
 }
 
-/// `None`: no topic has this name.
+/// Returns the id of a requested topic, or `None` if no topic has the requested name.
 fn id_of(image: &ClusterImage, wanted: &DeleteTopicState) -> Option<Uuid> {
     match &wanted.name {
         Some(name) => image.topics.get(&**name).map(|topic| topic.id),
@@ -75,33 +77,38 @@ fn id_of(image: &ClusterImage, wanted: &DeleteTopicState) -> Option<Uuid> {
     }
 }
 
-/// Who is named once and in one way; the rest is answered at once.
+/// Splits the request into valid entries and error results. A topic must be listed once, by either
+/// name or id.
 fn select(
     image: &ClusterImage,
     wanted: Vec<DeleteTopicState>,
 ) -> (Vec<DeleteTopicState>, Vec<DeletableTopicResult>) {
-    let mut times: BTreeMap<(Option<Str>, Uuid), usize> = BTreeMap::new();
+    let mut occurrences: BTreeMap<(Option<Str>, Uuid), usize> = BTreeMap::new();
     for it in &wanted {
-        *times.entry((it.name.clone(), it.topic_id)).or_default() += 1;
+        *occurrences.entry((it.name.clone(), it.topic_id)).or_default() += 1;
     }
-    let mut meant: BTreeMap<Uuid, usize> = BTreeMap::new();
-    for (name, topic_id) in times.keys() {
+    let mut references: BTreeMap<Uuid, usize> = BTreeMap::new();
+    for (name, topic_id) in occurrences.keys() {
         let it = DeleteTopicState { name: name.clone(), topic_id: *topic_id };
-        *meant.entry(id_of(image, &it).unwrap_or_default()).or_default() += 1;
+        *references.entry(id_of(image, &it).unwrap_or_default()).or_default() += 1;
     }
-    let refuse = |it: &DeleteTopicState, why: &str| answer(it, Err(Refusal::invalid_request(why)));
+    let reject = |it: &DeleteTopicState, reason: &str| {
+        topic_result(it, Err(ApiError::invalid_request(reason)))
+    };
     let mut accepted = Vec::new();
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for it in wanted {
-        // Of several equal ones the first is answered for all.
-        let Some(times) = times.remove(&(it.name.clone(), it.topic_id)) else { continue };
+        // Identical entries get a single result.
+        let Some(occurrences) = occurrences.remove(&(it.name.clone(), it.topic_id)) else {
+            continue;
+        };
         let id = id_of(image, &it);
-        let why = match &it.name {
+        let reason = match &it.name {
             None if it.topic_id.is_nil() => "Neither topic name nor id were specified.",
-            None if times > 1 => "Duplicate topic id.",
+            None if occurrences > 1 => "Duplicate topic id.",
             Some(_) if !it.topic_id.is_nil() => "You may not specify both topic name and topic id.",
-            Some(_) if times > 1 => "Duplicate topic name.",
-            _ if id.is_some_and(|id| meant[&id] > 1) => {
+            Some(_) if occurrences > 1 => "Duplicate topic name.",
+            _ if id.is_some_and(|id| references[&id] > 1) => {
                 "The provided topic name maps to an ID that was already supplied."
             }
             _ => {
@@ -109,9 +116,9 @@ fn select(
                 continue;
             }
         };
-        refused.push(refuse(&it, why));
+        rejected.push(reject(&it, reason));
     }
-    (accepted, refused)
+    (accepted, rejected)
 }
 
 fn command(wanted: &DeleteTopicState, id: Uuid) -> Command {
@@ -124,12 +131,12 @@ fn command(wanted: &DeleteTopicState, id: Uuid) -> Command {
     Command::DeleteTopic { topic }
 }
 
-/// The answer names what was deleted by both name and id.
+/// Builds the result for one topic. On success it has both the name and the id.
 fn deleted(
     image: &ClusterImage,
     wanted: &DeleteTopicState,
     id: Uuid,
-    outcome: Result<Vec<Record>, Refusal>,
+    outcome: Result<Vec<Record>, ApiError>,
 ) -> DeletableTopicResult {
     let known = image.topic_names.get(&id);
     let removed = match &outcome {
@@ -137,15 +144,16 @@ fn deleted(
             Record::TopicRemoved(name) => Some(name),
             _ => None,
         }),
-        // It was there when it was looked up: the command went through before, and its answer was lost.
-        Err(refusal) if refusal.code == ErrorCode::UnknownTopicId && known.is_some() => known,
-        Err(_) => return answer(wanted, outcome.map(drop)),
+        // The topic existed at the lookup, so an earlier attempt succeeded and its response was
+        // lost.
+        Err(error) if error.code == ErrorCode::UnknownTopicId && known.is_some() => known,
+        Err(_) => return topic_result(wanted, outcome.map(drop)),
     };
     let name = removed.map(|name| Str::from(&**name));
-    answer(&DeleteTopicState { name, topic_id: id }, Ok(()))
+    topic_result(&DeleteTopicState { name, topic_id: id }, Ok(()))
 }
 
-fn answer(wanted: &DeleteTopicState, outcome: Result<(), Refusal>) -> DeletableTopicResult {
+fn topic_result(wanted: &DeleteTopicState, outcome: Result<(), ApiError>) -> DeletableTopicResult {
     let (error_code, error_message) = error_fields(&outcome);
     DeletableTopicResult {
         name: wanted.name.clone(),
@@ -168,10 +176,10 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_is_named_once_and_in_one_way() {
+    fn a_topic_must_be_listed_once_by_either_name_or_id() {
         let topic = metadata::Topic { name: "a".into(), id: Uuid::from_u128(1), partitions: 1 };
         let image = ClusterImage::from_records(&[Record::Topic(topic)]);
-        for (wanted, accepted, why) in [
+        for (wanted, accepted, reason) in [
             (vec![by_name("a"), by_name("b"), by_id(7)], 3, ""),
             (vec![by_name("b"), by_name("b")], 0, "Duplicate topic name."),
             (vec![by_id(7), by_id(7), by_id(7)], 0, "Duplicate topic id."),
@@ -182,21 +190,21 @@ mod tests {
             ),
             (vec![by_id(0)], 0, "Neither topic name nor id were specified."),
         ] {
-            let (selected, refused) = select(&image, wanted.clone());
+            let (selected, rejected) = select(&image, wanted.clone());
             assert_eq!(selected.len(), accepted, "{wanted:?}");
-            assert_eq!(refused.len(), usize::from(accepted == 0), "{wanted:?}");
-            for it in refused {
-                assert_eq!(it.error_message.as_deref(), Some(why));
+            assert_eq!(rejected.len(), usize::from(accepted == 0), "{wanted:?}");
+            for it in rejected {
+                assert_eq!(it.error_message.as_deref(), Some(reason));
                 assert_eq!(it.error_code, ErrorCode::InvalidRequest.code());
             }
         }
-        // Twice the same topic in different words: nothing is deleted.
-        let (selected, refused) = select(&image, vec![by_id(1), by_name("a")]);
-        assert_eq!((selected.len(), refused.len()), (0, 2));
+        // A topic that is listed by both id and name is not deleted.
+        let (selected, rejected) = select(&image, vec![by_id(1), by_name("a")]);
+        assert_eq!((selected.len(), rejected.len()), (0, 2));
     }
 
     #[test]
-    fn the_controller_is_told_ids_only() {
+    fn commands_contain_only_topic_ids() {
         let id = Uuid::from_u128(1);
         let expected = Command::DeleteTopic { topic: TopicSelector::Id(id) };
         assert_eq!(command(&by_name("a"), id), expected);
@@ -204,13 +212,13 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_gone_when_it_is_asked_for_again_was_deleted() {
+    fn a_resent_deletion_of_a_known_topic_succeeds() {
         let topic = metadata::Topic { name: "a".into(), id: Uuid::from_u128(1), partitions: 1 };
         let image = ClusterImage::from_records(&[Record::Topic(topic)]);
-        let gone = |id| Err(Refusal::from(ControlError::UnknownTopicId(Uuid::from_u128(id))));
-        let answered = deleted(&image, &by_name("a"), Uuid::from_u128(1), gone(1));
-        assert_eq!((answered.error_code, answered.topic_id), (0, Uuid::from_u128(1)));
-        let answered = deleted(&image, &by_id(2), Uuid::from_u128(2), gone(2));
-        assert_eq!(answered.error_code, ErrorCode::UnknownTopicId.code());
+        let gone = |id| Err(ApiError::from(ControlError::UnknownTopicId(Uuid::from_u128(id))));
+        let result = deleted(&image, &by_name("a"), Uuid::from_u128(1), gone(1));
+        assert_eq!((result.error_code, result.topic_id), (0, Uuid::from_u128(1)));
+        let result = deleted(&image, &by_id(2), Uuid::from_u128(2), gone(2));
+        assert_eq!(result.error_code, ErrorCode::UnknownTopicId.code());
     }
 }

@@ -1,4 +1,4 @@
-//! DescribeCluster: id, brokers and "controller" of the cluster.
+//! DescribeCluster: the cluster id, the brokers, and the broker that clients use as controller.
 
 use kafka::messages::describe_cluster::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeClusterResponse,
@@ -8,9 +8,9 @@ use kafka::{ErrorCode, Str};
 use super::Context;
 use super::lookup::endpoint_of;
 use super::metadata::{CLUSTER_OPERATIONS, OPERATIONS_UNKNOWN, controller_for_clients};
-use super::refusal::Refusal;
+use super::refusal::ApiError;
 
-/// KIP-919: who the client believes to be talking to.
+/// KIP-919: the type of endpoint that the client expects to be connected to.
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
@@ -21,14 +21,14 @@ pub(super) async fn describe_cluster(
     match request.endpoint_type {
         BROKERS => {}
         CONTROLLERS => {
-            return refuse(Refusal::new(
+            return error_response(ApiError::new(
                 ErrorCode::MismatchedEndpointType,
                 "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of \
                  type CONTROLLER",
             ));
         }
         other => {
-            return refuse(Refusal::new(
+            return error_response(ApiError::new(
                 ErrorCode::UnsupportedEndpointType,
                 format!("Unsupported endpoint type {other}"),
             ));
@@ -59,7 +59,7 @@ pub(super) async fn describe_cluster(
     }
 }
 
-fn refuse(refusal: Refusal) -> DescribeClusterResponse {
-    let (error_code, error_message) = refusal.fields();
+fn error_response(error: ApiError) -> DescribeClusterResponse {
+    let (error_code, error_message) = error.fields();
     DescribeClusterResponse { error_code, error_message, ..Default::default() }
 }

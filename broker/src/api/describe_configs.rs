@@ -1,4 +1,5 @@
-//! DescribeConfigs: topics, this broker, the default of all brokers, groups, client metrics.
+//! DescribeConfigs for topics, this broker, the cluster-wide broker default, groups and client
+//! metrics.
 
 use std::collections::BTreeMap;
 
@@ -12,28 +13,28 @@ use metadata::{ClusterImage, ConfigResource};
 
 use super::Context;
 use super::config_resource::resource;
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 use crate::replica::dynamic_settings;
 
-/// Entries in one answer: some 100 MB.
+/// The limit on entries in one response, which is about 100 MB.
 const ENTRIES_MAX: usize = 500_000;
 
-/// Sources that only exist on the wire.
+/// Config sources of the Kafka protocol that [`Source`] does not have.
 const CLIENT_METRICS: i8 = 7;
 const GROUP: i8 = 8;
 
-/// A name under which a value is set: (name, value, source).
+/// A config synonym: (name, value, source).
 type Synonym = (Str, Option<String>, i8);
 
-/// One key as all kinds of resources have it.
+/// One config entry of any resource type.
 struct Entry {
     name: Str,
-    /// `None`: nobody knows the key. It may be one of a plugin, and stand for a password.
+    /// `None` for an unknown key. It may be a plugin's password, so it is treated as sensitive.
     key: Option<&'static Key>,
     value: Option<String>,
     source: i8,
     read_only: bool,
-    /// The one that counts first.
+    /// In order of precedence, highest first.
     synonyms: Vec<Synonym>,
 }
 
@@ -43,25 +44,26 @@ pub(super) async fn describe_configs(
 ) -> DescribeConfigsResponse {
     let image = context.broker.image();
     let settings = dynamic_settings(&context.broker.settings, &image, context.broker.options.id);
-    let mut room = ENTRIES_MAX;
+    let mut remaining = ENTRIES_MAX;
     let results = request
         .resources
         .iter()
         .map(|it| {
-            let described = match room {
-                0 => Err(Refusal::invalid_request(format!(
+            let described = match remaining {
+                0 => Err(ApiError::invalid_request(format!(
                     "The response would have more than {ENTRIES_MAX} entries: request fewer \
                      resources at once"
                 ))),
                 _ => describe(it, &image, &settings),
             };
             let (error_code, error_message) = error_fields(&described);
-            // Here, and only here, success has a text.
+            // Unlike other APIs, DescribeConfigs returns an empty message instead of null on
+            // success.
             let error_message = error_message.or(Some(Str::new()));
             let entries = described.unwrap_or_default();
             let wanted = entries.into_iter().filter(|entry| is_wanted(it, &entry.name));
             let configs: Vec<_> = wanted.map(|entry| entry.into_wire(&request)).collect();
-            room = room.saturating_sub(configs.len());
+            remaining = remaining.saturating_sub(configs.len());
             DescribeConfigsResult {
                 error_code,
                 error_message,
@@ -74,7 +76,7 @@ pub(super) async fn describe_configs(
     DescribeConfigsResponse { results, ..Default::default() }
 }
 
-/// No keys, or an empty list of them: all.
+/// A null or empty key list selects all keys.
 fn is_wanted(wanted: &DescribeConfigsResource, name: &str) -> bool {
     let keys = wanted.configuration_keys.as_deref().unwrap_or_default();
     keys.is_empty() || keys.iter().any(|it| it == name)
@@ -84,7 +86,7 @@ fn describe(
     wanted: &DescribeConfigsResource,
     image: &ClusterImage,
     settings: &Settings,
-) -> Result<Vec<Entry>, Refusal> {
+) -> Result<Vec<Entry>, ApiError> {
     let resource = resource(wanted.resource_type, &wanted.resource_name, settings.node_id())?;
     let empty = BTreeMap::new();
     let own = image.configs.get(&resource).map_or(&empty, |it| &**it);
@@ -112,12 +114,12 @@ fn describe(
         }
         ConfigResource::Group(_) => {
             let keys = config::group_keys();
-            keys.map(|key| entry(key, own, GROUP, of_brokers(key, settings))).collect()
+            keys.map(|key| entry(key, own, GROUP, broker_fallback(key, settings))).collect()
         }
     })
 }
 
-/// What was set for all brokers.
+/// The entries of the cluster-wide dynamic broker default.
 fn defaults(own: &BTreeMap<String, String>) -> Vec<Entry> {
     let source = Source::DynamicDefault.wire_id();
     let entries = own.iter().map(|(name, value)| {
@@ -129,7 +131,7 @@ fn defaults(own: &BTreeMap<String, String>) -> Vec<Entry> {
     entries.collect()
 }
 
-/// A key that is shown only because it is set.
+/// The entry of a key that is listed only when it is set explicitly.
 fn explicit(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> Entry {
     let (name, value) = (Str::from(name), value.filter(|_| !key.is_sensitive()).map(String::from));
     let synonyms = vec![(name.clone(), value.clone(), source)];
@@ -143,25 +145,28 @@ fn explicit(name: &str, key: &'static Key, value: Option<&str>, source: i8) -> E
     }
 }
 
-/// Keys of a broker that nobody knows: its own, then those of all brokers.
+/// The unknown keys in a broker's dynamic configuration: its own, then those of the cluster-wide
+/// default.
 fn unknown(image: &ClusterImage, own: &BTreeMap<String, String>) -> Vec<Entry> {
-    let of_all = image.configs.get(&ConfigResource::BrokerDefault);
-    let of_all = of_all.into_iter().flat_map(|it| it.keys()).filter(|it| !own.contains_key(*it));
+    let cluster_wide = image.configs.get(&ConfigResource::BrokerDefault);
+    let cluster_wide =
+        cluster_wide.into_iter().flat_map(|it| it.keys()).filter(|it| !own.contains_key(*it));
     let own = own.keys().map(|name| (name, Source::DynamicBroker));
-    let all = own.chain(of_all.map(|name| (name, Source::DynamicDefault)));
+    let all = own.chain(cluster_wide.map(|name| (name, Source::DynamicDefault)));
     let unknown = all.filter(|(name, _)| config::server_key(name).is_none());
     unknown.map(|(name, source)| secret(name, source.wire_id())).collect()
 }
 
-/// Says that a key is set, but not to what.
+/// An entry that shows that a key is set, but hides its value.
 fn secret(name: &str, source: i8) -> Entry {
     let name = Str::from(name);
     let synonyms = vec![(name.clone(), None, source)];
     Entry { name, key: None, value: None, source, read_only: true, synonyms }
 }
 
-/// What a group did not set, its brokers have under the same name behind `group.`.
-fn of_brokers(key: &'static Key, settings: &Settings) -> Option<Synonym> {
+/// The fallback for a group config: the broker config of the same name with the prefix `group.`, or
+/// else the key's default.
+fn broker_fallback(key: &'static Key, settings: &Settings) -> Option<Synonym> {
     let broker_key = config::server_key(&format!("group.{}", key.name));
     match broker_key.and_then(|it| Some((it.name, settings.string(it.name)?))) {
         Some((name, value)) => {
@@ -174,16 +179,16 @@ fn of_brokers(key: &'static Key, settings: &Settings) -> Option<Synonym> {
     }
 }
 
-/// A key that is set for the resource itself, or elsewhere for all of them, or has its default.
+/// Builds an entry from the resource's own value, or else the fallback, or else the key's default.
 fn entry(
     key: &'static Key,
     own: &BTreeMap<String, String>,
     own_source: i8,
-    elsewhere: Option<Synonym>,
+    fallback: Option<Synonym>,
 ) -> Entry {
     let name = Str::from_static(key.name);
     let own = own.get(key.name).map(|value| (name.clone(), Some(value.clone()), own_source));
-    let synonyms: Vec<Synonym> = own.into_iter().chain(elsewhere).collect();
+    let synonyms: Vec<Synonym> = own.into_iter().chain(fallback).collect();
     let (value, source) = match synonyms.first() {
         Some((_, value, source)) => (value.clone(), *source),
         None => (key.default.map(Into::into), Source::Default.wire_id()),
@@ -241,7 +246,7 @@ fn canonical(key: Option<&Key>, value: String) -> String {
     }
 }
 
-/// The type of a key that nobody knows.
+/// The config type of an unknown key.
 const UNKNOWN: i8 = 0;
 
 fn wire_type(kind: Type) -> i8 {

@@ -1,4 +1,4 @@
-//! DescribeProducers: who wrote to a partition, as its log remembers for deduplication.
+//! DescribeProducers: the active producers in a partition's producer state.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use metadata::ClusterImage;
 use metadata::control::check_topic_name;
 
 use super::Context;
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 
 pub(super) async fn describe_producers(
     context: Context,
@@ -26,7 +26,7 @@ pub(super) async fn describe_producers(
             .map(|index| {
                 let producers = match seen.insert((topic.name.clone(), *index)) {
                     true => producers(&context, &image, &topic.name, *index),
-                    false => Err(Refusal::invalid_request("Duplicate partition.")),
+                    false => Err(ApiError::invalid_request("Duplicate partition.")),
                 };
                 let (error_code, error_message) = error_fields(&producers);
                 PartitionResponse {
@@ -42,15 +42,15 @@ pub(super) async fn describe_producers(
     DescribeProducersResponse { topics: topics.collect(), ..Default::default() }
 }
 
-/// Any replica answers: clients ask the leader, or the broker that they are told to ask.
+/// Any replica can serve this. Clients send it to the leader unless the user specifies a broker.
 fn producers(
     context: &Context,
     image: &ClusterImage,
     topic: &str,
     partition: i32,
-) -> Result<Vec<ProducerState>, Refusal> {
+) -> Result<Vec<ProducerState>, ApiError> {
     check_topic_name(topic)?;
-    let unknown = Refusal::from(ErrorCode::UnknownTopicOrPartition);
+    let unknown = ApiError::from(ErrorCode::UnknownTopicOrPartition);
     let topic = image.topics.get(topic).ok_or(unknown.clone())?;
     image.partition(&topic.name, partition).ok_or(unknown)?;
     let replica = context.broker.replicas.find(topic.id, partition)?;

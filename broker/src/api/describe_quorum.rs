@@ -1,5 +1,5 @@
-//! DescribeQuorum: the controllers, as the active one sees them. In both coordination modes it looks
-//! like Kafka's metadata quorum, so that its tools find their way.
+//! DescribeQuorum: the state of the controllers, as the active controller sees it. Both
+//! coordination modes present it as Kafka's metadata quorum, so that Kafka's tools work.
 
 use std::time::Duration;
 
@@ -10,13 +10,13 @@ use kafka::messages::describe_quorum::{
 use kafka::{ErrorCode, Str};
 
 use super::Context;
-use super::refusal::Refusal;
+use super::refusal::ApiError;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The answer names endpoints and directories (KIP-853).
+/// The first version whose response includes endpoints and directory ids (KIP-853).
 const NODES_FROM: i16 = 2;
 const CLUSTER_METADATA: &str = "__cluster_metadata";
-/// What Kafka's controllers call their listener as a rule. Ours speak gRPC there.
+/// The usual name of Kafka's controller listener. Janus controllers serve gRPC on it.
 const LISTENER: &str = "CONTROLLER";
 
 pub(super) async fn describe_quorum(
@@ -39,7 +39,7 @@ pub(super) async fn describe_quorum(
     match context.broker.membership.controller.describe_quorum(TIMEOUT).await {
         Ok(reply) => describe(&reply, context.version),
         Err(error) => {
-            let (error_code, error_message) = Refusal::from(error).fields();
+            let (error_code, error_message) = ApiError::from(error).fields();
             DescribeQuorumResponse { error_code, error_message, ..Default::default() }
         }
     }
@@ -54,7 +54,8 @@ fn describe(reply: &grpc::DescribeQuorumReply, version: i16) -> DescribeQuorumRe
     let problem = reply.store_problem().filter(|_| version >= NODES_FROM);
     let term = reply.epoch.map_or(0, |it| it.term);
     let partition = ResponsePartitionData {
-        // The error code stays 0, because tools need the rest of the response to find the controllers.
+        // The error code stays 0, because tools need the rest of the response to find the
+        // controllers.
         error_message: Some(Str::from(problem.as_deref().unwrap_or_default())),
         leader_id: reply.active_id,
         leader_epoch: i32::try_from(term).unwrap_or(i32::MAX),
@@ -95,7 +96,7 @@ fn offset(offset: u64) -> i64 {
     i64::try_from(offset).unwrap_or(i64::MAX)
 }
 
-/// Every partition that is asked for, none of which has a quorum.
+/// Returns UNKNOWN_TOPIC_OR_PARTITION for every requested partition.
 fn unknown(request: &DescribeQuorumRequest) -> DescribeQuorumResponse {
     let code = ErrorCode::UnknownTopicOrPartition;
     let topics = request.topics.iter().map(|topic| ResponseTopicData {

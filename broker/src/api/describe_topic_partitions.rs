@@ -1,4 +1,5 @@
-//! DescribeTopicPartitions (KIP-966): topics in pages, sorted by name, with their eligible leader replicas.
+//! DescribeTopicPartitions (KIP-966): topics in pages, sorted by name, with their eligible leader
+//! replicas.
 
 use std::collections::BTreeSet;
 
@@ -46,14 +47,14 @@ fn page<'a>(
     image: &ClusterImage,
     names: impl Iterator<Item = &'a str>,
     start: &Cursor,
-    mut room: i32,
+    mut remaining_partitions: i32,
 ) -> DescribeTopicPartitionsResponse {
     let mut response = DescribeTopicPartitionsResponse::default();
-    let in_doubt = context.broker.may_have_been_replaced();
+    let lease_expired = context.broker.may_have_been_replaced();
     for name in names {
         let cursor =
             |partition_index| Some(ResponseCursor { topic_name: name.into(), partition_index });
-        if room == 0 {
+        if remaining_partitions == 0 {
             response.next_cursor = cursor(0);
             break;
         }
@@ -71,15 +72,15 @@ fn page<'a>(
         } else {
             0
         };
-        let end = topic.partitions.min(first.saturating_add(room));
-        room -= end - first;
+        let end = topic.partitions.min(first.saturating_add(remaining_partitions));
+        remaining_partitions -= end - first;
         let partitions = (first..end).filter_map(|index| image.partition(&topic.name, index));
         response.topics.push(DescribedTopic {
             error_code: ErrorCode::None.code(),
             name: Some(name.into()),
             topic_id: topic.id,
             is_internal: is_internal(name),
-            partitions: partitions.map(|it| describe(context, image, it, in_doubt)).collect(),
+            partitions: partitions.map(|it| describe(context, image, it, lease_expired)).collect(),
             topic_authorized_operations: TOPIC_OPERATIONS,
         });
         if end < topic.partitions {
@@ -94,9 +95,9 @@ fn describe(
     context: &Context,
     image: &ClusterImage,
     partition: &Partition,
-    in_doubt: bool,
+    lease_expired: bool,
 ) -> DescribedPartition {
-    let described = describe_partition(image, partition, context, in_doubt);
+    let described = describe_partition(image, partition, context, lease_expired);
     DescribedPartition {
         error_code: ErrorCode::None.code(),
         partition_index: described.partition_index,

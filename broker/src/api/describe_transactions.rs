@@ -13,8 +13,8 @@ use transaction_state::{Filter, IdPattern, Listed, Metadata, by_topic};
 
 use super::Context;
 
-/// Partitions in the descriptions of ids that a request repeats. Further repetitions are invalid, because they
-/// would multiply the size of the response.
+/// The limit on partitions in the descriptions of repeated transactional ids. Further repetitions
+/// get INVALID_REQUEST, because they would multiply the size of the response.
 const REPEATED_PARTITIONS_MAX: usize = 100_000;
 const PATTERN_BYTES_MAX: usize = i16::MAX as usize;
 

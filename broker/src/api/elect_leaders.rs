@@ -1,4 +1,4 @@
-//! ElectLeaders: preferred leaders back, or a leader at the price of records.
+//! ElectLeaders: preferred and unclean leader elections.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::forward::{CHANGES_MAX, forward, request_timeout};
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 
 pub(super) async fn elect_leaders(
     context: Context,
@@ -24,10 +24,10 @@ pub(super) async fn elect_leaders(
         0 => Election::Preferred,
         1 => Election::Unclean,
         other => {
-            let why = Refusal::invalid_request(format!("Unknown election type {other}"));
+            let error = ApiError::invalid_request(format!("Unknown election type {other}"));
             let wanted = named(&request);
-            let outcomes = wanted.iter().map(|_| Err(why.clone())).collect();
-            let error_code = if context.version == 0 { 0 } else { why.code.code() };
+            let outcomes = wanted.iter().map(|_| Err(error.clone())).collect();
+            let error_code = if context.version == 0 { 0 } else { error.code.code() };
             return ElectLeadersResponse {
                 error_code,
                 replica_election_results: results(wanted, outcomes),
@@ -35,14 +35,14 @@ pub(super) async fn elect_leaders(
             };
         }
     };
-    let wanted = if all { without_leader(&image, election) } else { named(&request) };
+    let wanted = if all { needing_election(&image, election) } else { named(&request) };
     let commands: Vec<Command> = wanted
         .iter()
         .map(|partition| Command::ElectLeader { partition: partition.clone(), election })
         .collect();
     let deadline = Instant::now() + request_timeout(request.timeout_ms);
     let mut outcomes = Vec::with_capacity(commands.len());
-    // "All partitions" cannot be split into smaller requests, so this one is carried out in parts.
+    // A client cannot split a request for all partitions, so forward the commands in chunks.
     for commands in commands.chunks(CHANGES_MAX) {
         let left = deadline.saturating_duration_since(Instant::now());
         let elected = forward(&context, commands, left).await;
@@ -50,7 +50,7 @@ pub(super) async fn elect_leaders(
     }
     let mut replica_election_results = results(wanted, outcomes);
     if all {
-        // Asked about all partitions, Kafka names only those that needed an election.
+        // For a request for all partitions, Kafka lists only those that needed an election.
         let not_needed = ErrorCode::ElectionNotNeeded.code();
         for topic in &mut replica_election_results {
             topic.partition_result.retain(|it| it.error_code != not_needed);
@@ -69,8 +69,8 @@ fn named(request: &ElectLeadersRequest) -> Vec<TopicPartition> {
         .collect()
 }
 
-/// All partitions that need such an election.
-fn without_leader(image: &ClusterImage, election: Election) -> Vec<TopicPartition> {
+/// All partitions that need an election of this type.
+fn needing_election(image: &ClusterImage, election: Election) -> Vec<TopicPartition> {
     match election {
         Election::Preferred => image
             .partitions
@@ -84,7 +84,7 @@ fn without_leader(image: &ClusterImage, election: Election) -> Vec<TopicPartitio
 
 fn results(
     wanted: Vec<TopicPartition>,
-    outcomes: Vec<Result<(), Refusal>>,
+    outcomes: Vec<Result<(), ApiError>>,
 ) -> Vec<ReplicaElectionResult> {
     let mut topics: Vec<ReplicaElectionResult> = Vec::new();
     for (partition, outcome) in wanted.into_iter().zip(outcomes) {

@@ -20,7 +20,7 @@ pub(super) async fn find_coordinator(
     context: Context,
     request: FindCoordinatorRequest,
 ) -> FindCoordinatorResponse {
-    // Before version 4 one key is asked for, outside the list.
+    // Before version 4, the request has a single key instead of a list.
     let single = context.version < 4;
     let keys = if single { vec![request.key] } else { request.coordinator_keys };
     match request.key_type {
@@ -48,7 +48,7 @@ pub(super) async fn find_coordinator(
 }
 
 fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> Coordinator {
-    let refuse = |code: ErrorCode| Coordinator {
+    let reject = |code: ErrorCode| Coordinator {
         key: key.clone(),
         node_id: -1,
         port: -1,
@@ -56,20 +56,21 @@ fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> 
         error_message: Some(Str::from_static(code.message())),
         ..Default::default()
     };
-    // A broker that was replaced, and does not know it, would send clients to itself for ever.
+    // A coordinator that was replaced without knowing it would direct clients to itself forever.
     let leader = |partition: &Partition| {
         partition.leader.filter(|_| !context.broker.self_fencing.is_stale_coordinator(partition))
     };
     let coordinator = match key_type {
         GROUP => offsets_partition(image, &key).and_then(leader),
         TRANSACTION if is_enabled(image) => state_partition(image, &key).and_then(leader),
-        // InitProducerId is rejected next, which stops every client. Some would retry an error here for ever.
+        // Transactions are disabled. Return this broker, whose InitProducerId error stops every
+        // client. Some clients would retry a FindCoordinator error forever.
         TRANSACTION => Some(context.broker.options.id),
         SHARE => {
             let error_message = Some(Str::from_static("Janus does not support share groups."));
-            return Coordinator { error_message, ..refuse(ErrorCode::InvalidRequest) };
+            return Coordinator { error_message, ..reject(ErrorCode::InvalidRequest) };
         }
-        _ => return refuse(ErrorCode::InvalidRequest),
+        _ => return reject(ErrorCode::InvalidRequest),
     };
     let endpoint = coordinator.and_then(|id| endpoint_of(image, id, &context.caller.listener));
     match endpoint {
@@ -80,6 +81,6 @@ fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> 
             port: i32::from(port),
             ..Default::default()
         },
-        None => refuse(ErrorCode::CoordinatorNotAvailable),
+        None => reject(ErrorCode::CoordinatorNotAvailable),
     }
 }

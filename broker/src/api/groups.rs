@@ -1,4 +1,5 @@
-//! The APIs of the classic group protocol, and those for the offsets and the administration of all groups.
+//! The APIs of the classic group protocol, and those for the offsets and the administration of all
+//! groups.
 
 use ::metadata::{ClusterImage, Uuid};
 use group_state::reply::FetchedOffset;
@@ -8,7 +9,8 @@ use kafka::messages::*;
 
 use super::Context;
 
-/// A reply of another type than the request would be a bug in the coordinator.
+/// Unwraps a coordinator reply. A reply type that does not match the request is a bug in the
+/// coordinator.
 macro_rules! expect_reply {
     ($reply:expr, $kind:path) => {
         match $reply {
@@ -53,11 +55,11 @@ pub(super) async fn offset_commit(
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
     let image = context.broker.image();
-    let (commit, refused) =
+    let (commit, rejected) =
         wire::commit_offsets(&request, context.version, |name, id| resolve(&image, name, id));
     let commit = Request::CommitOffsets(commit);
     let reply = context.broker.groups.ask(&request.group_id, commit).await;
-    wire::commit_offsets_response(&expect_reply!(reply, Reply::CommitOffsets), refused)
+    wire::commit_offsets_response(&expect_reply!(reply, Reply::CommitOffsets), rejected)
 }
 
 pub(super) async fn offset_fetch(
@@ -65,22 +67,22 @@ pub(super) async fn offset_fetch(
     request: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let image = context.broker.image();
-    // Asked for by name, a topic that is gone has no offsets, which is no error.
+    // An unknown topic that is requested by name has no offsets, which is not an error.
     let find = |_: &Name, name: &str, id: Uuid| match resolve(&image, name, id) {
         Err(ErrorCode::UnknownTopicOrPartition) => Err(ErrorCode::None),
         found => found,
     };
-    let is_there = |it: &TopicPartitions<FetchedOffset>| {
+    let topic_exists = |it: &TopicPartitions<FetchedOffset>| {
         image.topics.get(&it.topic).is_some_and(|topic| topic.id == it.topic_id)
     };
     let mut groups = Vec::new();
     for group in wire::fetch_offsets(&request, context.version, find) {
-        let ask = Request::FetchOffsets(group.request.clone());
-        let reply = context.broker.groups.ask(&group.request.group_id, ask).await;
+        let query = Request::FetchOffsets(group.request.clone());
+        let reply = context.broker.groups.ask(&group.request.group_id, query).await;
         let mut found = expect_reply!(reply, Reply::FetchOffsets);
         if let Ok(topics) = &mut found {
-            // Offsets of deleted topics may not have been forgotten yet.
-            topics.retain(is_there);
+            // The coordinator may not have removed the offsets of deleted topics yet.
+            topics.retain(topic_exists);
         }
         groups.push(wire::fetch_offsets_group(group, &found));
     }
@@ -92,11 +94,11 @@ pub(super) async fn offset_delete(
     request: OffsetDeleteRequest,
 ) -> OffsetDeleteResponse {
     let image = context.broker.image();
-    let (delete, refused) =
+    let (delete, rejected) =
         wire::delete_offsets(&request, |name| resolve(&image, name, Uuid::nil()));
     let delete = Request::DeleteOffsets(delete);
     let reply = context.broker.groups.ask(&request.group_id, delete).await;
-    wire::delete_offsets_response(&expect_reply!(reply, Reply::DeleteOffsets), refused)
+    wire::delete_offsets_response(&expect_reply!(reply, Reply::DeleteOffsets), rejected)
 }
 
 pub(super) async fn delete_groups(
@@ -122,11 +124,11 @@ pub(super) async fn describe_groups(
     let mut groups = Vec::new();
     for (_, ids) in context.broker.groups.by_shard(wire::described_group_ids(&request)) {
         let Some(first) = ids.first().cloned() else { continue };
-        let ask = Request::DescribeGroups(group_state::request::DescribeGroups {
+        let query = Request::DescribeGroups(group_state::request::DescribeGroups {
             group_ids: ids,
             api_version: context.version,
         });
-        let reply = context.broker.groups.ask(&first, ask).await;
+        let reply = context.broker.groups.ask(&first, query).await;
         for (id, result) in expect_reply!(reply, Reply::DescribeGroups) {
             let mut group = wire::described_group(&id, &result);
             if request.include_authorized_operations && group.error_code == 0 {
@@ -142,13 +144,13 @@ pub(super) async fn list_groups(
     context: Context,
     request: ListGroupsRequest,
 ) -> ListGroupsResponse {
-    let ask = Request::ListGroups(wire::list_groups(&request));
+    let query = Request::ListGroups(wire::list_groups(&request));
     let mut listed = Vec::new();
     let mut problem = None;
-    for reply in context.broker.groups.ask_all(ask).await {
+    for reply in context.broker.groups.ask_all(query).await {
         match expect_reply!(reply, Reply::ListGroups) {
             Ok(groups) => listed.extend(groups),
-            // A shard that has just moved away lists nothing here.
+            // A shard that has just moved to another broker contributes no groups.
             Err(GroupError::NotCoordinator) => {}
             Err(error) => problem = Some(error),
         }

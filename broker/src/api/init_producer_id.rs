@@ -10,7 +10,7 @@ use super::Context;
 use crate::broker::Broker;
 use crate::transactions::is_enabled;
 
-/// The first version whose clients know PRODUCER_FENCED.
+/// The first version that supports PRODUCER_FENCED.
 const FENCED_VERSION: i16 = 4;
 
 pub(super) async fn init_producer_id(
@@ -39,12 +39,13 @@ async fn init(broker: &Broker, request: InitProducerIdRequest) -> Result<Produce
         (id, epoch) => Some(Producer { id, epoch }),
     };
     let Some(transactional_id) = request.transactional_id else {
-        // A producer that gives its old id gets a new one too: it starts over at sequence 0.
+        // An idempotent producer gets a new id even if it sends its old one, and restarts at
+        // sequence 0.
         let id = broker.producer_ids.next(broker.options.id, &broker.membership).await?;
         return Ok(Producer { id, epoch: 0 });
     };
     if !is_enabled(&broker.image()) {
-        // The response has no room for a message.
+        // The response has no error message field, so log the reason.
         static WARNING: Once = Once::new();
         WARNING.call_once(|| {
             tracing::warn!(

@@ -1,4 +1,4 @@
-//! ListConfigResources: what has a configuration of its own, by type.
+//! ListConfigResources: lists the resources that have a configuration, by type.
 
 use kafka::messages::list_config_resources::{
     ConfigResource as Listed, ListConfigResourcesRequest, ListConfigResourcesResponse,
@@ -30,7 +30,8 @@ pub(super) async fn list_config_resources(
     ListConfigResourcesResponse { config_resources, ..Default::default() }
 }
 
-/// Topics and brokers always have a configuration, groups and subscriptions once they were given one.
+/// Topics and live brokers are always listed. Groups and client metrics subscriptions are listed
+/// only if they have configs.
 fn list(image: &ClusterImage, kind: ResourceType) -> Vec<Listed> {
     let configured = |name: fn(&ConfigResource) -> Option<Str>| {
         image.configs.keys().filter_map(name).collect::<Vec<Str>>()

@@ -1,4 +1,4 @@
-//! What requests name, looked up in the cluster's image: topics, brokers, leaders.
+//! Looks up topics, replicas and broker endpoints in the metadata image.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use metadata::{Broker, BrokerId, ClusterImage, Uuid};
 
 use crate::replica::{Partition, ReplicaError, Replicas};
 
-/// The id of the topic that a request names: by id where it gives one, else by name.
+/// Resolves a requested topic to its id. The request's id takes precedence over its name.
 pub(super) fn find_topic(image: &ClusterImage, name: &str, id: Uuid) -> Result<Uuid, ReplicaError> {
     if !id.is_nil() {
         return image.topic_by_id(&id).map(|it| it.id).ok_or(ReplicaError::UnknownTopicId);
@@ -15,7 +15,8 @@ pub(super) fn find_topic(image: &ClusterImage, name: &str, id: Uuid) -> Result<U
     image.topics.get(name).map(|it| it.id).ok_or(ReplicaError::UnknownTopicOrPartition)
 }
 
-/// The local replica of a partition. The error tells one that is hosted elsewhere from one that does not exist.
+/// The local replica of a partition. The error distinguishes a partition that is hosted elsewhere
+/// from one that does not exist.
 pub(super) fn find_replica(
     replicas: &Replicas,
     image: &ClusterImage,
@@ -29,13 +30,13 @@ pub(super) fn find_replica(
     })
 }
 
-/// Errors that say: ask the leader.
+/// Whether an error code means that the client has stale leader information.
 pub(super) fn is_wrong_leader(code: i16) -> bool {
     code == ErrorCode::NotLeaderOrFollower.code() || code == ErrorCode::FencedLeaderEpoch.code()
 }
 
-/// Where clients of a listener reach the leaders that they should have asked (KIP-951), as whatever
-/// type the answer has for it.
+/// The endpoints of `leaders` on a listener (KIP-951). `endpoint` builds the response's own type
+/// for each.
 pub(super) fn node_endpoints<T>(
     image: &ClusterImage,
     listener: &str,
@@ -53,7 +54,7 @@ pub(super) fn node_endpoints<T>(
         .collect()
 }
 
-/// Where clients of a listener reach a broker, if it has such a listener.
+/// A broker's advertised host and port on a listener, if it has that listener.
 pub(super) fn endpoint_of<'a>(
     image: &'a ClusterImage,
     id: BrokerId,

@@ -1,4 +1,5 @@
-//! Metadata: brokers of the client's listener, topics, leaders; creates topics on demand.
+//! Metadata: the brokers on the client's listener, and topics with their leaders. Also auto-creates
+//! topics.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,20 +18,21 @@ use super::topics_on_demand::create_topics_on_demand;
 use crate::clock::monotonic_ms;
 use crate::replica::is_internal;
 
-/// Authorised operations that were not asked for, or are not known (KIP-430).
+/// The value of authorized operations that were not requested or are unknown (KIP-430).
 pub(super) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
-/// Without an authoriser everything is allowed: the bits of Kafka's AclOperation.
+/// Without an authorizer, all operations are allowed. The bits are those of Kafka's AclOperation.
 pub(super) const TOPIC_OPERATIONS: i32 = 0b0000_1101_1111_1000;
 pub(super) const GROUP_OPERATIONS: i32 = 0b0000_1101_0100_1000;
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b0001_1111_1010_0000;
 
-/// Earlier versions have the field, but their responses cannot omit the name.
+/// The first version that supports lookup by topic id. Earlier versions have the field, but their
+/// responses cannot omit the name.
 const TOPIC_ID_VERSION: i16 = 12;
 
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub(super) async fn metadata(context: Context, request: MetadataRequest) -> MetadataResponse {
-    // Version 0 says "all" with an empty list, later ones with null.
+    // Version 0 requests all topics with an empty list, and later versions with null.
     let all = match &request.topics {
         None => true,
         Some(topics) => context.version == 0 && topics.is_empty(),
@@ -108,17 +110,18 @@ fn brokers(image: &ClusterImage, context: &Context) -> Vec<MetadataResponseBroke
         .collect()
 }
 
-/// Clients send admin requests to "the controller". Any broker forwards them, so, as in Kafka, a
-/// live broker is named: this one, which certainly answers, unless it has lost touch with the controllers.
+/// The broker that clients send admin requests to. Any broker forwards them, so, as in Kafka, a
+/// live broker is reported as the controller. This broker prefers itself, since it is known to be
+/// reachable, unless its lease has expired.
 pub(super) fn controller_for_clients(image: &ClusterImage, context: &Context) -> i32 {
-    let in_touch = context.broker.membership.lease.is_valid(monotonic_ms());
-    forwarder(image, context.broker.options.id, in_touch).unwrap_or(-1)
+    let has_lease = context.broker.membership.lease.is_valid(monotonic_ms());
+    forwarder(image, context.broker.options.id, has_lease).unwrap_or(-1)
 }
 
-fn forwarder(image: &ClusterImage, me: BrokerId, in_touch: bool) -> Option<BrokerId> {
+fn forwarder(image: &ClusterImage, me: BrokerId, has_lease: bool) -> Option<BrokerId> {
     let mut active = image.brokers.keys().copied().filter(|id| image.is_active(*id));
     let mine = image.is_active(me).then_some(me);
-    if in_touch && mine.is_some() { mine } else { active.find(|id| *id != me).or(mine) }
+    if has_lease && mine.is_some() { mine } else { active.find(|id| *id != me).or(mine) }
 }
 
 fn named_topic(
@@ -126,7 +129,7 @@ fn named_topic(
     wanted: &MetadataRequestTopic,
     context: &Context,
 ) -> MetadataResponseTopic {
-    let refuse = |code: ErrorCode| MetadataResponseTopic {
+    let reject = |code: ErrorCode| MetadataResponseTopic {
         error_code: code.code(),
         name: wanted.name.clone(),
         topic_id: wanted.topic_id,
@@ -135,22 +138,22 @@ fn named_topic(
     match &wanted.name {
         Some(name) => match image.topics.get(&**name) {
             Some(topic) => describe(image, topic, context),
-            None if check_topic_name(name).is_err() => refuse(ErrorCode::InvalidTopicException),
-            None => refuse(ErrorCode::UnknownTopicOrPartition),
+            None if check_topic_name(name).is_err() => reject(ErrorCode::InvalidTopicException),
+            None => reject(ErrorCode::UnknownTopicOrPartition),
         },
         None => match image.topic_by_id(&wanted.topic_id) {
             Some(topic) => describe(image, topic, context),
-            None => refuse(ErrorCode::UnknownTopicId),
+            None => reject(ErrorCode::UnknownTopicId),
         },
     }
 }
 
 fn describe(image: &ClusterImage, topic: &Topic, context: &Context) -> MetadataResponseTopic {
     let broker = &context.broker;
-    let in_doubt = broker.may_have_been_replaced();
+    let lease_expired = broker.may_have_been_replaced();
     let partitions = image
         .partitions_of(&topic.name)
-        .map(|partition| describe_partition(image, partition, context, in_doubt))
+        .map(|partition| describe_partition(image, partition, context, lease_expired))
         .collect();
     MetadataResponseTopic {
         error_code: ErrorCode::None.code(),
@@ -162,17 +165,19 @@ fn describe(image: &ClusterImage, topic: &Topic, context: &Context) -> MetadataR
     }
 }
 
-/// `in_doubt`: this broker may have been replaced as a leader without knowing it.
+/// `lease_expired`: this broker may have been replaced as a leader without knowing it.
 pub(super) fn describe_partition(
     image: &ClusterImage,
     partition: &Partition,
     context: &Context,
-    in_doubt: bool,
+    lease_expired: bool,
 ) -> MetadataResponsePartition {
     let reachable =
         |id: &i32| endpoint_of(image, *id, &context.caller.listener).is_some_and(|it| !it.0.fenced);
-    // A broker that was replaced as leader, and does not know it, would send clients to itself for ever.
-    let leader = partition.leader.filter(|_| !in_doubt || !context.broker.is_deserted(partition));
+    // A leader that was replaced without knowing it would direct clients to itself forever.
+    let leader = partition
+        .leader
+        .filter(|_| !lease_expired || !context.broker.has_lost_followers(partition));
     let code = match leader {
         None => ErrorCode::LeaderNotAvailable,
         Some(id) if endpoint_of(image, id, &context.caller.listener).is_none() => {
@@ -191,7 +196,7 @@ pub(super) fn describe_partition(
     }
 }
 
-/// Creates what is named and does not exist; returns the topics to report with an error.
+/// Auto-creates the requested topics that do not exist. Returns the topics to report with an error.
 async fn create_missing(
     context: &Context,
     wanted: &[MetadataRequestTopic],

@@ -1,14 +1,15 @@
-//! The Kafka APIs, one file per request type or family: wire structs in, wire structs out.
+//! The handlers of the Kafka APIs, with one file per request type or family.
 //!
-//! [`dispatch`] reads a frame, lets `access` remove what the caller may not do, and calls the
-//! handler. `responder` adds the denials and the throttle time. All handlers have one shape:
+//! [`dispatch`] decodes a frame, lets `access` remove the unauthorized parts, and calls the
+//! handler. `responder` adds the authorization errors and the throttle time. All handlers have the
+//! same form:
 //!
 //! ```text
 //! async fn delete_topics(context: Context, request: DeleteTopicsRequest) -> DeleteTopicsResponse
 //! ```
 //!
-//! A handler runs when its turn to be answered comes. Only Produce begins earlier: it appends while the
-//! frame is dispatched, so that pipelined requests keep their order.
+//! A handler runs when its request reaches the head of the connection's queue. Only Produce starts
+//! earlier: it appends during dispatch, so that pipelined requests keep their order.
 
 mod access;
 mod acls;
@@ -77,20 +78,20 @@ use self::responder::{Responder, metered};
 use self::throttling::{Meter, Throttled};
 use crate::broker::Broker;
 
-/// What dispatching one frame led to.
+/// The result of dispatching one request.
 pub enum Reply {
     Now(Chunks),
-    /// `None`: there is no answer that the client could read, so the connection ends.
+    /// Resolves to `None` if no valid response can be sent, which closes the connection.
     Later(Pin<Box<dyn Future<Output = Option<Chunks>> + Send>>),
     /// The request is not handled yet. The connection dispatches no other until this resolves.
     Deferred(Pin<Box<dyn Future<Output = Reply> + Send>>),
     /// Nothing is sent (acks=0).
     Nothing,
-    /// The caller broke the protocol: the connection ends, after what was asked before is answered.
+    /// Closes the connection for this reason, after the responses to earlier requests are sent.
     Close(String),
 }
 
-/// Reads one frame and starts to answer it.
+/// Decodes one request frame and starts to handle it.
 pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Reply {
     let frame_bytes = frame.len();
     let mut body = Decoder::new(frame);
@@ -101,7 +102,7 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
     let RequestHeader { api_key: key, api_version: version, correlation_id, client_id } = header;
     if !key.is_extension() && !kafka::find_served(key).is_some_and(|served| served.has(version)) {
         if key == ApiKey::ApiVersions {
-            // KIP-511: the answer of version 0 tells the client which versions there are.
+            // KIP-511: respond with version 0, which lists the supported versions.
             return kafka::unsupported_api_versions(correlation_id)
                 .map_or_else(|error| Reply::Close(error.to_string()), Reply::Now);
         }
@@ -110,7 +111,8 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
     let is_diagnostic =
         matches!(key, ApiKey::ApiVersions | ApiKey::DescribeCluster | ApiKey::DescribeQuorum);
     if !is_diagnostic && broker.membership.images.is_empty() {
-        // Clients would believe a response without brokers and topics.
+        // There is no metadata yet. Close the connection, because clients would trust a response
+        // without brokers and topics.
         return Reply::Later(Box::pin(std::future::ready(None)));
     }
     let context = Context {
@@ -125,7 +127,7 @@ pub fn dispatch(broker: &Arc<Broker>, caller: &Arc<Caller>, frame: Bytes) -> Rep
     UndecodedRequest { context, correlation_id, body, meter: meter.clone() }.route(key)
 }
 
-/// A request whose body has not been read.
+/// A request whose header has been decoded, but not its body.
 struct UndecodedRequest {
     context: Context,
     correlation_id: i32,
@@ -134,86 +136,86 @@ struct UndecodedRequest {
 }
 
 impl UndecodedRequest {
-    /// Which handler answers which request.
+    /// Passes the request to the handler of its API.
     fn route(self, key: ApiKey) -> Reply {
         match key {
             ApiKey::Produce => self.produce(),
-            ApiKey::Fetch => self.answer(fetch::fetch),
-            ApiKey::ListOffsets => self.answer(list_offsets::list_offsets),
-            ApiKey::Metadata => self.answer(metadata::metadata),
-            ApiKey::OffsetCommit => self.answer(groups::offset_commit),
-            ApiKey::OffsetFetch => self.answer(groups::offset_fetch),
-            ApiKey::FindCoordinator => self.answer(find_coordinator::find_coordinator),
-            ApiKey::JoinGroup => self.answer(groups::join_group),
-            ApiKey::Heartbeat => self.answer(groups::heartbeat),
-            ApiKey::LeaveGroup => self.answer(groups::leave_group),
-            ApiKey::SyncGroup => self.answer(groups::sync_group),
-            ApiKey::DescribeGroups => self.answer(groups::describe_groups),
-            ApiKey::ListGroups => self.answer(groups::list_groups),
-            ApiKey::SaslHandshake => self.answer(sasl::handshake),
-            ApiKey::ApiVersions => self.answer(api_versions::api_versions),
-            ApiKey::CreateTopics => self.answer(create_topics::create_topics),
-            ApiKey::DeleteTopics => self.answer(delete_topics::delete_topics),
-            ApiKey::DeleteRecords => self.answer(delete_records::delete_records),
-            ApiKey::InitProducerId => self.answer(init_producer_id::init_producer_id),
-            ApiKey::AddPartitionsToTxn => self.answer(transactions::add_partitions_to_txn),
-            ApiKey::AddOffsetsToTxn => self.answer(transactions::add_offsets_to_txn),
-            ApiKey::EndTxn => self.answer(transactions::end_txn),
+            ApiKey::Fetch => self.handle(fetch::fetch),
+            ApiKey::ListOffsets => self.handle(list_offsets::list_offsets),
+            ApiKey::Metadata => self.handle(metadata::metadata),
+            ApiKey::OffsetCommit => self.handle(groups::offset_commit),
+            ApiKey::OffsetFetch => self.handle(groups::offset_fetch),
+            ApiKey::FindCoordinator => self.handle(find_coordinator::find_coordinator),
+            ApiKey::JoinGroup => self.handle(groups::join_group),
+            ApiKey::Heartbeat => self.handle(groups::heartbeat),
+            ApiKey::LeaveGroup => self.handle(groups::leave_group),
+            ApiKey::SyncGroup => self.handle(groups::sync_group),
+            ApiKey::DescribeGroups => self.handle(groups::describe_groups),
+            ApiKey::ListGroups => self.handle(groups::list_groups),
+            ApiKey::SaslHandshake => self.handle(sasl::handshake),
+            ApiKey::ApiVersions => self.handle(api_versions::api_versions),
+            ApiKey::CreateTopics => self.handle(create_topics::create_topics),
+            ApiKey::DeleteTopics => self.handle(delete_topics::delete_topics),
+            ApiKey::DeleteRecords => self.handle(delete_records::delete_records),
+            ApiKey::InitProducerId => self.handle(init_producer_id::init_producer_id),
+            ApiKey::AddPartitionsToTxn => self.handle(transactions::add_partitions_to_txn),
+            ApiKey::AddOffsetsToTxn => self.handle(transactions::add_offsets_to_txn),
+            ApiKey::EndTxn => self.handle(transactions::end_txn),
             ApiKey::DescribeTransactions => {
-                self.answer(describe_transactions::describe_transactions)
+                self.handle(describe_transactions::describe_transactions)
             }
-            ApiKey::ListTransactions => self.answer(describe_transactions::list_transactions),
+            ApiKey::ListTransactions => self.handle(describe_transactions::list_transactions),
             ApiKey::OffsetForLeaderEpoch => {
-                self.answer(offsets_for_leader_epoch::offsets_for_leader_epoch)
+                self.handle(offsets_for_leader_epoch::offsets_for_leader_epoch)
             }
-            ApiKey::DescribeAcls => self.answer(acls::describe_acls),
-            ApiKey::CreateAcls => self.answer(acls::create_acls),
-            ApiKey::DeleteAcls => self.answer(acls::delete_acls),
-            ApiKey::DescribeConfigs => self.answer(describe_configs::describe_configs),
-            ApiKey::AlterConfigs => self.answer(alter_configs::alter_configs),
+            ApiKey::DescribeAcls => self.handle(acls::describe_acls),
+            ApiKey::CreateAcls => self.handle(acls::create_acls),
+            ApiKey::DeleteAcls => self.handle(acls::delete_acls),
+            ApiKey::DescribeConfigs => self.handle(describe_configs::describe_configs),
+            ApiKey::AlterConfigs => self.handle(alter_configs::alter_configs),
             ApiKey::AlterReplicaLogDirs => {
-                self.answer(alter_replica_log_dirs::alter_replica_log_dirs)
+                self.handle(alter_replica_log_dirs::alter_replica_log_dirs)
             }
-            ApiKey::DescribeLogDirs => self.answer(describe_log_dirs::describe_log_dirs),
-            ApiKey::SaslAuthenticate => self.answer(sasl::authenticate),
-            ApiKey::CreatePartitions => self.answer(create_partitions::create_partitions),
-            ApiKey::DeleteGroups => self.answer(groups::delete_groups),
-            ApiKey::ElectLeaders => self.answer(elect_leaders::elect_leaders),
+            ApiKey::DescribeLogDirs => self.handle(describe_log_dirs::describe_log_dirs),
+            ApiKey::SaslAuthenticate => self.handle(sasl::authenticate),
+            ApiKey::CreatePartitions => self.handle(create_partitions::create_partitions),
+            ApiKey::DeleteGroups => self.handle(groups::delete_groups),
+            ApiKey::ElectLeaders => self.handle(elect_leaders::elect_leaders),
             ApiKey::IncrementalAlterConfigs => {
-                self.answer(alter_configs::incremental_alter_configs)
+                self.handle(alter_configs::incremental_alter_configs)
             }
             ApiKey::AlterPartitionReassignments => {
-                self.answer(alter_partition_reassignments::alter_partition_reassignments)
+                self.handle(alter_partition_reassignments::alter_partition_reassignments)
             }
             ApiKey::ListPartitionReassignments => {
-                self.answer(list_partition_reassignments::list_partition_reassignments)
+                self.handle(list_partition_reassignments::list_partition_reassignments)
             }
-            ApiKey::TxnOffsetCommit => self.answer(txn_offset_commit::txn_offset_commit),
-            ApiKey::ConsumerGroupHeartbeat => self.answer(consumer_groups::heartbeat),
-            ApiKey::ConsumerGroupDescribe => self.answer(consumer_groups::describe),
+            ApiKey::TxnOffsetCommit => self.handle(txn_offset_commit::txn_offset_commit),
+            ApiKey::ConsumerGroupHeartbeat => self.handle(consumer_groups::heartbeat),
+            ApiKey::ConsumerGroupDescribe => self.handle(consumer_groups::describe),
             ApiKey::DescribeTopicPartitions => {
-                self.answer(describe_topic_partitions::describe_topic_partitions)
+                self.handle(describe_topic_partitions::describe_topic_partitions)
             }
-            ApiKey::OffsetDelete => self.answer(groups::offset_delete),
-            ApiKey::DescribeClientQuotas => self.answer(client_quotas::describe),
-            ApiKey::AlterClientQuotas => self.answer(client_quotas::alter),
-            ApiKey::DescribeUserScramCredentials => self.answer(scram_credentials::describe),
-            ApiKey::AlterUserScramCredentials => self.answer(scram_credentials::alter),
-            ApiKey::DescribeQuorum => self.answer(describe_quorum::describe_quorum),
-            ApiKey::UpdateFeatures => self.answer(update_features::update_features),
-            ApiKey::DescribeCluster => self.answer(describe_cluster::describe_cluster),
-            ApiKey::WriteTxnMarkers => self.answer(write_txn_markers::write_txn_markers),
-            ApiKey::DescribeProducers => self.answer(describe_producers::describe_producers),
-            ApiKey::JanusStrays => self.answer(strays::strays),
-            ApiKey::UnregisterBroker => self.answer(unregister_broker::unregister_broker),
+            ApiKey::OffsetDelete => self.handle(groups::offset_delete),
+            ApiKey::DescribeClientQuotas => self.handle(client_quotas::describe),
+            ApiKey::AlterClientQuotas => self.handle(client_quotas::alter),
+            ApiKey::DescribeUserScramCredentials => self.handle(scram_credentials::describe),
+            ApiKey::AlterUserScramCredentials => self.handle(scram_credentials::alter),
+            ApiKey::DescribeQuorum => self.handle(describe_quorum::describe_quorum),
+            ApiKey::UpdateFeatures => self.handle(update_features::update_features),
+            ApiKey::DescribeCluster => self.handle(describe_cluster::describe_cluster),
+            ApiKey::WriteTxnMarkers => self.handle(write_txn_markers::write_txn_markers),
+            ApiKey::DescribeProducers => self.handle(describe_producers::describe_producers),
+            ApiKey::JanusStrays => self.handle(strays::strays),
+            ApiKey::UnregisterBroker => self.handle(unregister_broker::unregister_broker),
             ApiKey::ListConfigResources => {
-                self.answer(list_config_resources::list_config_resources)
+                self.handle(list_config_resources::list_config_resources)
             }
             key => Reply::Close(format!("{key} is not supported")),
         }
     }
 
-    fn answer<R, F>(self, handler: impl FnOnce(Context, R) -> F) -> Reply
+    fn handle<R, F>(self, handler: impl FnOnce(Context, R) -> F) -> Reply
     where
         R: Access,
         R::Response: Throttled,
@@ -225,7 +227,7 @@ impl UndecodedRequest {
         }
     }
 
-    /// Appends at once, unless the transaction coordinator must be asked first.
+    /// Appends immediately, unless the transaction coordinator must verify the partitions first.
     fn produce(self) -> Reply {
         let deny =
             |request: &ProduceRequest, responder, denial| produced(request.acks, responder, denial);
@@ -245,7 +247,8 @@ impl UndecodedRequest {
         metered(Reply::Deferred(Box::pin(verified)), meter)
     }
 
-    /// Decodes the body and returns its permitted part. An error is the whole reply.
+    /// Decodes the body and returns its authorized part. `Err` is the final reply to a malformed or
+    /// fully denied request.
     fn accept<R: Access>(
         self,
         deny: impl FnOnce(&R, Responder<R::Response>, R::Response) -> Reply,

@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch (KIP-101, KIP-320): where an epoch ends, for consumers that detect
-//! truncation.
+//! OffsetForLeaderEpoch (KIP-101, KIP-320): the end offset of a leader epoch, which consumers use
+//! to detect truncation.
 
 use kafka::ErrorCode;
 use kafka::messages::offset_for_leader_epoch::{
@@ -24,7 +24,7 @@ pub(super) async fn offsets_for_leader_epoch(
                 .partitions
                 .iter()
                 .map(|wanted| {
-                    let answer = found.clone().and_then(|id| {
+                    let result = found.clone().and_then(|id| {
                         let partition =
                             find_replica(&context.broker.replicas, &image, id, wanted.partition)?;
                         let epoch = wanted.leader_epoch;
@@ -32,7 +32,7 @@ pub(super) async fn offsets_for_leader_epoch(
                             log.end_offset_for_epoch(epoch)
                         })
                     });
-                    let (code, (leader_epoch, end_offset)) = match answer {
+                    let (code, (leader_epoch, end_offset)) = match result {
                         Ok(end) => (ErrorCode::None, end),
                         Err(error) => (error.code(), (-1, -1)),
                     };

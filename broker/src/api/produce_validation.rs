@@ -13,18 +13,19 @@ use crate::replica::ReplicaError;
 
 /// The first Produce version that may carry zstd (KIP-110).
 const ZSTD_VERSION: i16 = 7;
-/// What one request may decompress while the other connections of its thread wait.
+/// How many bytes one request may decompress on the network thread, where it blocks other
+/// connections.
 const INLINE_BYTES: usize = 4 << 20;
-/// Record errors in one response. Beyond this, each partition lists only its first.
+/// The limit on record errors in one response. Beyond it, each partition lists only its first.
 const RECORD_ERRORS_MAX: usize = 10_000;
 
-/// The validation of one request.
+/// Validates the batches of one request, within per-request budgets.
 pub(super) struct Validator {
     version: i16,
     now_ms: i64,
-    /// What is left of [`INLINE_BYTES`].
+    /// The remaining budget of [`INLINE_BYTES`].
     inline_bytes: usize,
-    /// What is left of [`RECORD_ERRORS_MAX`].
+    /// The remaining budget of [`RECORD_ERRORS_MAX`].
     record_errors: usize,
 }
 
@@ -42,7 +43,8 @@ impl Validator {
         check_request_rules(&records, self.version)?;
         let mut result = Validated::within(&records, config, self.now_ms, &mut self.inline_bytes);
         if matches!(result, Err(AppendError::DecompressedTooLarge { .. })) {
-            // Start again with the topic's limit, after moving the other connections to another thread.
+            // Start again with the topic's limit, after moving the other connections to another
+            // thread.
             self.inline_bytes = 0;
             result = blocking::in_place(|| Validated::new(records, config, self.now_ms));
         }
@@ -54,8 +56,8 @@ impl Validator {
     }
 }
 
-/// A request holds exactly one v2 batch per partition, in a codec that its version allows. Returns its header, unless
-/// that is corrupt.
+/// A request holds exactly one v2 batch per partition, in a codec that its version allows. Returns
+/// its header, unless that is corrupt.
 pub(super) fn check_request_rules(
     records: &[u8],
     version: i16,

@@ -1,7 +1,8 @@
-//! Before a Produce request opens a transaction in a partition, the coordinator must know of that partition (KIP-890).
+//! Before a Produce request opens a transaction in a partition, the coordinator must confirm that
+//! the partition belongs to the transaction (KIP-890).
 //!
-//! The connection dispatches nothing meanwhile, so that later batches cannot overtake. Batches of a transaction that is
-//! already open need no round trip.
+//! The connection dispatches nothing meanwhile, so that later batches cannot overtake. Batches of a
+//! transaction that is already open need no round trip.
 
 use kafka::ErrorCode;
 use kafka::messages::produce::ProduceRequest;
@@ -16,9 +17,10 @@ use crate::clock::now_ms;
 use crate::replica::{ReplicaError, is_internal};
 use crate::transactions::Verification;
 
-/// From this version on, clients know TRANSACTION_ABORTABLE.
+/// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION: i16 = 11;
-/// From this version on, Produce adds its partitions to the transaction, and each transaction has its own epoch.
+/// From this version on, Produce adds its partitions to the transaction, and each transaction has
+/// its own epoch.
 const EPOCH_BUMP_VERSION: i16 = 12;
 
 #[derive(Default)]
@@ -26,7 +28,7 @@ pub(super) struct Guards {
     /// One per partition of the request; none for a request without a transactional id.
     results: Vec<Result<Option<VerificationGuard>, ReplicaError>>,
     producer: Option<Verification>,
-    /// What the coordinator must confirm, with the index in `results`.
+    /// The partitions that the coordinator must confirm, each with its index in `results`.
     unconfirmed: Vec<(usize, TopicPartition)>,
 }
 
@@ -63,7 +65,8 @@ impl Guards {
                 guards.unconfirmed.clear();
                 break;
             }
-            // A negative sequence fails validation, and must not become the one that the log waits for.
+            // A negative sequence fails validation, and must not become the log's expected
+            // sequence.
             let base_sequence = base_sequence.max(0);
             let write =
                 TransactionalWrite { producer_id, producer_epoch, base_sequence, bumps_epoch };
@@ -104,12 +107,13 @@ impl Guards {
         }
     }
 
-    /// Fails if the verification has. A fenced producer must learn that, even if its batch is invalid.
+    /// Returns the partition's verification error, if any. A fenced producer must get that error
+    /// even if its batch is invalid.
     pub(super) fn check(&self, slot: usize) -> Result<(), ReplicaError> {
         self.results.get(slot).map_or(Ok(()), |it| it.clone().map(drop))
     }
 
-    /// Gives the batch of a partition its guard, or rejects it.
+    /// Attaches the partition's verification guard to its batch, or rejects the batch.
     pub(super) fn attach(
         &self,
         slot: usize,

@@ -1,5 +1,5 @@
-//! Why one item of a request is refused, and what the controller's refusals are called in Kafka's
-//! protocol. The only mapping of [`ControlError`] to an error code.
+//! The error for one item of a request, and its conversions from internal errors. This is the only
+//! mapping of [`ControlError`] to Kafka error codes.
 
 use kafka::{ErrorCode, Str};
 use metadata::ControlError;
@@ -8,14 +8,14 @@ use security::ResourceType;
 use crate::control::SubmitError;
 use crate::replica::ReplicaError;
 
-/// Why one item of a request is refused, as its answer says it.
+/// The error code and message for one item of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct ApiError {
     pub(super) code: ErrorCode,
     pub(super) message: String,
 }
 
-impl Refusal {
+impl ApiError {
     pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: message.into() }
     }
@@ -24,17 +24,17 @@ impl Refusal {
         Self::new(ErrorCode::InvalidRequest, message)
     }
 
-    /// The two fields of an answer.
+    /// The `error_code` and `error_message` fields of a response.
     pub(super) fn fields(&self) -> (i16, Option<Str>) {
         (self.code.code(), Some(Str::from(self.message.as_str())))
     }
 }
 
-/// The code and message fields for an outcome of any kind.
-pub(super) fn error_fields<T>(outcome: &Result<T, Refusal>) -> (i16, Option<Str>) {
+/// The `error_code` and `error_message` fields for a success or a failure.
+pub(super) fn error_fields<T>(outcome: &Result<T, ApiError>) -> (i16, Option<Str>) {
     match outcome {
         Ok(_) => (ErrorCode::None.code(), None),
-        Err(refusal) => refusal.fields(),
+        Err(error) => error.fields(),
     }
 }
 
@@ -51,19 +51,19 @@ pub(super) fn authorization_error(resource_type: ResourceType) -> ErrorCode {
     }
 }
 
-impl From<ErrorCode> for Refusal {
+impl From<ErrorCode> for ApiError {
     fn from(code: ErrorCode) -> Self {
         Self::new(code, code.message())
     }
 }
 
-impl From<ReplicaError> for Refusal {
+impl From<ReplicaError> for ApiError {
     fn from(error: ReplicaError) -> Self {
         Self::new(error.code(), error.to_string())
     }
 }
 
-impl From<ControlError> for Refusal {
+impl From<ControlError> for ApiError {
     fn from(error: ControlError) -> Self {
         let code = match &error {
             ControlError::TopicAlreadyExists(_) => ErrorCode::TopicAlreadyExists,
@@ -101,11 +101,11 @@ impl From<ControlError> for Refusal {
     }
 }
 
-impl From<SubmitError> for Refusal {
+impl From<SubmitError> for ApiError {
     fn from(error: SubmitError) -> Self {
         let code = match error {
             SubmitError::TimedOut => ErrorCode::RequestTimedOut,
-            // The client looks for the controller again, and is sent to another broker.
+            // The client then refreshes its metadata, which directs it to another broker.
             SubmitError::CutOff => ErrorCode::NotController,
             SubmitError::Unsupported(_) => ErrorCode::UnsupportedVersion,
             SubmitError::Denied(_) => ErrorCode::ClusterAuthorizationFailed,

@@ -49,7 +49,7 @@ impl<M: Throttled> Responder<M> {
     }
 }
 
-/// Charges the time that a reply spends running, but not the time that it waits.
+/// Charges the time spent polling a reply to the request quota. Time spent waiting is not charged.
 pub(super) fn metered(reply: Reply, meter: Option<Arc<Meter>>) -> Reply {
     match (reply, meter) {
         (Reply::Later(future), Some(meter)) => Reply::Later(Box::pin(timed(future, meter))),

@@ -11,7 +11,7 @@ use security::{CredentialError, ScramCredential, ScramMechanism};
 
 use super::Context;
 use super::forward::{current_image, forward_valid};
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 
 pub(super) async fn describe(
     context: Context,
@@ -37,7 +37,7 @@ pub(super) async fn describe(
     DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() }
 }
 
-fn credential_infos(image: &ClusterImage, user: &str) -> Result<Vec<CredentialInfo>, Refusal> {
+fn credential_infos(image: &ClusterImage, user: &str) -> Result<Vec<CredentialInfo>, ApiError> {
     let info = |mechanism: ScramMechanism| {
         let iterations = image.scram_credential(user, mechanism)?.iterations;
         Some(CredentialInfo {
@@ -47,7 +47,7 @@ fn credential_infos(image: &ClusterImage, user: &str) -> Result<Vec<CredentialIn
     };
     let infos: Vec<_> = ScramMechanism::ALL.into_iter().filter_map(info).collect();
     match infos.is_empty() {
-        true => Err(Refusal::new(ErrorCode::ResourceNotFound, "the user has no SCRAM credential")),
+        true => Err(ApiError::new(ErrorCode::ResourceNotFound, "the user has no SCRAM credential")),
         false => Ok(infos),
     }
 }
@@ -75,22 +75,25 @@ pub(super) async fn alter(
 
 /// A request may name each user once.
 fn by_user<T>(
-    items: impl Iterator<Item = (Str, Result<T, Refusal>)>,
-) -> BTreeMap<Str, Result<T, Refusal>> {
+    items: impl Iterator<Item = (Str, Result<T, ApiError>)>,
+) -> BTreeMap<Str, Result<T, ApiError>> {
     let mut users = BTreeMap::new();
     for (user, item) in items {
         let duplicate = || {
-            Refusal::new(ErrorCode::DuplicateResource, "the request names this user more than once")
+            ApiError::new(
+                ErrorCode::DuplicateResource,
+                "the request names this user more than once",
+            )
         };
         users.entry(user).and_modify(|it| *it = Err(duplicate())).or_insert(item);
     }
     users
 }
 
-fn deletion(image: &ClusterImage, request: &ScramCredentialDeletion) -> Result<Command, Refusal> {
+fn deletion(image: &ClusterImage, request: &ScramCredentialDeletion) -> Result<Command, ApiError> {
     let (user, mechanism) = key(&request.name, request.mechanism)?;
     if image.scram_credential(&user, mechanism).is_none() {
-        return Err(Refusal::new(
+        return Err(ApiError::new(
             ErrorCode::ResourceNotFound,
             format!("the user has no {mechanism} credential"),
         ));
@@ -98,7 +101,7 @@ fn deletion(image: &ClusterImage, request: &ScramCredentialDeletion) -> Result<C
     Ok(Command::AlterUserCredential(UserCredential { user, mechanism, credential: None }))
 }
 
-fn upsertion(request: &ScramCredentialUpsertion) -> Result<Command, Refusal> {
+fn upsertion(request: &ScramCredentialUpsertion) -> Result<Command, ApiError> {
     let (user, mechanism) = key(&request.name, request.mechanism)?;
     let (salt, iterations) = (request.salt.to_vec(), request.iterations.try_into().unwrap_or(0));
     let credential = ScramCredential::from_salted_password(
@@ -115,12 +118,12 @@ fn upsertion(request: &ScramCredentialUpsertion) -> Result<Command, Refusal> {
     }))
 }
 
-fn key(user: &str, mechanism: i8) -> Result<(Arc<str>, ScramMechanism), Refusal> {
+fn key(user: &str, mechanism: i8) -> Result<(Arc<str>, ScramMechanism), ApiError> {
     if user.is_empty() {
         return Err(CredentialError::UserName.into());
     }
     let unknown = || {
-        Refusal::new(
+        ApiError::new(
             ErrorCode::UnsupportedSaslMechanism,
             format!("unknown SCRAM mechanism {mechanism}"),
         )
@@ -128,7 +131,7 @@ fn key(user: &str, mechanism: i8) -> Result<(Arc<str>, ScramMechanism), Refusal>
     Ok((user.into(), ScramMechanism::from_code(mechanism).ok_or_else(unknown)?))
 }
 
-impl From<CredentialError> for Refusal {
+impl From<CredentialError> for ApiError {
     fn from(error: CredentialError) -> Self {
         Self::new(ErrorCode::UnacceptableCredential, error.to_string())
     }

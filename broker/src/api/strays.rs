@@ -10,7 +10,7 @@ use strays::{Report, StrayId, StraysRequest, StraysResponse};
 
 use super::Context;
 use super::forward::forward;
-use super::refusal::Refusal;
+use super::refusal::ApiError;
 use crate::clock::now_ms;
 use crate::replica::{ReplicaKey, Replicas, StrayError, is_internal};
 
@@ -19,11 +19,11 @@ const TIMEOUT: Duration = Duration::from_secs(25);
 pub(super) async fn strays(context: Context, request: StraysRequest) -> StraysResponse {
     match handle(&context, request).await {
         Ok(report) => StraysResponse { error: None, report },
-        Err(refusal) => StraysResponse { error: Some(refusal.message), report: Report::default() },
+        Err(error) => StraysResponse { error: Some(error.message), report: Report::default() },
     }
 }
 
-async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Refusal> {
+async fn handle(context: &Context, request: StraysRequest) -> Result<Report, ApiError> {
     let audit = |what: &str| {
         let requester = context.requester();
         tracing::info!(target: security::AUDIT_TARGET, "{} ({}) requested to {what}", requester.principal, requester.client);
@@ -35,7 +35,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Ref
         }
         StraysRequest::Delete(stray) => {
             if !context.broker.settings.bool("delete.topic.enable") {
-                return Err(Refusal::invalid_request(
+                return Err(ApiError::invalid_request(
                     "deletion is disabled by delete.topic.enable",
                 ));
             }
@@ -50,7 +50,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Ref
             metadata::control::check_topic_name(&topic)?;
             let image = context.broker.image();
             if image.topic_by_id(&topic_id).is_some() && stray.topic_id != Some(topic_id) {
-                return Err(Refusal::invalid_request("the topic id belongs to another topic"));
+                return Err(ApiError::invalid_request("the topic id belongs to another topic"));
             }
             audit("restore a stray");
             blocking(context, move |it| it.adopt_stray(&stray, topic, topic_id)).await?;
@@ -59,7 +59,7 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Ref
             let image = context.broker.image();
             if let Some(id) = replicas.iter().flatten().find(|id| !image.brokers.contains_key(*id))
             {
-                return Err(Refusal::invalid_request(format!("broker {id} is not registered")));
+                return Err(ApiError::invalid_request(format!("broker {id} is not registered")));
             }
             // The lost metadata may have used leader epochs that no log contains.
             let generation = context.broker.membership.images.published().epoch.generation;
@@ -75,7 +75,8 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Ref
     Ok(Report::default())
 }
 
-/// The topic's configuration was lost with it, and the default retention might delete what is being restored.
+/// Builds the command that restores a topic, with unlimited retention. The topic's configuration
+/// was lost with it, and the default retention might delete the restored records.
 fn create(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: i32) -> Command {
     let policy = if is_internal(topic) { "compact" } else { "delete" };
     let configs = [("cleanup.policy", policy), ("retention.ms", "-1"), ("retention.bytes", "-1")];
@@ -89,12 +90,13 @@ fn create(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: i32) -> Command
     }))
 }
 
-/// A stray takes the place of the log when this broker applies its own election: never within a leader epoch.
+/// Replaces a partition's log with a stray. The swap happens when this broker applies its own
+/// election as leader, so a log never changes within a leader epoch.
 async fn replace(
     context: &Context,
     key: ReplicaKey,
     stray: Option<StrayId>,
-) -> Result<(), Refusal> {
+) -> Result<(), ApiError> {
     let staged = blocking(context, move |it| it.stage_replacement(key, stray)).await?;
     let ((topic_id, partition), broker) = (key, context.broker.options.id);
     submit(
@@ -105,16 +107,16 @@ async fn replace(
     blocking(context, move |it| it.check_replacement(&staged)).await
 }
 
-async fn submit(context: &Context, command: Command) -> Result<(), Refusal> {
+async fn submit(context: &Context, command: Command) -> Result<(), ApiError> {
     forward(context, &[command], TIMEOUT).await.pop().expect("one outcome per command").map(drop)
 }
 
 async fn blocking<T: Send + 'static>(
     context: &Context,
     work: impl FnOnce(&Replicas) -> Result<T, StrayError> + Send + 'static,
-) -> Result<T, Refusal> {
+) -> Result<T, ApiError> {
     let replicas = context.broker.replicas.clone();
     let done = crate::blocking::run(move || work(&replicas)).await;
     done.map_err(|_| ErrorCode::UnknownServerError)?
-        .map_err(|error| Refusal::invalid_request(error.to_string()))
+        .map_err(|error| ApiError::invalid_request(error.to_string()))
 }

@@ -1,7 +1,7 @@
 //! Enforces the quotas on bytes and request time.
 //!
-//! A request is served first and charged to its client's token buckets. A client in debt gets its response at once,
-//! with a throttle time, and its connection is muted for that time (KIP-219).
+//! A request is served first and charged to its client's token buckets. A client in debt gets its
+//! response at once, with a throttle time, and its connection is muted for that time (KIP-219).
 
 use std::time::{Duration, Instant};
 
@@ -26,7 +26,8 @@ impl Quota {
         let mut limit =
             Limit::new(rate, Duration::from_secs(setting("quota.window.size.seconds").into()));
         if key == QuotaKey::RequestPercentage {
-            // A pause of the broker counts as request time, and must not penalize a client for long.
+            // A pause of the broker counts as request time, and must not penalize a client for
+            // long.
             limit.debt_max = limit.debt_max.min(limit.burst * setting("quota.window.num"));
         }
         Some(Self { bucket: (key, entity), limit })
@@ -43,7 +44,7 @@ fn may_have_quota(context: &Context) -> bool {
     context.caller.broker().is_none() && !context.broker.image().quotas.is_empty()
 }
 
-/// Measures one request.
+/// Measures one request and charges it to the client's quotas.
 pub(super) struct Meter {
     context: Context,
     fetch_quota: Option<Quota>,
@@ -51,7 +52,8 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    /// `None` if no quota can apply. A Produce request is charged now, to hold back those pipelined behind it.
+    /// `None` if no quota can apply. A Produce request is charged now, to hold back those pipelined
+    /// behind it.
     pub(super) fn start(context: &Context, request_bytes: usize) -> Option<Self> {
         if !may_have_quota(context) {
             return None;
@@ -104,14 +106,14 @@ pub(super) async fn limit_fetch(context: &Context, request: &mut FetchRequest) {
     let Some(quota) = quota.flatten() else { return };
     request.max_bytes = request.max_bytes.min((quota.limit.capacity() as i32).max(1));
     request.min_bytes = request.min_bytes.min(request.max_bytes);
-    // Reconnecting does not cancel a debt.
+    // Delay the fetch of a new connection, so that reconnecting does not evade the throttle time.
     let debt = quota.charge(context, 0.0);
     if !debt.is_zero() && !context.caller.throttle.was_ever_muted() {
         tokio::time::sleep(debt).await;
     }
 }
 
-/// A response, as quotas see it.
+/// A response that can carry a throttle time and be charged to the fetch quota.
 pub(super) trait Throttled: Message + Send + 'static {
     fn set_throttle_time_ms(&mut self, _time_ms: i32) {}
 

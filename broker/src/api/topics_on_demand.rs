@@ -1,4 +1,5 @@
-//! Topics that are created on demand: those in a Metadata request, and internal topics on first use.
+//! Topics that are created on demand: those in a Metadata request, and internal topics on first
+//! use.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use ::metadata::{Command, ControlError, Uuid};
 use kafka::{ErrorCode, Str};
 
 use super::Context;
-use super::refusal::Refusal;
+use super::refusal::ApiError;
 use crate::broker::Broker;
 use crate::control::Requester;
 use crate::groups::OFFSETS_TOPIC;
@@ -16,8 +17,8 @@ use crate::transactions::{STATE_TOPIC, is_enabled, state_topic};
 
 const INTERNAL_TOPIC_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Creates a coordinator's topic unless it exists. The broker does so on its own behalf, since clients need no
-/// permission for it.
+/// Creates a coordinator's topic unless it exists. The broker does so on its own behalf, since
+/// clients need no permission for it.
 pub(super) async fn create_internal_topic(context: &Context, name: &'static str) {
     let broker = &context.broker;
     if broker.image().topics.contains_key(name) {
@@ -32,15 +33,16 @@ pub(super) async fn create_internal_topic(context: &Context, name: &'static str)
     }
 }
 
-/// Creates topics with the cluster's defaults (internal ones with their own), and waits until this
-/// broker knows them. Returns those that could not be created, and why.
+/// Creates topics with the cluster's defaults (internal topics with their own), and waits until
+/// this broker's image has them. Returns the topics that could not be created, with their errors.
 pub(super) async fn create_topics_on_demand(
     context: &Context,
     names: &[Str],
     timeout: Duration,
 ) -> Vec<(Str, ErrorCode)> {
     let broker = &context.broker;
-    // With the defaults of an ordinary topic, they would be unfit for the coordinator of a later feature level.
+    // Do not auto-create reserved internal topics: ordinary defaults would not suit the coordinator
+    // that uses them at a later feature level.
     let is_reserved = |name: &Str| match &**name {
         STATE_TOPIC => !is_enabled(&broker.image()),
         name => RESERVED_TOPICS.contains(&name),
@@ -54,9 +56,9 @@ pub(super) async fn create_topics_on_demand(
         return names.iter().map(failed).chain(reserved).collect();
     };
     let failures = names.iter().zip(outcomes).filter_map(|(name, outcome)| match outcome {
-        // Somebody may have been faster.
+        // A concurrent request may have created the topic first.
         Ok(_) | Err(ControlError::TopicAlreadyExists(_)) => None,
-        Err(error) => Some((name.clone(), Refusal::from(error).code)),
+        Err(error) => Some((name.clone(), ApiError::from(error).code)),
     });
     failures.chain(reserved).collect()
 }
@@ -67,7 +69,8 @@ fn create(broker: &Broker, name: &Str) -> Command {
         STATE_TOPIC => Some(state_topic(&broker.settings)),
         _ => None,
     };
-    // What this broker's file does not say, the controller decides.
+    // Pass -1 for a key that this broker's configuration does not set, so that the controller's
+    // default applies.
     let own = |key| if broker.settings.is_set(key) { broker.settings.i32(key) } else { -1 };
     let (partitions, replication_factor, configs) = internal.unwrap_or_else(|| {
         let replication_factor = own("default.replication.factor");

@@ -14,13 +14,13 @@ use super::topics_on_demand::create_internal_topic;
 use crate::groups::OFFSETS_TOPIC;
 use crate::transactions::is_enabled;
 
-/// The first version of all three requests whose clients know PRODUCER_FENCED.
+/// The first version of all three requests that supports PRODUCER_FENCED.
 const FENCED_VERSION: i16 = 2;
 /// From this version on, AddPartitionsToTxn is a batch from another broker.
 const BATCH_VERSION: i16 = 4;
 /// From this version on, EndTxn bumps the epoch.
 const EPOCH_BUMP_VERSION: i16 = 5;
-/// Transactions of one batch that run at the same time.
+/// How many transactions of one batched request are processed concurrently.
 const CONCURRENT_ADDS: usize = 128;
 
 pub(super) async fn add_partitions_to_txn(
@@ -65,7 +65,8 @@ async fn add_offsets(
     if !is_enabled(&broker.image()) {
         return Err(ErrorCode::TransactionalIdAuthorizationFailed);
     }
-    // A producer looks for the group's coordinator only after this request.
+    // The offsets topic may not exist yet: a producer looks up the group coordinator only after
+    // this request.
     create_internal_topic(context, OFFSETS_TOPIC).await;
     let topic = broker
         .image()

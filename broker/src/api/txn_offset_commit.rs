@@ -10,9 +10,10 @@ use super::Context;
 use super::groups::{expect_reply, resolve};
 use crate::transactions::Verification;
 
-/// From this version on, clients know TRANSACTION_ABORTABLE.
+/// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 4;
-/// From this version on, the request itself adds the offsets partition to the transaction (KIP-890).
+/// From this version on, the request itself adds the offsets partition to the transaction
+/// (KIP-890).
 const ADDS_PARTITION_FROM: i16 = 5;
 
 pub(super) async fn txn_offset_commit(

@@ -1,4 +1,4 @@
-//! UnregisterBroker: forgets a broker that will not come back.
+//! UnregisterBroker: removes the registration of a decommissioned broker.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::Context;
 use super::forward::forward;
 use super::refusal::error_fields;
 
-/// The request does not say how long it may take.
+/// The request has no timeout field.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn unregister_broker(

@@ -8,7 +8,7 @@ use metadata::features::FeatureUpdate;
 
 use super::Context;
 use super::forward::{forward, request_timeout};
-use super::refusal::{Refusal, error_fields};
+use super::refusal::{ApiError, error_fields};
 
 const UPDATES_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 255;
@@ -27,7 +27,7 @@ pub(super) async fn update_features(
                 forward(&context, &[command], request_timeout(request.timeout_ms)).await;
             outcomes.pop().expect("one outcome for each command")
         }
-        Err(refusal) => Err(refusal),
+        Err(error) => Err(error),
     };
     let (error_code, error_message) = error_fields(&outcome);
     // As in Kafka, a failure is reported only at the top level.
@@ -38,10 +38,10 @@ pub(super) async fn update_features(
     UpdateFeaturesResponse { error_code, error_message, results, ..Default::default() }
 }
 
-fn command(request: &UpdateFeaturesRequest) -> Result<Command, Refusal> {
+fn command(request: &UpdateFeaturesRequest) -> Result<Command, ApiError> {
     if request.feature_updates.len() > UPDATES_MAX {
         let reason = format!("A request can update at most {UPDATES_MAX} features.");
-        return Err(Refusal::invalid_request(reason));
+        return Err(ApiError::invalid_request(reason));
     }
     Ok(Command::UpdateFeatures(UpdateFeatures {
         updates: request.feature_updates.iter().map(update).collect::<Result<_, _>>()?,
@@ -50,10 +50,10 @@ fn command(request: &UpdateFeaturesRequest) -> Result<Command, Refusal> {
     }))
 }
 
-fn update(key: &FeatureUpdateKey) -> Result<FeatureUpdate, Refusal> {
+fn update(key: &FeatureUpdateKey) -> Result<FeatureUpdate, ApiError> {
     if !(1..=NAME_BYTES_MAX).contains(&key.feature.len()) {
         let reason = format!("A feature name must have 1 to {NAME_BYTES_MAX} bytes.");
-        return Err(Refusal::invalid_request(reason));
+        return Err(ApiError::invalid_request(reason));
     }
     let allow_downgrade = match key.upgrade_type {
         // Version 0 has a flag instead of the type.
@@ -61,7 +61,7 @@ fn update(key: &FeatureUpdateKey) -> Result<FeatureUpdate, Refusal> {
         SAFE_DOWNGRADE | UNSAFE_DOWNGRADE => true,
         other => {
             let reason = format!("Unknown upgrade type {other}.");
-            return Err(Refusal::new(kafka::ErrorCode::InvalidUpdateVersion, reason));
+            return Err(ApiError::new(kafka::ErrorCode::InvalidUpdateVersion, reason));
         }
     };
     Ok(FeatureUpdate {

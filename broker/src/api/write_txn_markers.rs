@@ -1,4 +1,5 @@
-//! WriteTxnMarkers: from a transaction coordinator, or from a tool that aborts a hanging transaction.
+//! WriteTxnMarkers: from a transaction coordinator, or from a tool that aborts a hanging
+//! transaction.
 
 use kafka::ErrorCode;
 use kafka::messages::write_txn_markers::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
@@ -16,7 +17,8 @@ pub(super) async fn write_txn_markers(
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let (broker, image) = (&context.broker, context.broker.image());
-    // Followers of an earlier release would not index an abort. Another broker may have learned of the level first.
+    // Reject a client's marker below this feature level, because followers of an earlier release
+    // would not index an abort. Another broker may have seen the new level first, so it is exempt.
     if image.level() < TRANSACTIONS && context.caller.broker().is_none() {
         return response(&request, || ErrorCode::UnsupportedVersion);
     }
@@ -35,7 +37,8 @@ pub(super) async fn write_txn_markers(
     write_markers(&broker.replicas, &broker.groups, &image, request, requester).await
 }
 
-/// When this broker became the leader of the last of the partitions that get a marker of the classic protocol.
+/// The latest time at which this broker became leader of any partition that gets a classic-protocol
+/// marker.
 fn newest_leadership_ms(
     replicas: &Replicas,
     image: &ClusterImage,

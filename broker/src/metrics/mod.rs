@@ -1,6 +1,6 @@
-//! What this broker counts as it happens: the request path adds to relaxed atomics and knows nothing else.
+//! The broker's counters. The request path only increments relaxed atomics.
 //!
-//! What can be read when somebody asks (offsets, leaders, groups, the lease) is read then, by `observer`.
+//! Gauges (offsets, leaders, groups, the lease) are read at scrape time by `observer`.
 
 mod requests;
 mod traffic;
@@ -14,7 +14,7 @@ use telemetry::{Counter, LogLimit};
 pub use requests::{Arrival, Requests};
 pub use traffic::{Topics, Traffic};
 
-/// Everything that is counted as it happens.
+/// All counters of one broker.
 #[derive(Debug, Default)]
 pub struct Metrics {
     pub requests: Requests,
@@ -32,19 +32,19 @@ pub struct Metrics {
 pub struct Connections {
     pub opened: Counter,
     pub closed: Counter,
-    /// Closed at once because of a limit of their IP address.
+    /// Connections that were closed immediately because of a per-IP limit.
     pub rejected: Counter,
     pub authenticated: Counter,
     pub reauthenticated: Counter,
     pub failed_authentications: Counter,
     pub failed_reauthentications: Counter,
-    /// Closed because their session had expired.
+    /// Connections that were closed because their SASL session had expired.
     pub expired: Counter,
     pub log: LogLimit,
 }
 
 impl Metrics {
-    /// The counters of one listener, for whoever accepts on it.
+    /// Returns the counters of a listener, and creates them on first use.
     pub fn listener(&self, name: &Arc<str>) -> Arc<Connections> {
         let mut listeners = self.listeners.lock().unwrap_or_else(PoisonError::into_inner);
         listeners.entry(name.clone()).or_default().clone()

@@ -1,4 +1,4 @@
-//! Requests by API and version, how long they took, and the errors they were answered with
+//! Request counts by API and version, request latencies, and error counts
 //! (`kafka_network_requestmetrics_*`).
 
 use std::time::Instant;
@@ -8,21 +8,21 @@ use telemetry::{Counter, Durations, Histogram, Kind, Page};
 
 /// Higher than any version of any API.
 const VERSIONS: usize = 32;
-/// APIs whose answers hold an error for each partition and are counted by it.
+/// The APIs whose partition-level errors are counted.
 const COUNTED_ERRORS: [ApiKey; 2] = [ApiKey::Produce, ApiKey::Fetch];
 
-/// Names under which Kafka shows Fetch once more, by who sent it.
+/// Kafka also reports Fetch under these names, split into consumers and followers.
 const FETCH_CONSUMER: &str = "FetchConsumer";
 const FETCH_FOLLOWER: &str = "FetchFollower";
 
-/// All requests since the start.
+/// The metrics of all requests since the broker started.
 #[derive(Debug)]
 pub struct Requests {
-    /// At the row of the API in [`SERVED`]; fetches of consumers under Fetch.
+    /// Indexed like [`SERVED`]. The Fetch row counts only consumer fetches.
     rows: Vec<Row>,
     /// Fetches of other brokers.
     follower_fetches: Row,
-    /// By API as in [`COUNTED_ERRORS`], then by code + 1.
+    /// Indexed like [`COUNTED_ERRORS`], then by error code + 1.
     errors: [Vec<Counter>; COUNTED_ERRORS.len()],
 }
 
@@ -32,10 +32,10 @@ struct Row {
     time: Histogram,
 }
 
-/// A request that is being answered.
+/// The API and arrival time of a request in progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Arrival {
-    /// A row of `Requests::rows`; one more is `follower_fetches`.
+    /// An index into `Requests::rows`. One past the end means `follower_fetches`.
     row: usize,
     at: Instant,
 }
@@ -53,7 +53,8 @@ impl Default for Requests {
 }
 
 impl Requests {
-    /// A frame begins with its API's key and version. `None`: an API that is not served.
+    /// Counts a request by the API key and version at the start of its frame. Returns `None` for an
+    /// API that is not served.
     pub fn arrived(&self, frame: &[u8], from_broker: bool) -> Option<Arrival> {
         let [a, b, c, d] = *frame.first_chunk::<4>()?;
         let key = ApiKey::try_from(i16::from_be_bytes([a, b])).ok()?;
@@ -66,14 +67,14 @@ impl Requests {
         Some(Arrival { row, at: Instant::now() })
     }
 
-    /// Its answer is on its way to the kernel.
-    pub fn answered(&self, arrival: Option<Arrival>) {
+    /// Records the latency of a request when its response is queued for sending.
+    pub fn completed(&self, arrival: Option<Arrival>) {
         if let Some(Arrival { row, at }) = arrival {
             self.row(row).time.record(at.elapsed());
         }
     }
 
-    /// A partition of a request was refused.
+    /// Counts a partition-level error.
     pub fn failed(&self, key: ApiKey, code: ErrorCode) {
         let api = COUNTED_ERRORS.iter().position(|it| *it == key);
         let counter = api.and_then(|api| self.errors[api].get((code.code() + 1) as usize));
@@ -86,7 +87,7 @@ impl Requests {
         self.rows.get(row).unwrap_or(&self.follower_fetches)
     }
 
-    /// Rows that have been used, by the name that Kafka gives them.
+    /// The rows with at least one request, with Kafka's name for each.
     fn used(&self) -> impl Iterator<Item = (&'static str, &Row)> {
         let served = SERVED.iter().zip(&self.rows).map(|(served, row)| match served.key {
             ApiKey::Fetch => (FETCH_CONSUMER, row),
@@ -145,15 +146,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_counted_by_who_sent_them_and_how_they_ended() {
+    fn requests_are_counted_by_sender_and_error() {
         let requests = Requests::default();
         let fetch = [0, 1, 0, 17, 0, 0];
-        requests.answered(requests.arrived(&fetch, true));
-        requests.answered(requests.arrived(&fetch, false));
+        requests.completed(requests.arrived(&fetch, true));
+        requests.completed(requests.arrived(&fetch, false));
         requests.failed(ApiKey::Produce, ErrorCode::NotLeaderOrFollower);
         requests.failed(ApiKey::Produce, ErrorCode::UnknownServerError);
-        for nonsense in [&[0, 1][..], &[0, 1, 0, 99], &[0, 1, 255, 255], &[99, 99, 0, 0]] {
-            assert!(requests.arrived(nonsense, false).is_none());
+        for invalid in [&[0, 1][..], &[0, 1, 0, 99], &[0, 1, 255, 255], &[99, 99, 0, 0]] {
+            assert!(requests.arrived(invalid, false).is_none());
         }
         let mut page = Page::default();
         requests.write(&mut page);

@@ -1,35 +1,36 @@
-//! What came in and went out, by topic (`kafka_server_brokertopicmetrics_*`).
+//! Incoming and outgoing traffic by topic (`kafka_server_brokertopicmetrics_*`).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use telemetry::{Counter, Kind, Page};
 
-/// The traffic of one topic on this broker. Every replica of the topic holds it.
+/// The traffic of one topic on this broker. All local replicas of the topic share it.
 #[derive(Debug, Default)]
 pub struct Traffic {
     pub messages_in: Counter,
     pub bytes_in: Counter,
-    /// To consumers.
+    /// Bytes sent to consumers.
     pub bytes_out: Counter,
-    /// As a follower, from leaders.
+    /// Bytes fetched from leaders.
     pub replication_bytes_in: Counter,
-    /// As a leader, to followers.
+    /// Bytes sent to followers.
     pub replication_bytes_out: Counter,
     /// Partitions in Produce requests.
     pub produce_requests: Counter,
-    /// Looks at a partition for Fetch requests: several, where one waits for data.
+    /// Partition reads for Fetch requests. A long poll may read a partition several times.
     pub fetch_requests: Counter,
-    /// Those that failed for another reason than that the client must look elsewhere.
+    /// Failed partitions, excluding errors that only mean that the request went to the wrong broker
+    /// or topic.
     pub failed_produce_requests: Counter,
     pub failed_fetch_requests: Counter,
 }
 
-/// (name, help, reading)
-type Shown = (&'static str, &'static str, fn(&Traffic) -> &Counter);
+/// (name, help text, counter accessor)
+type MetricFamily = (&'static str, &'static str, fn(&Traffic) -> &Counter);
 
-/// For each topic and for all together.
-const FAMILIES: [Shown; 7] = [
+/// Metrics that are reported both per topic and in total.
+const FAMILIES: [MetricFamily; 7] = [
     ("messagesin", "Records that producers sent", |it| &it.messages_in),
     ("bytesin", "Bytes of record batches that producers sent", |it| &it.bytes_in),
     ("bytesout", "Bytes of record batches sent to consumers", |it| &it.bytes_out),
@@ -41,8 +42,8 @@ const FAMILIES: [Shown; 7] = [
     ("failedfetchrequests", "Reads of partitions that failed", |it| &it.failed_fetch_requests),
 ];
 
-/// For all topics together only, as in Kafka.
-const REPLICATION: [Shown; 2] = [
+/// Metrics that are reported only in total, as in Kafka.
+const REPLICATION: [MetricFamily; 2] = [
     ("replicationbytesin", "Bytes fetched from leaders", |it| &it.replication_bytes_in),
     ("replicationbytesout", "Bytes sent to followers", |it| &it.replication_bytes_out),
 ];
@@ -51,23 +52,25 @@ const REPLICATION: [Shown; 2] = [
 #[derive(Debug, Default)]
 pub struct Topics {
     hosted: Mutex<BTreeMap<Arc<str>, Arc<Traffic>>>,
-    /// Of topics that this broker has no replica of (any more), so that the totals only grow.
+    /// The traffic of topics without a local replica, including removed ones, so that the totals
+    /// never decrease.
     other: Traffic,
 }
 
 impl Topics {
-    /// For a replica that is being opened.
+    /// Returns the counters of a topic, for a replica that is being opened.
     pub fn of(&self, topic: &Arc<str>) -> Arc<Traffic> {
         let mut hosted = self.hosted.lock().unwrap_or_else(PoisonError::into_inner);
         hosted.entry(topic.clone()).or_default().clone()
     }
 
-    /// For requests that name what this broker does not have.
+    /// The counters for requests to partitions that this broker does not host.
     pub fn other(&self) -> &Traffic {
         &self.other
     }
 
-    /// Topics of which no replica is left go into the rest; then those that are hosted.
+    /// Returns the hosted topics, after merging the counters of topics without a remaining replica
+    /// into `other`.
     fn hosted(&self) -> BTreeMap<Arc<str>, Arc<Traffic>> {
         let mut hosted = self.hosted.lock().unwrap_or_else(PoisonError::into_inner);
         hosted.retain(|_, traffic| {
@@ -116,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn totals_keep_what_deleted_topics_had() {
+    fn totals_include_deleted_topics() {
         let topics = Topics::default();
         let orders = topics.of(&"orders".into());
         orders.bytes_in.add(10);

@@ -1,7 +1,8 @@
-//! One client connection as one task: reads, dispatches, and writes answers in request order.
+//! Serves one client connection in one task: reads requests, dispatches them, and writes the
+//! responses in request order.
 //!
 //! Requests are pipelined: the next one is read and dispatched while earlier ones wait for
-//! replication or for data. All answers that are ready go to the kernel in one vectored write.
+//! replication or for data. All responses that are ready are sent in one vectored write.
 
 use std::collections::VecDeque;
 use std::fmt::Display;
@@ -23,41 +24,44 @@ use super::session::{Action, Session};
 use crate::api::{self, Caller, Reply};
 use crate::broker::Broker;
 use crate::limits::{
-    REQUESTS_PER_CONNECTION, ROUNDS_PER_TURN, SLOW_REQUEST_BYTES, SLOW_REQUEST_TIME, WRITE_SLICES,
+    REQUESTS_PER_CONNECTION, ROUNDS_BEFORE_YIELD, SLOW_REQUEST_BYTES, SLOW_REQUEST_TIME,
+    WRITE_SLICES,
 };
-use crate::memory::Claim;
+use crate::memory::Reservation;
 use crate::metrics::Arrival;
 
-/// A request that is being answered.
+/// A request whose response has not been queued for sending yet.
 struct PendingRequest {
     arrival: Option<Arrival>,
     reply: Reply,
-    /// What it has paid for its memory.
+    /// The request's share of `queued.max.request.bytes`, which is released on drop.
     _memory: Option<OwnedSemaphorePermit>,
 }
 
 pub(super) struct Connection {
     stream: Stream,
     session: Session,
-    /// Bounds the connection until its first login has succeeded.
+    /// Enforces the handshake timeout and the limit on pending handshakes until the first login has
+    /// succeeded.
     handshake: Option<Handshake>,
-    /// The end of a quota's throttle time, as last seen.
+    /// The end of the quota throttle time, as of the last dispatch.
     muted_until: Option<Instant>,
-    /// What TLS has taken from `unsent` and may not have written yet. It still counts as unsent.
+    /// Bytes that TLS has taken from `unsent` and may still buffer. They count as unsent.
     unflushed_bytes: usize,
     broker: Arc<Broker>,
     caller: Arc<Caller>,
     frames: Frames,
-    /// The memory of the next request.
-    claim: Claim,
-    /// When to look whether the next request goes on coming, and how much of it was there before.
-    watched: Option<(Instant, usize)>,
+    /// The memory reservation for the next request.
+    reservation: Reservation,
+    /// When to check that a partly received request is still making progress, and how many of its
+    /// bytes had arrived at the previous check.
+    progress_check: Option<(Instant, usize)>,
     /// A request that blocks the dispatch of later ones.
     deferred: Option<PendingRequest>,
-    answering: VecDeque<PendingRequest>,
+    in_flight: VecDeque<PendingRequest>,
     unsent: VecDeque<Bytes>,
     unsent_bytes: usize,
-    /// No more requests are read; the connection ends when all is sent.
+    /// No more requests are read, and the connection closes once all responses are sent.
     closing: bool,
     max_idle: Duration,
     last_active: Instant,
@@ -83,10 +87,10 @@ impl Connection {
             broker,
             caller,
             frames: Frames::new(frame_bytes_max),
-            claim: Claim::default(),
-            watched: None,
+            reservation: Reservation::default(),
+            progress_check: None,
             deferred: None,
-            answering: VecDeque::new(),
+            in_flight: VecDeque::new(),
             unsent: VecDeque::new(),
             unsent_bytes: 0,
             closing: false,
@@ -124,21 +128,21 @@ impl Connection {
             self.session.report(error);
             return Poll::Ready(Ok(()));
         }
-        for _ in 0..ROUNDS_PER_TURN {
-            let answered = self.poll_deferred(context) | self.poll_answers(context);
+        for _ in 0..ROUNDS_BEFORE_YIELD {
+            let responded = self.poll_deferred(context) | self.poll_responses(context);
             let written = self.poll_write(context)?;
-            if self.closing && self.answering.is_empty() && self.unsent_bytes == 0 {
+            if self.closing && self.in_flight.is_empty() && self.unsent_bytes == 0 {
                 return Poll::Ready(Ok(()));
             }
             let dispatched = self.dispatch(context)?;
             let read = self.poll_read(context)?;
-            if answered || written || dispatched || read {
+            if responded || written || dispatched || read {
                 self.last_active = Instant::now();
             } else {
                 return self.poll_idle(context);
             }
         }
-        // A client that never pauses is not the only one.
+        // Yield, so that a busy client does not starve the other connections of this thread.
         context.waker().wake_by_ref();
         Poll::Pending
     }
@@ -161,33 +165,33 @@ impl Connection {
                 self.warn(reason);
                 self.closing = true;
             }
-            Reply::Nothing => self.broker.metrics.requests.answered(request.arrival),
+            Reply::Nothing => self.broker.metrics.requests.completed(request.arrival),
             Reply::Deferred(_) => self.deferred = Some(request),
-            Reply::Now(_) | Reply::Later(_) => self.answering.push_back(request),
+            Reply::Now(_) | Reply::Later(_) => self.in_flight.push_back(request),
         }
     }
 
-    /// Moves finished answers, oldest first, to what is to be sent.
-    fn poll_answers(&mut self, context: &mut Context<'_>) -> bool {
+    /// Moves completed responses to the send queue, in request order.
+    fn poll_responses(&mut self, context: &mut Context<'_>) -> bool {
         let mut moved = false;
-        while self.may_leave_unread() {
-            let answer = match self.answering.front_mut().map(|asked| &mut asked.reply) {
+        while self.has_send_capacity() {
+            let response = match self.in_flight.front_mut().map(|pending| &mut pending.reply) {
                 None => break,
-                Some(Reply::Later(answer)) => match answer.as_mut().poll(context) {
+                Some(Reply::Later(response)) => match response.as_mut().poll(context) {
                     Poll::Pending => break,
-                    Poll::Ready(Some(answer)) => Some(answer),
+                    Poll::Ready(Some(response)) => Some(response),
                     Poll::Ready(None) => {
                         self.closing = true;
                         None
                     }
                 },
-                Some(Reply::Now(answer)) => Some(std::mem::take(answer)),
+                Some(Reply::Now(response)) => Some(std::mem::take(response)),
                 Some(Reply::Nothing | Reply::Close(_) | Reply::Deferred(_)) => None,
             };
-            let arrival = self.answering.pop_front().and_then(|asked| asked.arrival);
-            self.broker.metrics.requests.answered(arrival);
+            let arrival = self.in_flight.pop_front().and_then(|pending| pending.arrival);
+            self.broker.metrics.requests.completed(arrival);
             moved = true;
-            for chunk in answer.into_iter().flat_map(|it| it.0).filter(|it| !it.is_empty()) {
+            for chunk in response.into_iter().flat_map(|it| it.0).filter(|it| !it.is_empty()) {
                 self.unsent_bytes += chunk.len();
                 self.broker.memory.unsent(chunk.len());
                 self.unsent.push_back(chunk);
@@ -235,7 +239,7 @@ impl Connection {
         }
     }
 
-    fn may_leave_unread(&self) -> bool {
+    fn has_send_capacity(&self) -> bool {
         self.unsent_bytes < self.broker.memory.unsent_bytes_max()
     }
 
@@ -247,8 +251,8 @@ impl Connection {
     fn accepts_requests(&self) -> bool {
         !self.closing
             && !self.is_paused()
-            && self.answering.len() < REQUESTS_PER_CONNECTION
-            && self.may_leave_unread()
+            && self.in_flight.len() < REQUESTS_PER_CONNECTION
+            && self.has_send_capacity()
     }
 
     fn dispatch(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
@@ -256,30 +260,31 @@ impl Connection {
         self.muted_until = self.caller.muted_until();
         // The end of a throttle time counts as activity.
         let mut dispatched = was_muted && self.muted_until.is_none();
-        // A request that waits for memory is looked at even while none can be accepted: it may have got
-        // the memory, and nobody else could have it then.
-        while self.accepts_requests() || self.claim.is_waiting() {
+        // Poll a waiting reservation even while no request can be accepted. It may have been
+        // granted, and would then withhold memory from other connections unnoticed.
+        while self.accepts_requests() || self.reservation.is_waiting() {
             let Some(length) = self.frames.announced().map_err(invalid)? else { break };
             if !self.session.permits_frame(length) {
                 self.session
                     .report(format_args!("it announced {length} bytes before it had logged in"));
                 return Err(io::ErrorKind::PermissionDenied.into());
             }
-            // Clients wait for the requests of other brokers, and logins are bounded separately.
+            // Other brokers are exempt from the memory limit, because client requests wait for
+            // replication. Login frames have their own limit.
             let memory = &self.broker.memory;
-            let free = self.caller.broker().is_some() || !self.session.is_open();
-            if !free && self.claim.poll(memory, length, context).is_pending() {
+            let is_exempt = self.caller.broker().is_some() || !self.session.is_open();
+            if !is_exempt && self.reservation.poll(memory, length, context).is_pending() {
                 break;
             }
             if !self.accepts_requests() {
                 break;
             }
             let Some(frame) = self.frames.next(length) else { break };
-            let memory = self.claim.take();
-            self.watched = None;
+            let memory = self.reservation.take();
+            self.progress_check = None;
             dispatched = true;
-            if self.caller.broker().is_some() && !self.answering.is_empty() {
-                self.caller.hurry.notify_one();
+            if self.caller.broker().is_some() && !self.in_flight.is_empty() {
+                self.caller.next_request.notify_one();
             }
             let requests = &self.broker.metrics.requests;
             let arrival = requests.arrived(&frame, self.caller.broker().is_some());
@@ -291,9 +296,9 @@ impl Connection {
             self.enqueue(PendingRequest { arrival, reply, _memory: memory });
         }
         if self.is_paused() {
-            self.watched = None;
-        } else if self.watched.is_none() && self.claim.holds() {
-            self.watched = Some((Instant::now() + SLOW_REQUEST_TIME, self.frames.arrived()));
+            self.progress_check = None;
+        } else if self.progress_check.is_none() && self.reservation.holds_memory() {
+            self.progress_check = Some((Instant::now() + SLOW_REQUEST_TIME, self.frames.arrived()));
         }
         Ok(dispatched)
     }
@@ -316,7 +321,7 @@ impl Connection {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
-        if !self.accepts_requests() || self.claim.is_waiting() {
+        if !self.accepts_requests() || self.reservation.is_waiting() {
             return Ok(false);
         }
         match self.stream.poll_read_into(context, || self.frames.space())? {
@@ -329,12 +334,12 @@ impl Connection {
         }
     }
 
-    /// Ready when nothing has happened for `connections.max.idle.ms`. What is asked may take longer,
-    /// but not the reading of an answer. An error when a request comes so slowly that others wait
-    /// for the memory that it has.
+    /// Ready when the connection has been idle for `connections.max.idle.ms`. A request may take
+    /// longer than that to complete, but the client may not take longer to read a response. Fails
+    /// if a request arrives too slowly while other requests wait for the memory that it holds.
     fn poll_idle(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
-            let due = self.muted_until.or(self.watched.map(|(due, _)| due));
+            let due = self.muted_until.or(self.progress_check.map(|(due, _)| due));
             if let Some(due) = due.filter(|due| *due < self.idle.deadline()) {
                 self.idle.as_mut().reset(due);
             }
@@ -344,12 +349,12 @@ impl Connection {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            if let Some((_, before)) = self.watched.filter(|(due, _)| *due <= now) {
-                self.check_pace(before)?;
-                self.watched = Some((now + SLOW_REQUEST_TIME, self.frames.arrived()));
+            if let Some((_, before)) = self.progress_check.filter(|(due, _)| *due <= now) {
+                self.check_progress(before)?;
+                self.progress_check = Some((now + SLOW_REQUEST_TIME, self.frames.arrived()));
             }
             let due = self.last_active + self.max_idle;
-            let is_waiting = !self.answering.is_empty() || self.is_paused();
+            let is_waiting = !self.in_flight.is_empty() || self.is_paused();
             if due <= now && (!is_waiting || self.unsent_bytes > 0) {
                 return Poll::Ready(Ok(()));
             }
@@ -357,10 +362,10 @@ impl Connection {
         }
     }
 
-    fn check_pace(&mut self, before: usize) -> io::Result<()> {
+    fn check_progress(&mut self, before: usize) -> io::Result<()> {
         let arrived = self.frames.arrived();
         let Some(length) = self.frames.announced().map_err(invalid)? else { return Ok(()) };
-        if arrived >= before + SLOW_REQUEST_BYTES || !self.broker.memory.is_wanted(length) {
+        if arrived >= before + SLOW_REQUEST_BYTES || !self.broker.memory.has_waiters(length) {
             return Ok(());
         }
         Err(invalid(format!(

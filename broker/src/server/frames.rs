@@ -1,20 +1,20 @@
-//! Cutting length-prefixed frames out of a byte stream, with bounded memory.
+//! Splits a byte stream into length-prefixed frames, with bounded memory.
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use crate::limits::{READ_BYTES_MAX, READ_BYTES_MIN, SHARED_FRAME_BYTES};
 
-/// The bytes of a connection that have arrived and are not yet a whole frame.
+/// Buffers the received bytes of a connection until they form a complete frame.
 #[derive(Debug)]
 pub(super) struct Frames {
     buffer: BytesMut,
-    /// A large frame that is being filled: (what has arrived, its full length).
+    /// A partly received large frame: (the bytes so far, its full length).
     large: Option<(BytesMut, usize)>,
     read_bytes: usize,
     frame_bytes_max: usize,
 }
 
-/// The peer does not speak the protocol: nothing after this can be trusted.
+/// An invalid length prefix. The rest of the stream cannot be parsed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "invalid request size {length}: the limit is {max} (socket.request.max.bytes); \
@@ -31,11 +31,11 @@ impl Frames {
         Self { buffer, large: None, read_bytes: READ_BYTES_MIN, frame_bytes_max }
     }
 
-    /// Where the next read goes. Its spare capacity bounds what is read at once.
+    /// The buffer for the next read. Its spare capacity limits the size of that read.
     pub(super) fn space(&mut self) -> &mut BytesMut {
         match &mut self.large {
             Some((frame, length)) => {
-                // Grows with what really arrives, not with what was announced.
+                // Grow with the bytes actually received, not with the declared length.
                 let missing = *length - frame.len();
                 let step = missing.min(frame.len().max(READ_BYTES_MAX));
                 if frame.capacity() == frame.len() {
@@ -50,7 +50,7 @@ impl Frames {
         }
     }
 
-    /// Tells how much the last read brought, to read more at once while data keeps coming.
+    /// Adapts the read size to the size of the last read: it grows while data keeps arriving.
     pub(super) fn filled(&mut self, bytes: usize) {
         if bytes >= self.read_bytes {
             self.read_bytes = (self.read_bytes * 4).min(READ_BYTES_MAX);
@@ -59,7 +59,7 @@ impl Frames {
         }
     }
 
-    /// The length of the next frame, once it has been announced.
+    /// The length of the next frame, once its length prefix has arrived.
     pub(super) fn announced(&mut self) -> Result<Option<usize>, BadLength> {
         if let Some((_, length)) = &self.large {
             return Ok(Some(*length));
@@ -74,19 +74,19 @@ impl Frames {
         length.map(Some).ok_or(BadLength { length: announced, max })
     }
 
-    /// How much of the frame that has been announced is here.
+    /// The number of bytes of the next frame that have been received.
     pub(super) fn arrived(&self) -> usize {
         self.large.as_ref().map_or(self.buffer.len(), |(frame, _)| frame.len())
     }
 
-    /// The frame that was announced with this length, without its prefix, when all of it is here.
+    /// Returns the next frame without its length prefix, once all `length` bytes have arrived.
     pub(super) fn next(&mut self, length: usize) -> Option<Bytes> {
         if let Some((frame, length)) = &mut self.large {
             if frame.len() < *length {
                 return None;
             }
             let whole = frame.split_to(*length).freeze();
-            // A read may have brought the beginning of the next frame.
+            // The last read may have included the start of the next frame.
             self.buffer = BytesMut::from(&frame[..]);
             self.large = None;
             return Some(whole);
@@ -105,7 +105,7 @@ impl Frames {
         None
     }
 
-    /// An idle connection holds no buffer.
+    /// Frees the buffer of an idle connection.
     fn release(&mut self) {
         if self.buffer.is_empty() && self.read_bytes == READ_BYTES_MIN {
             self.buffer = BytesMut::new();
@@ -129,22 +129,22 @@ mod tests {
     }
 
     #[test]
-    fn frames_of_any_size_arrive_whole_however_they_are_cut() {
+    fn frames_of_any_size_are_reassembled_from_reads_of_any_size() {
         let sizes = [1, 5, 4_000, SHARED_FRAME_BYTES + 1, 3, 2_000_000, 7];
         let stream: Vec<u8> =
             sizes.iter().enumerate().flat_map(|(i, size)| frame(*size, i as u8)).collect();
         for step in [1, 3, 4, 5, 1_000, 65_536, 1 << 22] {
             if step < 1_000 && cfg!(debug_assertions) {
-                continue; // Byte by byte takes long without optimisation and finds nothing new.
+                continue; // Small steps are slow in debug builds and add no coverage.
             }
             let mut frames = Frames::new(100 << 20);
             let (mut at, mut found) = (0, Vec::new());
             while at < stream.len() {
                 let space = frames.space();
-                let room = (space.capacity() - space.len()).min(step).min(stream.len() - at);
-                space.extend_from_slice(&stream[at..at + room]);
-                at += room;
-                frames.filled(room);
+                let count = (space.capacity() - space.len()).min(step).min(stream.len() - at);
+                space.extend_from_slice(&stream[at..at + count]);
+                at += count;
+                frames.filled(count);
                 while let Some(frame) = next(&mut frames) {
                     found.push(frame);
                 }
@@ -155,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_lengths_are_refused_before_anything_is_allocated() {
+    fn invalid_lengths_are_rejected_before_anything_is_allocated() {
         for announced in [0, -1, i32::MIN, i32::MAX, 1_001] {
             let mut frames = Frames::new(1_000);
             frames.space().extend_from_slice(&announced.to_be_bytes());

@@ -1,4 +1,4 @@
-//! Accepting connections.
+//! Binds listener ports and accepts connections.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,11 +21,11 @@ use crate::limits::PENDING_HANDSHAKES;
 use crate::metrics::Connections;
 use crate::network::ListenerConfig;
 
-/// How long the kernel tries to deliver an answer, whatever `net.ipv4.tcp_retries2` says. That is set low
-/// on our servers, so that they notice each other's deaths.
-const UNACKNOWLEDGED_FOR: Duration = Duration::from_secs(120);
+/// The `TCP_USER_TIMEOUT` of accepted connections. It overrides `net.ipv4.tcp_retries2`, which is
+/// set low on Janus hosts so that servers detect each other's failures quickly.
+const TCP_USER_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// A port that is listened on, before anything is accepted.
+/// A listening socket that does not accept connections yet.
 pub struct Bound {
     pub name: Arc<str>,
     pub address: SocketAddr,
@@ -39,8 +39,9 @@ pub async fn bind(name: &str, addresses: &[SocketAddr]) -> io::Result<Bound> {
     Ok(Bound { name: name.into(), address, listener })
 }
 
-/// Accepts until the task is dropped, which closes the connections. Those beyond a limit wait in the
-/// kernel's queue; the port stays open, since controllers take a refused connection for a dead broker.
+/// Accepts connections until the task is dropped, which closes them. Connections over a limit wait
+/// in the kernel's backlog. The port stays open, because controllers treat a refused connection as
+/// a dead broker.
 pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<ConnectionQuota>) {
     let Bound { name, listener, .. } = bound;
     let metrics = broker.metrics.listener(&name);
@@ -57,7 +58,8 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,
             Err(error) => {
-                // Out of descriptors, usually: connections end and make room.
+                // Usually the process is out of file descriptors. Retry when some may have been
+                // freed.
                 metrics
                     .log
                     .warn(format_args!("cannot accept a connection on listener {name}: {error}"));
@@ -66,7 +68,7 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
             }
         };
         prepare(&stream);
-        // IPv4 clients of a listener for both look like IPv6 ones.
+        // On a dual-stack listener, IPv4 clients appear with IPv4-mapped IPv6 addresses.
         let address = SocketAddr::new(address.ip().to_canonical(), address.port());
         let ip_rate = broker.image().connection_creation_rate(address.ip());
         let permit = match quota.acquire(&name, address.ip(), ip_rate).await {
@@ -88,7 +90,7 @@ pub(super) async fn serve(bound: Bound, broker: Arc<Broker>, quota: Arc<Connecti
     }
 }
 
-/// A connection that is counted until this is dropped.
+/// An accepted connection. It counts toward the connection limits until it is dropped.
 struct Accepted {
     broker: Arc<Broker>,
     caller: Arc<Caller>,
@@ -120,7 +122,8 @@ impl Accepted {
         }
     }
 
-    /// Performs the TLS handshake, if any. On an SSL listener the certificate determines the principal.
+    /// Performs the TLS handshake, if any. On an SSL listener the certificate determines the
+    /// principal.
     async fn negotiate(&self, socket: TcpStream) -> io::Result<Stream> {
         let Some(acceptor) = &self.config.security.tls else { return Ok(socket.into()) };
         let stream = acceptor.accept(socket).await?;
@@ -142,14 +145,15 @@ impl Drop for Accepted {
     }
 }
 
-/// Small answers must not wait for an acknowledgement of the previous ones, and an outage that ends in time
-/// must not end the connection: a client would wait for an answer that the kernel has given up to send.
+/// Disables Nagle's algorithm, so that small responses are not delayed, and lets the connection
+/// survive a short network outage. Otherwise a client would wait for a response that the kernel has
+/// stopped retransmitting.
 fn prepare(stream: &TcpStream) {
     let socket = SockRef::from(stream);
     let prepared = stream
         .set_nodelay(true)
         .and_then(|()| socket.set_keepalive(true))
-        .and_then(|()| socket.set_tcp_user_timeout(Some(UNACKNOWLEDGED_FOR)));
+        .and_then(|()| socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT)));
     if let Err(error) = prepared {
         tracing::debug!("socket options: {error}");
     }
@@ -166,6 +170,6 @@ mod tests {
         let (stream, _) = bound.listener.accept().await.unwrap();
         prepare(&stream);
         let timeout = SockRef::from(&stream).tcp_user_timeout().unwrap();
-        assert_eq!(timeout, Some(UNACKNOWLEDGED_FOR), "the system's own may be a second");
+        assert_eq!(timeout, Some(TCP_USER_TIMEOUT), "the system's own may be a second");
     }
 }

@@ -1,4 +1,5 @@
-//! The Kafka ports: accepts and authenticates connections, cuts frames, and keeps responses in request order.
+//! The Kafka listeners: accepts and authenticates connections, splits the stream into frames, and
+//! keeps responses in request order.
 //!
 //! ```text
 //!  supervisor --> listener --> quota, TLS handshake --> connection --> session (SASL) --> api

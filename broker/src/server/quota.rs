@@ -1,7 +1,7 @@
 //! Limits on the number and the creation rate of connections.
 //!
-//! As in Kafka, a limit of the broker or a listener delays new connections, and a limit of an IP address
-//! closes them. The inter-broker listener is counted apart, so that clients cannot stop replication.
+//! As in Kafka, a broker or listener limit delays new connections, and a per-IP limit closes them.
+//! The inter-broker listener is counted separately, so that clients cannot stop replication.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -13,12 +13,13 @@ use tokio::time::{Instant, sleep};
 
 use crate::network::NetworkConfig;
 
-/// A rate permits a burst of this many seconds' worth. It is also the longest delay for an IP address.
+/// A rate limit allows a burst of this duration's worth of connections. This is also the longest
+/// delay for an IP address.
 const WINDOW: Duration = Duration::from_secs(1);
 /// Keeps the arithmetic finite for a rate near zero.
 const INTERVAL_SECONDS_MAX: f64 = 3600.0;
 
-/// What connections are counted for.
+/// The scope of a connection limit.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Subject {
     Broker,
@@ -29,7 +30,7 @@ enum Subject {
 
 pub(super) struct ConnectionQuota {
     config: watch::Receiver<Arc<NetworkConfig>>,
-    /// The file descriptors for all listeners.
+    /// The number of file descriptors that all listeners together may use.
     descriptors: usize,
     state: Mutex<State>,
     released: Notify,
@@ -39,7 +40,7 @@ pub(super) struct ConnectionQuota {
 #[derive(Default)]
 struct State {
     counts: BTreeMap<Subject, usize>,
-    /// The time at which a subject's connections so far would have been within its rate.
+    /// For each subject, the time from which its connections so far are within its rate limit.
     schedules: BTreeMap<Subject, Instant>,
     prune_above: usize,
 }
@@ -97,7 +98,8 @@ impl ConnectionQuota {
         }
     }
 
-    /// Also returns how long the listener must pause.
+    /// Returns a permit and how long the listener must pause, or `None` if the connection must wait
+    /// for a free slot.
     fn try_acquire(
         self: &Arc<Self>,
         config: &NetworkConfig,
@@ -119,7 +121,7 @@ impl ConnectionQuota {
         {
             return Ok(None);
         }
-        // Each side leaves an eighth of the descriptors to the other.
+        // Client and inter-broker listeners each leave an eighth of the descriptors to the other.
         if state.is_full(broker, Some(self.descriptors))
             || state.is_full(side, Some(self.descriptors - self.descriptors / 8))
         {
@@ -155,7 +157,8 @@ impl State {
         limit.is_some_and(|limit| self.counts.get(subject).copied().unwrap_or(0) >= limit)
     }
 
-    /// Books a connection and returns its delay, unless that would exceed `delay_max`.
+    /// Records a connection against the rate and returns its delay. Records nothing and returns
+    /// `None` if the delay would exceed `delay_max`.
     fn schedule(
         &mut self,
         subject: &Subject,

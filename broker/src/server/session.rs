@@ -5,8 +5,9 @@
 //!                                  ^------SaslHandshake (KIP-368)---+
 //! ```
 //!
-//! A listener without SASL starts in `Open`. Every step is synchronous, so a request that is pipelined behind
-//! a login sees its result. Brokers use one more mechanism, `JANUS`, which is never advertised.
+//! A listener without SASL starts in `Open`. Every step is synchronous, so a request that is
+//! pipelined behind a login sees its result. Brokers use one more mechanism, `JANUS`, which is
+//! never advertised.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -41,7 +42,7 @@ pub(super) struct Session {
     state: State,
     /// The mechanism of the last successful login.
     mechanism: Option<Mechanism>,
-    /// On the monotonic clock.
+    /// When the session expires, on the monotonic clock.
     expires_ms: Option<i64>,
     proof: Option<Proof>,
 }
@@ -67,9 +68,9 @@ enum Login {
 }
 
 struct Failure {
-    /// For the client.
+    /// The error message for the client.
     message: String,
-    /// For the log. `None` if it was logged already.
+    /// The reason for the log. `None` if it was logged already.
     reason: Option<String>,
 }
 
@@ -113,7 +114,8 @@ impl Session {
                 && (!has_sasl() || length <= self.config.security.login_bytes_max))
     }
 
-    /// `None`: the frame goes to the request handlers.
+    /// Handles a frame that belongs to a login. Returns `None` if the frame is for the request
+    /// handlers.
     pub(super) fn intercept(&mut self, frame: &Bytes) -> Option<Action> {
         let is = |key: ApiKey| frame.starts_with(&(key as i16).to_be_bytes());
         match &mut self.state {
@@ -284,8 +286,10 @@ impl Session {
         Ok(())
     }
 
-    /// The cluster secret is valid on every listener, so that the inter-broker listener can change in a rolling
-    /// restart. A cluster without one believes the claim on that listener only, after its own authentication.
+    /// Authenticates another broker. The cluster secret is valid on every listener, so that the
+    /// inter-broker listener can change in a rolling restart. A cluster without a secret trusts the
+    /// claimed broker id only on the inter-broker listener, after that listener's own
+    /// authentication.
     fn open_for_broker(&mut self, token: &[u8]) -> Result<(), Failure> {
         let has_logged_in = self.mechanism.is_some() && !self.has_expired();
         let is_trusted = self.config.is_inter_broker

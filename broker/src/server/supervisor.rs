@@ -19,7 +19,8 @@ use crate::limits::Descriptors;
 use crate::network::Dynamic;
 
 const RETRY_BACKOFF: Duration = Duration::from_secs(30);
-/// A broker that stays fenced for longer serves anyway, so that tools can ask it why.
+/// A broker that stays fenced for longer opens its listeners anyway, so that tools can query the
+/// reason.
 const UNFENCE_TIMEOUT: Duration = Duration::from_secs(3);
 
 struct Supervisor {
@@ -32,8 +33,9 @@ struct Supervisor {
 
 /// Serves every listener once the first metadata has arrived and this broker is unfenced.
 ///
-/// Until then clients wait in the kernel's queue, because librdkafka would believe a response without brokers
-/// or a controller. If the metadata store is rejected, listeners open anyway so that `janus status` can report it.
+/// Until then clients wait in the kernel's backlog, because librdkafka would trust a response
+/// without brokers or a controller. If the metadata store is rejected, listeners open anyway so
+/// that `janus status` can report it.
 pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
     bound.iter().for_each(|it| tracing::info!("listening on {} ({})", it.address, it.name));
     tokio::select! {

@@ -52,7 +52,7 @@ impl Access for FindCoordinatorRequest {
                 ..Default::default()
             }
         });
-        // The handler would create an internal topic.
+        // Skip the handler if every key is denied, because it would create an internal topic.
         if self.coordinator_keys.is_empty() {
             return Err(FindCoordinatorResponse { coordinators, ..Default::default() });
         }

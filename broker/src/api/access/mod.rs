@@ -1,8 +1,10 @@
-//! The authorization rule of every request type. A type without an [`Access`] implementation cannot be routed.
+//! The authorization rule of every request type. A type without an [`Access`] implementation cannot
+//! be routed.
 //!
-//! A rule removes what is denied from the request, so a handler sees only the permitted part and cannot reveal whether
-//! the rest exists. It then amends the response: it adds the denials, filters lists and fills in authorized operations.
-//! Rules do not run without an authorizer, or for other brokers.
+//! A rule removes what is denied from the request, so a handler sees only the permitted part and
+//! cannot reveal whether the rest exists. It then amends the response: it adds the denials, filters
+//! lists and fills in authorized operations. Rules do not run without an authorizer, or for other
+//! brokers.
 
 mod cluster;
 mod configs;
@@ -22,7 +24,7 @@ use super::Context;
 use super::refusal::authorization_error;
 
 pub(super) trait Access: Request {
-    /// An error is the whole response, and the handler is not called.
+    /// `Err` is the complete response, and the handler is not called.
     fn authorize(&mut self, gate: &Gate) -> Verdict<Self::Response>;
 }
 
@@ -122,7 +124,8 @@ impl Gate {
         self.check(operation.on(ResourceType::Topic, name))
     }
 
-    /// An unknown id fails here, because the handler may see a newer image that has it.
+    /// Checks a topic given by name or id. An unknown id fails here, because the handler may see a
+    /// newer image that contains it.
     pub(super) fn topic_or_id(
         &self,
         operation: Operation,
@@ -136,7 +139,8 @@ impl Gate {
         if id.is_nil() { Some(name) } else { self.image.topic_names.get(&id).map(|it| &**it) }
     }
 
-    /// For a cluster permission that makes a narrower one unnecessary. Only the denial of the narrower one is logged.
+    /// Checks a cluster permission that makes a narrower one unnecessary. Only the denial of the
+    /// narrower one is logged.
     fn has_on_cluster(&self, operation: Operation) -> bool {
         self.context.is_granted(&self.image, operation.on_cluster())
     }

@@ -33,8 +33,8 @@ impl Access for ProduceRequest {
 }
 
 impl Access for FetchRequest {
-    /// A fetch session serves partitions that the request does not name, and a long poll may outlast an ACL. So the
-    /// handler authorizes each partition when it reads it.
+    /// A fetch session serves partitions that the request does not name, and a long poll may
+    /// outlast an ACL. So the handler authorizes each partition when it reads it.
     fn authorize(&mut self, _: &Gate) -> Verdict<FetchResponse> {
         Ok(None)
     }

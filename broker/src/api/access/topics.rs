@@ -21,7 +21,7 @@ impl Access for MetadataRequest {
             && (gate.context.version < 4 || self.allow_auto_topic_creation);
         let mut none = Vec::new();
         let topics = self.topics.as_mut().unwrap_or(&mut none);
-        // An id takes precedence, so the handler must not see a name next to it.
+        // The id takes precedence, so clear the name before the handler sees it.
         topics.iter_mut().filter(|it| !it.topic_id.is_nil()).for_each(|it| it.name = None);
         let check = |topic: &MetadataRequestTopic| {
             gate.topic_or_id(Describe, topic.name.as_deref().unwrap_or_default(), topic.topic_id)?;
@@ -39,7 +39,7 @@ impl Access for MetadataRequest {
             topic_id: topic.topic_id,
             ..Default::default()
         });
-        // In version 0, the handler takes an empty list for all topics.
+        // In version 0, the handler treats an empty list as a request for all topics.
         let all_denied = topics.is_empty() && !denied.is_empty();
         let topic_operations = self.include_topic_authorized_operations;
         let cluster_operations = self.include_cluster_authorized_operations;
@@ -60,7 +60,8 @@ impl Access for MetadataRequest {
 }
 
 impl Access for DescribeTopicPartitionsRequest {
-    /// When it lists all topics, the handler skips the hidden ones itself, so that a cursor never names one.
+    /// When it lists all topics, the handler itself skips the unauthorized ones, so that a cursor
+    /// never reveals one.
     fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeTopicPartitionsResponse> {
         let mut topics = remove_denied(
             &mut self.topics,

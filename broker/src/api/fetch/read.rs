@@ -13,7 +13,8 @@ pub(super) struct Batches {
     pub(super) aborted: Vec<AbortedTransaction>,
 }
 
-/// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if the read panicked.
+/// Serves page cache hits on the network thread, and other reads on a blocking thread. `None` if
+/// the read panicked.
 pub(super) async fn execute(
     read: Read,
     aborts: AbortLookup,

@@ -1,4 +1,5 @@
-//! Fetching from followers (KIP-392): when a follower may serve a consumer, and where a leader sends one.
+//! Fetching from followers (KIP-392): when a follower may serve a consumer, and which read replica
+//! the leader selects.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
@@ -13,21 +14,23 @@ use crate::replica::Partition;
 /// The first version with `RackId` and `PreferredReadReplica`.
 const RACK_VERSION: i16 = 11;
 
-/// Without a lease a broker cannot know the ISR. Leaders stop redirecting too, since followers would send consumers back.
+/// Whether follower fetching applies. A broker without a lease cannot know the ISR. A leader
+/// without one also stops redirecting, since followers would send consumers back.
 pub(super) fn is_enabled(broker: &Broker, version: i16) -> bool {
     broker.options.follower_fetching
         && version >= RACK_VERSION
         && (broker.membership.is_in_touch() || mutants::active(Mutant::FollowerServesWhenCutOff))
 }
 
-/// The brokers that are closer to a consumer than this one.
+/// Selects a preferred read replica among the brokers in the consumer's rack.
 pub(super) struct Selector {
     consumer: u64,
     candidates: Vec<BrokerId>,
 }
 
 impl Selector {
-    /// `None` if there are none.
+    /// Returns `None` if follower fetching does not apply, no broker in the rack is available, or
+    /// this broker is in the rack itself.
     pub(super) fn new(context: &Context, rack: &str) -> Option<Self> {
         let Context { broker, caller, .. } = context;
         if rack.is_empty() || !is_enabled(broker, context.version) {
