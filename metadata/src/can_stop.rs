@@ -1,22 +1,23 @@
-//! Whether a server can stop without an outage. `janus can-stop` and the servers' `/can-stop` share these rules.
+//! Whether a server can stop without an outage. `janus can-stop` and the servers' `/can-stop` share
+//! these rules.
 
 use std::fmt;
 
-/// A partition or the controller quorum, and what remains of it without one server.
+/// The redundancy that a partition or the controller quorum has without one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redundancy {
     /// The replicas or voters, including the server that is to stop.
     pub members: usize,
-    /// The others that run and are in sync.
+    /// The other members that are running and in sync.
     pub remaining: usize,
-    /// `min.insync.replicas`, or the majority.
+    /// `min.insync.replicas` for a partition, or the majority for a quorum.
     pub required: usize,
 }
 
 /// Why a server must not stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Blocker {
-    /// Such as `partition orders-0`.
+    /// The affected partition or quorum, such as `partition orders-0`.
     pub subject: String,
     pub redundancy: Redundancy,
 }
@@ -31,12 +32,14 @@ impl Redundancy {
         Self { members: controllers, remaining, required: 1 }
     }
 
-    /// Whether there are too few members to spare one, so that waiting does not help.
+    /// Whether there are too few members to stop one even when all are in sync, so that waiting
+    /// does not help.
     pub fn is_lacking(&self) -> bool {
         self.members <= self.required
     }
 
-    /// With `allow_downtime`, a subject without redundancy only needs all its other members.
+    /// Returns a blocker if too few members would remain. With `allow_downtime`, a subject without
+    /// redundancy only needs all its other members.
     pub fn check(self, allow_downtime: bool, subject: impl fmt::Display) -> Option<Blocker> {
         let required = match allow_downtime {
             true => self.required.min(self.members.saturating_sub(1)),
@@ -50,7 +53,7 @@ impl Redundancy {
 impl fmt::Display for Blocker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Redundancy { members, remaining, required } = self.redundancy;
-        // As for writes, the replication factor limits min.insync.replicas.
+        // As for writes, min.insync.replicas is capped at the replication factor.
         let required = required.min(members);
         write!(
             f,

@@ -1,11 +1,12 @@
-//! Records, commands and outcomes as bytes: one byte of format version, then postcard.
+//! The encoding of records, commands and outcomes: one byte of format version, then postcard.
 //!
-//! The raft log, snapshots, znode extras and gRPC all carry this. A postcard enum is its variant's
-//! number, and a struct its fields in order: that is why variants are only ever appended and a
-//! changed entity gets a new variant. `tests/codec.rs` pins the bytes.
+//! The raft log, snapshots, the extra fields of znodes and gRPC all use this encoding. Postcard
+//! encodes an enum variant by its index and a struct as its fields in order, so variants are only
+//! ever appended and a changed entity gets a new variant. `tests/codec.rs` pins the bytes.
 //!
-//! The format version of a message is the lowest `janus.version` that has all of its contents. An older server
-//! therefore reads every message that it understands, and reports the others as too new instead of corrupt.
+//! The format version of a message is the lowest `janus.version` that has all of its contents. An
+//! older server therefore reads every message that it understands, and reports the others as too
+//! new instead of corrupt.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,19 +17,21 @@ use crate::{Command, Outcome, Record};
 /// The newest format that this build reads.
 pub const FORMAT_VERSION: u8 = LATEST as u8;
 
-/// The first byte of every hashed value. It never changes, because different builds compare fingerprints.
+/// The first byte of every hashed value. It never changes, because different builds compare
+/// fingerprints.
 const HASHED_FORMAT: u8 = 1;
 
-/// Encoded size at which the driver cuts a batch: tonic receives 4 MiB, jute 1 MiB.
+/// The maximum encoded size of a batch. tonic accepts messages of 4 MiB, and ZooKeeper (jute) of 1
+/// MiB.
 pub const BATCH_BYTES_MAX: usize = 1 << 20;
 
-/// An encoded value up to this size is put on the stack to be hashed.
+/// Values up to this encoded size are hashed from a buffer on the stack.
 const SMALL_BYTES_MAX: usize = 512;
 
-/// Why bytes are not what they should be.
+/// Why decoding failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// A newer program wrote this.
+    /// A newer release wrote the data.
     #[error(
         "format {found} is newer than {FORMAT_VERSION}, the latest that this build supports; \
          upgrade this server first"
@@ -48,17 +51,17 @@ pub fn decode_records(bytes: &[u8]) -> Result<Vec<Record>, DecodeError> {
     decode(bytes, "records")
 }
 
-/// Encodes what a broker or a tool asks of the controller.
+/// Encodes a command that a broker or a tool sends to the controller.
 pub fn encode_command(command: &Command) -> Vec<u8> {
     encode(command.level(), command)
 }
 
-/// Decodes what a broker or a tool asks of the controller.
+/// Decodes a command that a broker or a tool sends to the controller.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, DecodeError> {
     decode(bytes, "command")
 }
 
-/// Encodes the controller's answer to a command.
+/// Encodes the controller's response to a command.
 pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
     let level = match outcome {
         Ok(records) => level_of(records),
@@ -67,22 +70,22 @@ pub fn encode_outcome(outcome: &Outcome) -> Vec<u8> {
     encode(level, outcome)
 }
 
-/// Decodes the controller's answer to a command.
+/// Decodes the controller's response to a command.
 pub fn decode_outcome(bytes: &[u8]) -> Result<Outcome, DecodeError> {
     decode(bytes, "outcome")
 }
 
-/// What a record adds to an encoded batch, in bytes.
+/// The number of bytes that a record adds to an encoded batch.
 pub fn encoded_len(record: &Record) -> usize {
     postcard::serialize_with_flavor(record, postcard::ser_flavors::Size::default())
         .expect("counting bytes cannot fail")
 }
 
-/// The most bytes that a batch has beyond its records: the version and the count.
+/// The maximum size of a batch header: the format version and the record count.
 pub const BATCH_OVERHEAD_BYTES: usize = 1 + 10;
 
-/// Cuts records into batches that are at most [`BATCH_BYTES_MAX`] encoded. A single record that is
-/// larger than that makes a batch of its own, which stores refuse.
+/// Splits records into batches of at most [`BATCH_BYTES_MAX`] encoded bytes. A single record that
+/// is larger than that gets a batch of its own, which stores reject.
 pub fn batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
     let mut rest = records;
     std::iter::from_fn(move || {
@@ -107,8 +110,8 @@ pub(crate) fn encode<T: Serialize + ?Sized>(level: Level, value: &T) -> Vec<u8> 
     postcard::to_extend(value, vec![format]).expect("memory takes everything")
 }
 
-/// Reads the encoded value. Where it is small, as almost all are, no memory is allocated: a broker's death changes
-/// 100,000 entries, and every image hashes each of them.
+/// Passes the encoded value to `read`. Small values, which almost all are, need no allocation: a
+/// broker failure can change 100,000 entries, and every image hashes each of them.
 pub(crate) fn with_encoded<T: Serialize + ?Sized, R>(
     value: &T,
     read: impl FnOnce(&[u8]) -> R,
@@ -121,7 +124,7 @@ pub(crate) fn with_encoded<T: Serialize + ?Sized, R>(
     }
 }
 
-/// Lengths inside are not trusted: serde allocates little ahead of the bytes that are there.
+/// Length fields are not trusted: serde preallocates only a bounded amount of memory for them.
 pub(crate) fn decode<T: DeserializeOwned>(
     bytes: &[u8],
     what: &'static str,

@@ -1,15 +1,16 @@
-//! A commit to a store: under which epoch it is made, where it stands, and why it may fail.
+//! The epoch, position and errors of a commit to a metadata store.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// Position of a committed batch: a raft index, a counter kept in ZooKeeper. Opaque, increasing
-/// under one [`ControllerEpoch`].
+/// The position of a committed batch: a raft log index, or a counter kept in ZooKeeper. It is
+/// opaque, and increases within one [`ControllerEpoch`].
 pub type Offset = u64;
 
-/// The reign of one active controller. Only the newest may commit. `generation` rises with a change of mode, so
-/// that a raft term of 1 still outranks a ZooKeeper controller epoch of 57.
+/// The epoch of one active controller. Only the newest epoch may commit. `generation` increases
+/// with a mode switch, so that a raft term of 1 is still newer than a ZooKeeper controller epoch
+/// of 57.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -24,8 +25,9 @@ impl fmt::Display for ControllerEpoch {
     }
 }
 
-/// One committed state of the metadata. A copy keeps the position up to which it has followed its source: it
-/// survives a new leader of the copy, which must not take anything older.
+/// Identifies one committed state of the metadata. The target store of a mode switch persists the
+/// position up to which it has copied its source, so that a new leader of the target accepts no
+/// older image.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Position {
     pub epoch: ControllerEpoch,
@@ -35,14 +37,15 @@ pub struct Position {
 /// Why a commit failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CommitError {
-    /// Another epoch has begun. Step down; do not retry.
+    /// A newer epoch has begun. The controller must resign, and must not retry.
     #[error("fenced: epoch {ours} is behind {current}")]
     Fenced { ours: ControllerEpoch, current: ControllerEpoch },
-    /// These records are more than the store can ever take, and nothing has changed. Refuse the command that led
-    /// to them, and go on.
+    /// The store cannot accept these records, for example because they are too large, and nothing
+    /// was written. The controller rejects the command that produced them, and continues.
     #[error("rejected: {0}")]
     Refused(String),
-    /// The outcome is unknown. Step down, and load before serving again.
+    /// The outcome is unknown. The controller must resign, and reload the metadata before it serves
+    /// again.
     #[error("store unavailable: {0}")]
     Unavailable(String),
 }

@@ -1,7 +1,7 @@
-//! What every store must keep, as one test that is run on all of them.
+//! The contract test that every metadata store must pass.
 //!
-//! A store brings its [`Contenders`] and calls [`contract`] under a time limit of its own; a broken
-//! sentence of the contract is a panic that says which.
+//! A store's test implements [`Contenders`] and calls [`contract`] with its own timeout. A
+//! violation panics with a message that names the broken guarantee.
 
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
@@ -20,22 +20,22 @@ use crate::{
     switch::InitialVoter,
 };
 
-/// Some controllers that contend for one store, with an empty one to begin with.
+/// Controllers that compete for the leadership of one store, which is initially empty.
 #[async_trait]
 pub trait Contenders: Send {
-    /// Every contender with the store as it sees it.
+    /// Returns each controller's id and its handle to the store.
     fn stores(&self) -> Vec<(ControllerId, Arc<dyn MetadataStore>)>;
 
-    /// Sees to it that the leader's term ends. Somebody, perhaps the same one, is elected under a
-    /// newer epoch, soon after this returns.
+    /// Ends the leader's term. Soon after this returns, a controller, possibly the same one, is
+    /// elected in a newer epoch.
     async fn depose(&mut self);
 
-    /// Stops all contenders at once, without warning, and starts them again with what they had on
-    /// disk. `stores` gives their new ones.
+    /// Kills all controllers at once, and restarts them from their data on disk. `stores` then
+    /// returns the new handles.
     async fn restart(&mut self);
 }
 
-/// Checks every sentence of the contract on [`MetadataStore`].
+/// Checks every guarantee that [`MetadataStore`] documents.
 pub async fn contract(contenders: &mut dyn Contenders) {
     let mut run = Run { elections: BTreeMap::new(), image: ClusterImage::default() };
     let first = run.leader(contenders, ControllerEpoch::default()).await;
@@ -44,8 +44,8 @@ pub async fn contract(contenders: &mut dyn Contenders) {
     let second = run.an_older_epoch_is_fenced(contenders, &first).await;
     let third = run.the_same_controller_is_fenced_too(contenders, &second).await;
     let fourth = run.a_restart_loses_nothing(contenders, &third).await;
-    let last = run.interrupted_commits_are_whole_or_absent(contenders, fourth).await;
-    run.a_store_that_was_left_takes_nothing(contenders, last).await;
+    let last = run.interrupted_commits_are_atomic(contenders, fourth).await;
+    run.a_store_with_a_successor_rejects_commits(contenders, last).await;
 }
 
 /// The leader of an epoch.
@@ -57,14 +57,14 @@ struct Leader {
 }
 
 struct Run {
-    /// Who led which epoch, as any contender ever said.
+    /// The leader of each epoch, as reported by any controller.
     elections: BTreeMap<ControllerEpoch, ControllerId>,
-    /// What the store must hold.
+    /// The expected contents of the store.
     image: ClusterImage,
 }
 
 impl Run {
-    /// Waits for a leader of an epoch newer than `after` that knows that it leads.
+    /// Waits until a controller reports itself as the leader of an epoch newer than `after`.
     async fn leader(&mut self, contenders: &dyn Contenders, after: ControllerEpoch) -> Leader {
         let stores = contenders.stores();
         let mut watches: Vec<watch::Receiver<Leadership>> =
@@ -93,13 +93,13 @@ impl Run {
 
     async fn check_loaded(&self, leader: &Leader, when: &str) {
         let (_, image) = leader.store.load().await.expect("the leader loads");
-        let difference = image.delta(&self.image);
-        assert!(image == self.image, "{when}: the store lacks {difference:?}");
+        let delta = image.delta(&self.image);
+        assert!(image == self.image, "{when}: the store lacks {delta:?}");
     }
 
     async fn everything_committed_is_loaded(&mut self, leader: &Leader) {
         self.check_loaded(leader, "an empty store holds nothing").await;
-        for (step, records) in life_of_a_cluster(leader.epoch).iter().enumerate() {
+        for (step, records) in cluster_history(leader.epoch).iter().enumerate() {
             self.commit(leader, records).await;
             self.check_loaded(leader, &format!("after step {step}")).await;
         }
@@ -188,8 +188,8 @@ impl Run {
         new
     }
 
-    /// A commit races with the end of its epoch. Whatever it is told, it happened or it did not.
-    async fn interrupted_commits_are_whole_or_absent(
+    /// A commit races with the end of its epoch. Whatever it returns, it must be atomic.
+    async fn interrupted_commits_are_atomic(
         &mut self,
         contenders: &mut dyn Contenders,
         mut leader: Leader,
@@ -226,8 +226,9 @@ impl Run {
         leader
     }
 
-    /// The record that names a successor is the last one, also for later leaders.
-    async fn a_store_that_was_left_takes_nothing(
+    /// A store accepts no commit after the record that names its successor, even from later
+    /// leaders.
+    async fn a_store_with_a_successor_rejects_commits(
         &mut self,
         contenders: &mut dyn Contenders,
         leader: Leader,
@@ -266,7 +267,7 @@ fn change(watch: &mut watch::Receiver<Leadership>) -> Change<'_> {
 }
 
 /// Batches in which every kind of record is written, changed and removed.
-fn life_of_a_cluster(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
+fn cluster_history(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
     let topic = |name: &str, id: u128, partitions| {
         Record::Topic(Topic { name: name.into(), id: Uuid::from_u128(id), partitions })
     };
@@ -282,7 +283,8 @@ fn life_of_a_cluster(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
         ConfigResource::ClientMetrics("all".into()),
     ];
     let orders = |number| Record::from(partition("orders", number, &[1, 2, 3]));
-    // More partitions than a node of an image's maps has room for, and each of them changed alone.
+    // More partitions than fit in one node of the image's maps. Each is later changed in its own
+    // batch.
     let wide = |number| partition("wide", number, &[1, 2, 3]);
     let created = (0..40).map(|number| Record::from(wide(number)));
     let created = created.chain([topic("wide", 4, 40)]).collect();
@@ -343,7 +345,7 @@ fn life_of_a_cluster(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
             Record::ControllerRemoved(77),
             Record::Controller(controller(2, "second:2")),
         ],
-        // A topic that was never completed, and one that comes back as another.
+        // Remove a partially created topic, and recreate another topic with a new id.
         vec![Record::from(partition("half", 0, &[1]))],
         vec![Record::TopicRemoved("half".into()), Record::TopicRemoved("nothing".into())],
         vec![Record::TopicRemoved("orders".into()), orders(0), topic("orders", 2, 1)],
@@ -354,14 +356,14 @@ fn life_of_a_cluster(epoch: ControllerEpoch) -> Vec<Vec<Record>> {
     steps.into_iter().chain((0..40).map(led_by_another)).collect()
 }
 
-/// What a store of controllers says of itself.
+/// The mode record of a raft store.
 fn mode(generation: u32, next: Option<&Store>) -> ModeRecord {
-    let founder = InitialVoter { id: 101, endpoint: "controller1:9093".into() };
-    let serves = Store::Raft { group: Uuid::from_u128(5), voters: vec![founder] };
+    let voter = InitialVoter { id: 101, endpoint: "controller1:9093".into() };
+    let serves = Store::Raft { group: Uuid::from_u128(5), voters: vec![voter] };
     ModeRecord { generation, serves, next: next.cloned(), left_at_ms: 0 }
 }
 
-/// A partition as it is when its topic is new: all replicas in sync, led by the first.
+/// A partition of a new topic: all replicas are in sync, and the first is the leader.
 pub fn partition(topic: &str, number: i32, replicas: &[BrokerId]) -> Partition {
     Partition {
         id: TopicPartition::new(topic, number),
@@ -378,7 +380,7 @@ pub fn partition(topic: &str, number: i32, replicas: &[BrokerId]) -> Partition {
     }
 }
 
-/// A broker that serves.
+/// A registered, unfenced broker.
 pub fn broker(id: BrokerId, epoch: i64) -> Broker {
     let listener = |name: &str, port| Listener {
         name: name.into(),

@@ -1,15 +1,19 @@
-//! Tombstones: the proof that a topic was deleted, a replica reassigned, or a leader elected uncleanly.
+//! Deletion proofs: evidence that a topic was deleted, a replica reassigned, or a leader elected
+//! uncleanly.
 //!
-//! They follow from the records of a decision. From feature level 2 the newest are stored with the metadata.
+//! They are derived from the records of a decision. From feature level 2 the newest are stored with
+//! the metadata.
 
 use std::collections::BTreeSet;
 
 use crate::{ClusterImage, DeletionCause, DeletionProof, Partition, Record, Uuid};
 
-/// A broker that misses more keeps the affected logs as strays.
+/// The number of deletion proofs that the metadata retains. A broker that misses more keeps the
+/// affected logs as strays.
 pub const DELETION_PROOFS_MAX: usize = 10_000;
 
-/// Whether records can have removed replicas. Knowing that they have not saves a lookup per partition in a failover.
+/// Whether the records may have removed replicas. `Unchanged` saves a lookup per partition in a
+/// failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Assignments {
     Unchanged,
@@ -32,8 +36,8 @@ pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
     deletions.map(|it| it.topic_id).collect()
 }
 
-/// The tombstones for `records`, which one active controller must have decided starting from `before`. The difference
-/// between two arbitrary images proves nothing.
+/// The deletion proofs for `records`, which one active controller must have decided starting from
+/// `before`. The delta between two arbitrary images proves nothing.
 pub fn derive(
     before: &ClusterImage,
     records: &[Record],
@@ -76,8 +80,9 @@ fn causes(old: &Partition, new: &Partition) -> impl Iterator<Item = DeletionCaus
     unclean.into_iter().chain(removed.map(reassigned))
 }
 
-/// Appends the tombstones of a decision, and drops the oldest beyond the limit. They come last, so that a decision
-/// that is committed only in part proves nothing that did not happen.
+/// Appends the deletion proofs of a decision, and drops the oldest beyond the limit. They come
+/// last, so that a partially committed decision never has a proof of a change that was not
+/// committed.
 pub(crate) fn append(before: &ClusterImage, records: &mut Vec<Record>, assignments: Assignments) {
     let mut new = derive(before, records, assignments);
     new.truncate(DELETION_PROOFS_MAX);
@@ -104,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn deletions_reassignments_and_unclean_elections_leave_tombstones() {
+    fn deletions_reassignments_and_unclean_elections_leave_deletion_proofs() {
         let causes = |records: &[Record]| -> Vec<DeletionCause> {
             derive(&image(), records, Assignments::MayHaveChanged)
                 .iter()
@@ -128,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_tombstone_makes_room() {
+    fn the_oldest_deletion_proof_is_dropped_at_the_limit() {
         let mut image = image();
         for sequence in 0..DELETION_PROOFS_MAX as u64 {
             let (topic_id, cause) = (Uuid::from_u64_pair(1, sequence), DeletionCause::TopicDeleted);

@@ -1,7 +1,7 @@
-//! An image as records: all of them (a snapshot), those that lead to another image, and their hash.
+//! Converts an image to records: a full snapshot, the delta to another image, and a hash.
 //!
-//! `records` and `delta` take the image apart by the names of its fields. So a new kind of metadata does not
-//! compile before snapshots and differences know it.
+//! `records` and `delta` destructure the image exhaustively, so a new kind of metadata does not
+//! compile until snapshots and deltas handle it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,11 +26,11 @@ impl ClusterImage {
             partitions,
             topics,
             deletion_proofs,
-            // `security_delta` has these.
+            // Handled by `security_delta`.
             acls: _,
             credentials: _,
             quotas: _,
-            // `singletons` has these.
+            // Handled by `singletons`.
             cluster_id: _,
             feature_levels: _,
             lineage: _,
@@ -38,7 +38,7 @@ impl ClusterImage {
             producer_ids: _,
             last_broker_epoch: _,
             copied: _,
-            // These follow from the others.
+            // Derived from the other fields.
             topic_names: _,
             by_broker: _,
             leaderless: _,
@@ -57,9 +57,9 @@ impl ClusterImage {
         records
     }
 
-    /// The records that turn this image into `next`, a later one of the same cluster. The cost
-    /// follows what changed. Cluster id, producer ids, features, lineage, mode, the last broker epoch and the
-    /// position of a copy are never taken back, so there is no record for that.
+    /// The records that turn this image into `next`, a later image of the same cluster. The cost is
+    /// proportional to what changed. The cluster id, producer ids, features, lineage, mode, last
+    /// broker epoch and copied position are never removed, so no record exists for their removal.
     pub fn delta(&self, next: &Self) -> Vec<Record> {
         let Self {
             features,
@@ -69,11 +69,11 @@ impl ClusterImage {
             partitions,
             topics,
             deletion_proofs,
-            // `security_delta` has these.
+            // Handled by `security_delta`.
             acls: _,
             credentials: _,
             quotas: _,
-            // `singletons` has these.
+            // Handled by `singletons`.
             cluster_id: _,
             feature_levels: _,
             lineage: _,
@@ -81,7 +81,7 @@ impl ClusterImage {
             producer_ids: _,
             last_broker_epoch: _,
             copied: _,
-            // These follow from the others.
+            // Derived from the other fields.
             topic_names: _,
             by_broker: _,
             leaderless: _,
@@ -167,8 +167,9 @@ impl ClusterImage {
         acls.chain(credentials).chain(quotas).collect()
     }
 
-    /// A hash of everything but the lineage and the records of a switch, as 64 hexadecimal digits. Images that hold the
-    /// same have the same hash, however they came about and in whichever store they are kept.
+    /// A hash of everything but the lineage and the mode switch records, as 64 hexadecimal digits.
+    /// Images with the same contents have the same hash, regardless of their history and their
+    /// store.
     pub fn hash(&self) -> String {
         let mut hash = Sha256::new();
         for record in self.records() {
@@ -200,8 +201,8 @@ impl ClusterImage {
             .chain(copied)
     }
 
-    /// Topics that are gone, or that are there under another id, or that lost a partition: there
-    /// is no record for the removal of one partition.
+    /// Topics that were deleted, recreated with another id, or lost a partition. The last case
+    /// removes the whole topic because no record removes a single partition.
     fn topics_to_remove(&self, next: &Self) -> BTreeSet<Arc<str>> {
         let topics = self.topics.diff(&next.topics).filter_map(|item| match item {
             DiffItem::Remove(name, _) => Some(name.clone()),

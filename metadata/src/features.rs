@@ -1,12 +1,14 @@
 //! Feature levels: which formats a cluster may use, and which a server supports.
 //!
-//! `janus.version` covers everything that servers store or send to each other. A server writes only what the
-//! finalized level allows, so any server can be rolled back until an operator raises the level. Kafka's own
-//! features (`transaction.version`, `group.version`) are switches that each require a `janus.version`.
+//! `janus.version` covers everything that servers store or send to each other. A server writes only
+//! what the finalized level allows, so any server can be rolled back until an operator raises the
+//! level. Kafka's own features (`transaction.version`, `group.version`) are switches that each
+//! require a `janus.version`.
 //!
-//! To change a format, add a row to [`TABLE`], raise [`LATEST`], and give the new records, commands and errors
-//! that level in their `level` methods. A released level never changes, so a new row for one of Kafka's features
-//! requires a new `janus.version` too. That is why one number describes all that a server supports.
+//! To change a format, add a row to [`TABLE`], raise [`LATEST`], and give the new records, commands
+//! and errors that level in their `level` methods. A released level never changes, so a new row for
+//! one of Kafka's features requires a new `janus.version` too. That is why one number describes all
+//! that a server supports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -25,9 +27,10 @@ pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// 1: the consumer group protocol of KIP-848.
 pub const GROUP_VERSION: &str = "group.version";
 
-/// The formats of the releases without feature levels, and the level of metadata that records none.
+/// The formats of releases that predate feature levels. Metadata without finalized levels is at
+/// this level.
 pub const INITIAL: Level = 1;
-/// Feature levels, store identity, deletion tombstones and unclean recovery.
+/// Feature levels, store identity, deletion proofs and the commands for metadata recovery.
 pub const DATA_SAFETY: Level = 2;
 /// Transactions and the consumer group protocol.
 pub const TRANSACTIONS: Level = 3;
@@ -45,7 +48,8 @@ pub const TABLE: Table = Table(&[
     Row { feature: GROUP_VERSION, level: 1, requires: TRANSACTIONS },
 ]);
 
-/// Names of Kafka's internal topics that a broker without feature levels auto-creates as ordinary topics.
+/// Names of Kafka's internal topics that a broker without feature levels auto-creates as ordinary
+/// topics.
 pub const RESERVED_TOPICS: [&str; 2] = ["__transaction_state", "__share_group_state"];
 
 /// One level of one feature.
@@ -53,7 +57,7 @@ pub const RESERVED_TOPICS: [&str; 2] = ["__transaction_state", "__share_group_st
 pub struct Row {
     pub feature: &'static str,
     pub level: Level,
-    /// The `janus.version` that introduced it.
+    /// The `janus.version` that introduced this level.
     pub requires: Level,
 }
 
@@ -112,7 +116,8 @@ impl Table {
         supported.map(|(feature, range)| (feature.to_owned(), *range.end())).collect()
     }
 
-    /// The levels of a new cluster whose controllers support `janus_version`: the highest that `pinned` allows.
+    /// The levels of a new cluster whose controllers support `janus_version`: the highest that
+    /// `pinned` allows.
     pub fn bootstrap(self, janus_version: Level, pinned: &Levels) -> Levels {
         let capped =
             |feature: &str, level: Level| pinned.get(feature).map_or(level, |pin| level.min(*pin));
@@ -181,8 +186,8 @@ impl Table {
 /// The finalized levels of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureLevels {
-    /// Incremented by every change. Clients keep the levels with the highest epoch, and store offsets are not
-    /// ordered across a mode switch.
+    /// Incremented by every change. Clients keep the levels with the highest epoch, and store
+    /// offsets are not ordered across a mode switch.
     pub epoch: i64,
     pub levels: Levels,
 }
@@ -198,7 +203,7 @@ impl FeatureLevels {
     }
 }
 
-/// Which program a server runs.
+/// Identifies the build that a server runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Build {
     /// The commit that it was built from.
@@ -212,7 +217,7 @@ impl Build {
     pub const VERSION: &str = env!("CARGO_PKG_VERSION");
     const ID_CHARS_MAX: usize = 64;
 
-    /// This program.
+    /// The build of this program.
     pub fn new(id: Option<&str>) -> Self {
         Self::reported(id.unwrap_or_default(), LATEST.into())
     }

@@ -1,8 +1,9 @@
-//! A number that says what an image holds, so that two servers can tell whether theirs hold the same.
+//! A checksum of an image's contents, with which two servers can verify that their images are
+//! equal.
 //!
-//! It is the sum of the hashes of all entries: whatever the order in which they came, and kept up
-//! to date by every change at the cost of the entry that changed. A broker
-//! that applies differences compares it with the sender's, see `broker/src/control/received.rs`.
+//! It is the sum of the hashes of all entries, so it does not depend on their order, and a change
+//! only hashes the affected entry. A broker that applies deltas compares it with the sender's; see
+//! `broker/src/control/received.rs`.
 
 use std::sync::Arc;
 
@@ -13,9 +14,10 @@ use sha2::{Digest, Sha256};
 
 use crate::codec;
 
-/// See the module. Changes entries together with the sum, so that none is changed without it.
+/// The sum of the hashes of an image's entries. Its methods update an entry and the sum together,
+/// so that they stay consistent.
 ///
-/// Servers of different versions compare it: what is hashed is pinned by `tests/codec.rs`.
+/// Servers of different versions compare it, so `tests/codec.rs` pins the hashed bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Fingerprint(u64);
 
@@ -24,7 +26,7 @@ impl Fingerprint {
         self.0
     }
 
-    /// Puts an entry into a map; returns the one that it replaces.
+    /// Inserts an entry into a map, and returns the previous value.
     pub(crate) fn put<K, V>(
         &mut self,
         map: &mut OrdMap<K, Arc<V>>,
@@ -44,7 +46,7 @@ impl Fingerprint {
         before
     }
 
-    /// Takes an entry out of a map and returns it.
+    /// Removes an entry from a map, and returns it.
     pub(crate) fn take<K, V>(
         &mut self,
         map: &mut OrdMap<K, Arc<V>>,
@@ -60,7 +62,7 @@ impl Fingerprint {
         Some(before)
     }
 
-    /// Sets what there is one of.
+    /// Sets a singleton value, such as the cluster id.
     pub(crate) fn set<V>(&mut self, slot: &mut Option<Arc<V>>, kind: &str, value: Arc<V>)
     where
         V: Serialize + ?Sized,

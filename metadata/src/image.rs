@@ -1,8 +1,8 @@
-//! The cluster at one offset: an immutable value that is cheap to clone and to compare.
+//! The cluster metadata at one offset: an immutable value that is cheap to clone and to compare.
 //!
-//! All maps are persistent (`imbl`), so a clone shares everything and a difference costs what
-//! changed. The index broker -> partitions keeps a broker's death at the cost of its own
-//! partitions.
+//! All maps are persistent (`imbl`), so a clone shares all data, and the cost of a delta is
+//! proportional to what changed. With the index from broker to partitions, a broker failure only
+//! touches that broker's partitions.
 
 use core::net::IpAddr;
 use std::collections::BTreeMap;
@@ -40,23 +40,24 @@ pub struct ClusterImage {
     /// `None`: the cluster is at the initial level.
     pub feature_levels: Option<Arc<FeatureLevels>>,
     pub lineage: Option<Arc<Lineage>>,
-    /// By sequence number.
+    /// The deletion proofs by sequence number.
     pub deletion_proofs: OrdMap<u64, Arc<DeletionProof>>,
     pub acls: Acls,
     pub credentials: OrdMap<(Arc<str>, ScramMechanism), Arc<ScramCredential>>,
     pub quotas: Quotas,
-    /// `None`: the cluster never switched.
+    /// `None` if the cluster has never switched modes.
     pub mode: Option<Arc<ModeRecord>>,
-    /// Of a store that is prepared, or was once.
+    /// The position up to which this store has copied its source, if it is or was the target of a
+    /// mode switch.
     pub copied: Option<Position>,
-    /// Broker epochs up to this one are used up, beside those of registered brokers. `None`: no broker was ever
-    /// unregistered.
+    /// Broker epochs up to this one must not be reused, nor those of registered brokers. `None`
+    /// until a broker is unregistered or the metadata is recovered.
     pub last_broker_epoch: Option<Arc<i64>>,
-    /// Partitions that nobody leads, so that nobody has to search for them at a failover.
+    /// The partitions without a leader, indexed so that a failover does not have to scan for them.
     pub leaderless: OrdSet<TopicPartition>,
     /// How many partitions have fewer in-sync replicas than replicas.
     pub under_replicated: usize,
-    /// Of everything that records say, but for `copied`; equal where that is equal.
+    /// Covers all records except `copied`. Images that are otherwise equal have equal fingerprints.
     pub fingerprint: Fingerprint,
 }
 
@@ -67,7 +68,8 @@ impl ClusterImage {
         image
     }
 
-    /// The only way state changes, on every node, in every mode.
+    /// Applies one record. This is the only way the metadata changes, on every node and in both
+    /// modes.
     pub fn apply(&mut self, record: &Record) {
         let sum = &mut self.fingerprint;
         match record {
@@ -141,9 +143,9 @@ impl ClusterImage {
         let before = self.fingerprint.put(&mut self.partitions, "partition", id, value);
         let moved = before.as_ref().is_none_or(|it| it.replicas != partition.replicas);
         if let Some(before) = before {
-            self.forget_state(&before);
+            self.unindex_state(&before);
             if moved {
-                self.forget_replicas(&before);
+                self.unindex_replicas(&before);
             }
         }
         if partition.leader.is_none() {
@@ -157,14 +159,14 @@ impl ClusterImage {
         }
     }
 
-    fn forget_state(&mut self, partition: &Partition) {
+    fn unindex_state(&mut self, partition: &Partition) {
         if partition.leader.is_none() {
             self.leaderless.remove(&partition.id);
         }
         self.under_replicated -= usize::from(is_under_replicated(partition));
     }
 
-    fn forget_replicas(&mut self, partition: &Partition) {
+    fn unindex_replicas(&mut self, partition: &Partition) {
         for replica in &partition.replicas {
             if let Some(hosted) = self.by_broker.get_mut(replica) {
                 hosted.remove(&partition.id);
@@ -183,8 +185,8 @@ impl ClusterImage {
             self.partitions_of(name).map(|partition| partition.id.clone()).collect();
         for id in ids {
             if let Some(partition) = self.fingerprint.take(&mut self.partitions, "partition", &id) {
-                self.forget_state(&partition);
-                self.forget_replicas(&partition);
+                self.unindex_state(&partition);
+                self.unindex_replicas(&partition);
             }
         }
         let resource = ConfigResource::Topic(name.clone());
@@ -236,7 +238,8 @@ impl ClusterImage {
         Some(values.get(&QuotaKey::ConnectionCreationRate)?.get())
     }
 
-    /// Registered, not fenced, not leaving: may lead and join an ISR.
+    /// Whether the broker is registered, unfenced and not in controlled shutdown, and so may lead
+    /// and join an ISR.
     pub fn is_active(&self, broker: BrokerId) -> bool {
         self.brokers.get(&broker).is_some_and(|it| !it.fenced && !it.in_controlled_shutdown)
     }

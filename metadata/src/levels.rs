@@ -1,6 +1,7 @@
 //! The lowest `janus.version` at which each record, command and error may be written.
 //!
-//! Every match is exhaustive, nested enums included, so a new variant does not compile until it has a level.
+//! Every match is exhaustive, nested enums included, so a new variant does not compile until it has
+//! a level.
 
 use crate::control::{ConfigOperation, Election, TopicSelector};
 use crate::features::{DATA_SAFETY, INITIAL, JANUS_VERSION, Level, SECURITY};

@@ -1,14 +1,15 @@
-//! What the cluster knows about itself, and how that knowledge changes.
+//! The cluster metadata, and the logic that changes it.
 //!
 //! ```text
 //!  command --> control::decide --> records --> MetadataStore::commit --> ClusterImage::apply
 //!              (pure)                          (ZooKeeper | raft)        (pure)
 //! ```
 //!
-//! Read `record`, `image`, `control`, `store`, in this order; then `switch`, how a cluster moves from one
-//! store to another, and `recovery`, how it goes on when its store is lost. `features` says which formats a
-//! cluster may use. `memory` is the store of tests, and `contract` the test of every store. Nothing here names a
-//! clock, a socket or a random number (`clippy.toml` sees to that).
+//! Read `record`, `image`, `control` and `store` in this order. Then read `switch`, which moves a
+//! cluster from one store to another, and `recovery`, which replaces a lost store. `features`
+//! defines which formats a cluster may use. `memory` is a store for tests, and `contract` the test
+//! that every store must pass. Nothing here uses a clock, a socket or a random number
+//! (`clippy.toml` enforces that).
 
 pub mod can_stop;
 pub mod codec;

@@ -1,17 +1,17 @@
 //! The identity of a metadata store and the controller terms that wrote to it.
 //!
-//! A store restored from a backup reuses terms and offsets, so positions cannot tell two histories apart. The random
-//! nonce of each term can.
+//! A store restored from a backup reuses terms and offsets, so positions cannot tell two histories
+//! apart. The random nonce of each term can.
 
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::{ControllerEpoch, Offset};
 
-/// Terms that a lineage retains.
+/// The maximum number of terms that a lineage retains.
 const TERMS_MAX: usize = 64;
 
-/// Where a store comes from. Mode switches and recoveries carry it over.
+/// The origin and recent terms of a store. Mode switches and recoveries preserve it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lineage {
     /// Random, and constant for the life of the cluster.
@@ -30,9 +30,9 @@ pub struct TermStart {
     pub epoch: ControllerEpoch,
     /// Random for each load.
     pub nonce: Uuid,
-    /// Of the loaded metadata.
+    /// The offset of the loaded metadata.
     pub offset: Offset,
-    /// Its [`crate::identity::digest`].
+    /// The [`crate::identity::digest`] of the loaded metadata.
     pub fingerprint: u64,
 }
 
@@ -58,8 +58,8 @@ impl Lineage {
         self.terms.last() == Some(start)
     }
 
-    /// The generation of the latest recovery, for a store that now serves in `generation`. A mode switch raises the
-    /// generation by one, a recovery by more.
+    /// The generation of the latest recovery, for a store that now serves in `generation`. A mode
+    /// switch raises the generation by one, a recovery by more.
     pub fn latest_recovery(&self, generation: u32) -> u32 {
         match self.terms.last() {
             Some(last) if generation.saturating_sub(last.epoch.generation) > 1 => generation,

@@ -1,9 +1,10 @@
 //! What brokers report about their logs, and the election of a leader from those reports.
 //!
-//! A recovered copy of the metadata may be older than the logs, so its ISRs prove nothing. A recovery leaves every
-//! partition without leader, ISR and ELR, a state that no other decision produces. Replicas stop writing when they see
-//! it, and report where their logs end. The log with the latest leader epoch and, within it, the highest end offset has
-//! every committed record that any of them has.
+//! A recovered copy of the metadata may be older than the logs, so its ISRs prove nothing. A
+//! recovery leaves every partition without leader, ISR and ELR, a state that no other decision
+//! produces. Replicas stop writing when they see it, and report where their logs end. The log with
+//! the latest leader epoch and, within it, the highest end offset has every committed record that
+//! any of them has.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -36,17 +37,17 @@ pub struct ReplicaLog {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LogState {
     Open(OpenLog),
-    /// The broker is a replica, but its log is missing or does not open.
+    /// The broker is a replica, but its log is missing or cannot be opened.
     Offline,
-    /// On the disk of a broker that has not accepted any metadata since it started.
+    /// The log is on the disk of a broker that has not accepted any metadata since it started.
     Unopened,
-    /// On the disk of a broker that is not a replica.
+    /// The log is on the disk of a broker that is not a replica.
     Stray(LogEnd),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpenLog {
-    /// The highest one that the replica has applied or written in.
+    /// The highest leader epoch that the replica has applied or written records in.
     pub leader_epoch: i32,
     pub start_offset: i64,
     pub end: LogEnd,
@@ -55,11 +56,12 @@ pub struct OpenLog {
     /// The high watermark.
     pub committed: LogEnd,
     pub corrupt: bool,
-    /// Set if the broker's metadata from before the recovery kept records that the recovered configuration removes.
+    /// Set if the broker's metadata from before the recovery retains records that the recovered
+    /// configuration would delete.
     pub retention: Option<Retention>,
 }
 
-/// What a topic's configuration keeps. `u64::MAX` is unlimited.
+/// The retention settings of a topic. `u64::MAX` is unlimited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Retention {
     pub ms: u64,
@@ -68,7 +70,7 @@ pub struct Retention {
 }
 
 impl Retention {
-    /// Keeps every record that either of them keeps.
+    /// Returns settings that retain every record that `self` or `other` retains.
     pub fn union(self, other: Self) -> Self {
         Self {
             ms: self.ms.max(other.ms),
@@ -77,7 +79,7 @@ impl Retention {
         }
     }
 
-    /// Makes a topic's configuration keep at least this.
+    /// Raises a topic's configured retention to at least these settings.
     pub(crate) fn extend(self, configs: &mut BTreeMap<String, String>) {
         for (key, limit) in [("retention.ms", self.ms), ("retention.bytes", self.bytes)] {
             let configured = configs.get(key).map_or(0, |it| it.trim().parse().unwrap_or(u64::MAX));
@@ -98,10 +100,10 @@ impl OpenLog {
     }
 }
 
-/// Ordered from the least to the most complete log.
+/// The end of a log. Values are ordered from the least to the most complete log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LogEnd {
-    /// Of the last batch; `None` if the log has no batch.
+    /// The leader epoch of the last batch; `None` if the log has no batch.
     pub epoch: Option<i32>,
     pub offset: i64,
 }
@@ -112,7 +114,8 @@ pub enum Verdict {
     Change(Partition),
     /// These brokers seem to be running, but are not ready yet.
     Pending(BrokerIds),
-    /// These brokers are down or their log is offline, and they may have records that the others lack.
+    /// These brokers are down or their log is offline, and they may have records that the others
+    /// lack.
     Blocked(BrokerIds),
 }
 
@@ -122,7 +125,8 @@ impl Partition {
         self.leader.is_none() && self.isr.is_empty() && self.elr.is_empty()
     }
 
-    /// The last eligible replica, if it may lead only after a comparison of the logs ([`crate::unclean_recovery`]).
+    /// The last eligible replica, if it may lead only after a comparison of the logs
+    /// ([`crate::unclean_recovery`]).
     pub fn unverified_replica(&self) -> Option<BrokerId> {
         let [last] = *self.elr else { return None };
         (self.isr.is_empty() && self.last_known_leader.is_none()).then_some(last)
@@ -145,7 +149,8 @@ impl Partition {
         }
     }
 
-    /// The same partition with a higher partition epoch, and a leader epoch above its own and `leader_epoch`.
+    /// The same partition with a higher partition epoch, and a leader epoch above its own and
+    /// `leader_epoch`.
     pub(crate) fn after_epoch(&self, leader_epoch: i32) -> Self {
         Self {
             leader_epoch: self.leader_epoch.max(leader_epoch).saturating_add(1),
@@ -182,8 +187,9 @@ impl ClusterImage {
 
 /// Elects the most complete log once every replica has reported.
 ///
-/// Without a last known leader the assignment is in doubt too, and every registered broker must report.
-/// `accept_data_loss` turns [`Verdict::Blocked`] into an unclean election, if any replica is running.
+/// Without a last known leader the assignment is in doubt too, and every registered broker must
+/// report. `accept_data_loss` turns [`Verdict::Blocked`] into an unclean election, if any replica
+/// is running.
 pub fn elect(
     image: &ClusterImage,
     topic_id: Uuid,
@@ -241,7 +247,8 @@ pub fn elect(
         candidates.iter().map(|(id, log)| (*id, log.start_offset)).collect();
     let best = most_complete(candidates);
     if !best.is_empty() && best.iter().all(|id| !partition.replicas.contains(id)) {
-        // The partition was reassigned after the copy was made. The strays return, and are reported again.
+        // The partition was reassigned after the copy was made. Add the brokers with the stray logs
+        // as replicas; they then report their logs again.
         after.replicas.extend(best);
         return Verdict::Change(after);
     }
@@ -269,7 +276,8 @@ pub(crate) fn most_complete(mut logs: Vec<(BrokerId, OpenLog)>) -> BrokerIds {
     logs.retain(|(_, log)| log.committed == committed || !log.lacks(committed));
     let ends = || logs.iter().map(|(_, log)| log.end);
     let latest = ends().max().unwrap_or_default();
-    // A log that retention or DeleteRecords has emptied has no epoch, but its offsets have been used.
+    // A log that retention or DeleteRecords has emptied has no epoch, but its offsets have been
+    // used.
     let emptied = ends().filter(|end| end.epoch.is_none()).max();
     let end = emptied.filter(|it| it.offset >= latest.offset).unwrap_or(latest);
     logs.retain(|(_, log)| log.end == end);

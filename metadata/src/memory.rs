@@ -1,4 +1,4 @@
-//! A store in memory: the twin of the real ones, with elections in the hands of a test.
+//! An in-memory store for tests. It behaves like the real stores, but the test controls elections.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,7 +11,7 @@ use crate::{
     MetadataStore, ModeRecord, Offset, Record, codec, switch,
 };
 
-/// One store that all contenders of a test share.
+/// One store that all controllers of a test share.
 pub struct MemoryStore {
     leadership: watch::Sender<Leadership>,
     mode: watch::Sender<Option<Arc<ModeRecord>>>,
@@ -27,10 +27,10 @@ struct Stored {
     record_bytes_max: Option<usize>,
 }
 
-/// Images that are kept beside the newest one.
+/// The number of recent images that are retained.
 const RECENT_IMAGES: usize = 16;
 
-/// When a commit loses its sender. The sender cannot tell which of the two it was.
+/// The point at which a commit is interrupted. The caller cannot tell the two cases apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interruption {
     BeforeCommit,
@@ -38,7 +38,7 @@ pub enum Interruption {
 }
 
 impl MemoryStore {
-    /// An empty store that nobody leads, in a generation of the cluster's mode.
+    /// Creates an empty store without a leader, in the given generation.
     pub fn new(generation: u32) -> Self {
         let epoch = ControllerEpoch { generation, term: 0 };
         Self {
@@ -48,14 +48,14 @@ impl MemoryStore {
         }
     }
 
-    /// The record that says which store serves.
+    /// Watches the mode record, which names the serving store.
     pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.mode.subscribe()
     }
 
     /// Begins a new epoch, led by `id`.
     pub fn elect(&self, id: ControllerId) -> ControllerEpoch {
-        // No commit may pass the check of its epoch meanwhile.
+        // Hold the lock, so that no commit passes its epoch check during the election.
         let _state = self.lock();
         self.leadership.send_modify(|it| {
             it.epoch.term += 1;
@@ -64,17 +64,18 @@ impl MemoryStore {
         self.leadership.borrow().epoch
     }
 
-    /// The leader is lost. Its epoch stays the newest until another one begins.
+    /// Removes the leader. Its epoch stays the newest until the next election.
     pub fn depose(&self) {
         self.leadership.send_modify(|it| it.leader = None);
     }
 
-    /// The next commit is answered with [`CommitError::Unavailable`].
+    /// Makes the next commit return [`CommitError::Unavailable`].
     pub fn interrupt_next_commit(&self, interruption: Interruption) {
         self.lock().interruption = Some(interruption);
     }
 
-    /// From now on a batch with a longer record is refused, as by a store whose own form of it is too long.
+    /// From now on, rejects every batch with a record larger than `bytes`. This simulates a store
+    /// whose own encoding of a record exceeds its limit.
     pub fn refuse_records_above(&self, bytes: usize) {
         self.lock().record_bytes_max = Some(bytes);
     }
@@ -110,7 +111,7 @@ impl MetadataStore for MemoryStore {
             return Err(CommitError::Fenced { ours: epoch, current });
         }
         switch::check(state.image.mode.as_deref(), epoch, records)?;
-        // What the other stores do: records survive only as bytes.
+        // Encode and decode the records, as the real stores do.
         let bytes = codec::encode_records(records);
         if bytes.len() > BATCH_BYTES_MAX {
             let reason = format!("a batch of {} bytes is too large", bytes.len());

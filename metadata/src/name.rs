@@ -1,4 +1,4 @@
-//! Names of topics as they are decoded: the partitions of a topic come one after the other, and share one name.
+//! Interns topic names during decoding: consecutive partitions of a topic share one allocation.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -12,7 +12,7 @@ thread_local! {
     static LAST: RefCell<Arc<str>> = RefCell::new("".into());
 }
 
-/// Decodes a name; where it is the one before, no memory is taken for it.
+/// Decodes a topic name, without allocating if it equals the previous one.
 pub(crate) fn shared<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<str>, D::Error> {
     from.deserialize_str(Name)
 }

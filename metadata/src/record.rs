@@ -1,11 +1,12 @@
 //! The entities of cluster metadata, and the records that change them.
 //!
-//! A record is the whole new value of one entity, or its removal: never a difference. Applying one
-//! twice is harmless, a snapshot is a list of records, and every record maps to one znode. The raft
-//! log, the znode tree, the brokers' stream and the image are encodings of one map.
+//! A record is the complete new value of one entity, or its removal, and never a partial change.
+//! Records are idempotent, a snapshot is a list of records, and every record maps to one znode. The
+//! raft log, the znode tree, the brokers' stream and the image are encodings of one map.
 //!
 //! The order of enum variants and of struct fields is persisted (see `codec`): variants are only
-//! ever appended, and a changed entity gets a new variant. `levels` says from which feature level each may be written.
+//! ever appended, and a changed entity gets a new variant. `levels` defines the feature level from
+//! which each may be written.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -28,18 +29,18 @@ pub type ControllerId = i32;
 /// A change to one entity: its whole new value, or its removal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Record {
-    /// Written once, by the first controller: which cluster this is.
+    /// The cluster id. The first controller writes it once.
     Cluster(Cluster),
     Broker(Broker),
     BrokerRemoved(BrokerId),
     Controller(Controller),
     ControllerRemoved(ControllerId),
-    /// Follows its partitions: partitions without a topic are invisible, so that every prefix of a
-    /// creation is a valid state.
+    /// Written after the topic's partitions. Partitions without a topic are invisible, so every
+    /// prefix of a topic creation is a valid state.
     Topic(Topic),
     /// Removes the topic, its partitions and its configuration.
     TopicRemoved(Arc<str>),
-    /// Shared with the images that hold it.
+    /// The `Arc` is shared with the images that contain the partition.
     Partition(Arc<Partition>),
     /// The whole dynamic configuration of one resource. Empty values are not kept: an empty map
     /// removes the entity.
@@ -47,21 +48,22 @@ pub enum Record {
     ProducerIds(ProducerIds),
     /// An entry of Kafka's `/feature` znode. It is preserved and has no effect.
     Feature(Feature),
-    /// No version that could not switch ever wrote one, whatever it would have said.
+    /// Names the store that serves. Releases without mode switching never wrote this record.
     Mode(ModeRecord),
-    /// The highest epoch that any broker had had when one was unregistered: what that one leaves behind, so
-    /// that no broker ever gets its epoch again.
+    /// The highest broker epoch assigned so far. It is written when a broker is unregistered, so
+    /// that its epoch is never reused. A recovery raises it.
     LastBrokerEpoch(i64),
-    /// In a store that is prepared: up to where it has followed its source. The fingerprint leaves it out.
+    /// In the target store of a mode switch: the position up to which it has copied its source. The
+    /// fingerprint excludes it.
     Copied(Position),
     /// The finalized feature levels. Precedes every record that needs them.
     FeatureLevels(FeatureLevels),
     /// The identity of the store and its recent controller terms.
     Lineage(Lineage),
-    /// Exports and znodes call it a tombstone.
+    /// A deletion proof. Its serialized name in exports and znodes is `Tombstone`.
     #[serde(rename = "Tombstone")]
     DeletionProof(DeletionProof),
-    /// Drops the tombstone with this sequence number.
+    /// Drops the deletion proof with this sequence number.
     #[serde(rename = "TombstoneRemoved")]
     DeletionProofRemoved(u64),
     Acls(ResourceAcls),
@@ -75,20 +77,21 @@ pub struct Cluster {
     pub id: String,
 }
 
-/// A broker as it registered, and whether it may serve.
+/// The registration and state of a broker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Broker {
     pub id: BrokerId,
-    /// Rises with every registration of a new incarnation. Requests of earlier ones are refused.
+    /// Increases with every registration of a new incarnation. Requests with an earlier epoch are
+    /// rejected.
     pub epoch: i64,
     /// Chosen by the broker process at its start. The same incarnation keeps its epoch.
     pub incarnation: Uuid,
     pub listeners: Vec<Listener>,
     pub rack: Option<String>,
     pub log_dirs: Vec<Uuid>,
-    /// Registered, but may neither lead nor join an ISR.
+    /// A fenced broker is registered, but may neither lead nor join an ISR.
     pub fenced: bool,
-    /// Leaving: keeps its replicas, receives no leadership.
+    /// A broker in controlled shutdown keeps its replicas, but leaderships move away from it.
     pub in_controlled_shutdown: bool,
 }
 
@@ -118,7 +121,7 @@ pub struct Topic {
     pub partitions: i32,
 }
 
-/// Names a partition. Ordered by topic, then number.
+/// Identifies a partition. Ordered by topic name, then by partition index.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TopicPartition {
     #[serde(deserialize_with = "name::shared")]
@@ -126,8 +129,8 @@ pub struct TopicPartition {
     pub partition: i32,
 }
 
-/// A list of brokers, in order. Up to four of them stand in the list itself, without an allocation: when a broker dies,
-/// the controller may write 100,000 such lists.
+/// An ordered list of brokers. Up to four are stored inline, without an allocation, because the
+/// controller may write 100,000 such lists when a broker fails.
 pub type BrokerIds = SmallVec<[BrokerId; 4]>;
 
 /// Leadership and membership of one partition.
@@ -142,9 +145,9 @@ pub struct Partition {
     pub elr: BrokerIds,
     pub last_known_leader: Option<BrokerId>,
     pub leader: Option<BrokerId>,
-    /// Rises when the leader changes. Fences clients and followers.
+    /// Increases when the leader changes or a replica is removed. Fences clients and followers.
     pub leader_epoch: i32,
-    /// Rises with any change. Fences concurrent changes of the ISR.
+    /// Increases with any change. Fences concurrent changes of the ISR.
     pub partition_epoch: i32,
     /// An unclean election happened and the leader has not finished recovery.
     pub recovering: bool,
@@ -168,11 +171,12 @@ pub struct Config {
     pub values: BTreeMap<String, String>,
 }
 
-/// All producer ids below `next` have been handed out in blocks.
+/// All producer ids below `next` have been allocated in blocks.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ProducerIds {
     pub next: i64,
-    /// The broker that took the last block, as Kafka's znode and record name it; -1: none.
+    /// The broker that received the last block, as in Kafka's znode and record; -1 if there is
+    /// none.
     pub broker: BrokerId,
     pub broker_epoch: i64,
 }
@@ -186,7 +190,7 @@ pub struct Feature {
 /// Proof of a decision that allows brokers to remove records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletionProof {
-    /// Increases with each tombstone; the oldest are dropped first.
+    /// Increases with each deletion proof; the oldest are dropped first.
     pub sequence: u64,
     pub topic_id: Uuid,
     pub cause: DeletionCause,
@@ -238,7 +242,8 @@ impl From<Partition> for Record {
 
 impl Ord for TopicPartition {
     fn cmp(&self, other: &Self) -> Ordering {
-        // Partitions of a topic mostly share its name: then there is nothing to compare.
+        // Partitions of a topic usually share one `Arc` for its name, which saves the string
+        // comparison.
         let topics = match Arc::ptr_eq(&self.topic, &other.topic) {
             true => Ordering::Equal,
             false => self.topic.cmp(&other.topic),

@@ -1,8 +1,9 @@
 //! How a cluster continues from a copy of its metadata when its store is lost.
 //!
-//! The lost store may have changed ISRs and assigned epochs and producer ids after the copy was made. So no ISR is
-//! kept (see `log_report`), and all counters skip ahead. They also stay above a floor that rises with the clock,
-//! because an earlier recovery from the same copy may have left no trace on the surviving servers.
+//! The lost store may have changed ISRs and assigned epochs and producer ids after the copy was
+//! made. So no ISR is kept (see `log_report`), and all counters skip ahead. They also stay above a
+//! floor that rises with the clock, because an earlier recovery from the same copy may have left no
+//! trace on the surviving servers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,18 +19,19 @@ use crate::{
     Partition, Position, ProducerIds, Record, Store, Topic, TopicPartition, Uuid,
 };
 
-/// No partition changes this often between the making of a copy and the loss of the store.
+/// How far a recovery advances epochs. No partition changes this often between the time of a copy
+/// and the loss of the store.
 pub const EPOCHS_SKIPPED: i32 = 100_000;
-/// A hundred thousand blocks.
+/// How far a recovery advances producer ids: 100,000 blocks.
 const PRODUCER_IDS_SKIPPED: i64 = 100_000_000;
 /// Where the floor of leader epochs starts: 2026-01-01 in Unix time.
 const CLOCK_ORIGIN: Duration = Duration::from_secs(1_767_225_600);
-/// A clock that is far ahead uses at most half of the leader epochs.
+/// Caps the floor, so that a clock that is far ahead uses at most half of the leader epochs.
 const CLOCK_EPOCHS_MAX: u64 = 1 << 30;
 /// Keeps producer ids below 2^53, so that JSON tools do not round them in an export.
 const CLOCK_MS_MAX: u128 = 8_000_000_000_000;
 
-/// What a recovery asks of the active controller.
+/// A recovery step that the active controller executes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Step {
     /// Elects leaders for those of the partitions (topic id, index) whose replicas have reported.
@@ -52,7 +54,7 @@ pub enum Step {
 pub struct RestoreTopic {
     pub name: Arc<str>,
     pub id: Uuid,
-    /// For all partitions. Existing ones are not changed.
+    /// The replicas of every partition. Existing partitions are not changed.
     pub replicas: Vec<Vec<BrokerId>>,
     /// Ignored if the topic exists.
     pub configs: BTreeMap<String, String>,
@@ -97,16 +99,18 @@ impl RestoreTopic {
     }
 }
 
-/// How new the metadata in a store is. The store itself says `read_at`. `None`: it holds half a copy.
+/// The position of the metadata in a store, given the position `read_at` that the store reports.
+/// Returns `None` if the store holds an incomplete copy from a mode switch.
 pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Option<Position> {
     let mode = image.mode.as_deref();
     let next = mode.and_then(|mode| mode.next.as_ref());
     if next.is_some_and(|next| next.is(store)) {
-        // A copy is as new as its source was. It has no position until it is complete for the first time.
+        // The target of a switch has the position that it copied from its source, and none until
+        // the first copy is complete.
         return image.copied;
     }
-    // An ensemble to which the cluster is about to return is open for a newer generation, and still holds what
-    // was left there.
+    // A ZooKeeper ensemble that the cluster is about to switch back to is opened with a newer
+    // generation, but still holds the metadata of the generation in which it last served.
     let generation = match mode {
         None => FIRST_GENERATION,
         Some(mode) if mode.serves.is(store) => mode.generation,
@@ -115,7 +119,8 @@ pub fn position(store: &Store, image: &ClusterImage, read_at: Position) -> Optio
     Some(Position { epoch: ControllerEpoch { generation, ..read_at.epoch }, ..read_at })
 }
 
-/// The highest epoch that any broker has had. A broker that returns with an empty disk must not get its old one.
+/// The highest epoch that any broker has had. A broker that returns with an empty disk must not get
+/// its old one.
 pub fn last_broker_epoch(image: &ClusterImage) -> i64 {
     let registered = image.brokers.values().map(|broker| broker.epoch);
     registered.chain(image.last_broker_epoch.as_deref().copied()).max().unwrap_or(0)
@@ -128,20 +133,21 @@ pub fn first_epoch(generation: u32, now: Duration) -> i32 {
     seconds.saturating_add(skipped).min(CLOCK_EPOCHS_MAX) as i32
 }
 
-/// The first records of the store of `generation`, except for the one that lets it serve. `now` is Unix time.
+/// The initial records of the new store of `generation`, except for the mode record that lets it
+/// serve. `now` is Unix time.
 pub fn carry_on(copy: &ClusterImage, generation: u32, now: Duration) -> Vec<Record> {
     let now_ms = now.as_millis().min(CLOCK_MS_MAX) as i64;
     let skip = |last: i64, skipped: i64, clock: i64| {
         last.saturating_add(skipped).max(clock + i64::from(generation) * skipped)
     };
-    // A copy without any block may be older than the first one.
+    // A copy without producer ids may predate the first allocation, so skip ahead in that case too.
     let none = ProducerIds { next: 0, broker: -1, broker_epoch: -1 };
     let ids = copy.producer_ids.as_deref().cloned().unwrap_or(none);
-    // One block for each millisecond.
+    // The floor advances by one block per millisecond.
     let next = skip(ids.next, PRODUCER_IDS_SKIPPED, now_ms * 1000);
     let floor = first_epoch(generation, now);
     let mut records: Vec<Record> =
-        copy.records().into_iter().filter_map(|it| carry(it, floor)).collect();
+        copy.records().into_iter().filter_map(|it| recovered_record(it, floor)).collect();
     records.push(Record::ProducerIds(ProducerIds { next, ..ids }));
     records.push(Record::LastBrokerEpoch(skip(
         last_broker_epoch(copy),
@@ -151,8 +157,8 @@ pub fn carry_on(copy: &ClusterImage, generation: u32, now: Duration) -> Vec<Reco
     records
 }
 
-/// What becomes of a record in the new store.
-fn carry(record: Record, floor: i32) -> Option<Record> {
+/// Converts a record of the copy for the new store. `None` drops it.
+fn recovered_record(record: Record, floor: i32) -> Option<Record> {
     let skip = |epoch: i32| epoch.saturating_add(EPOCHS_SKIPPED).max(floor);
     Some(match record {
         Record::Partition(it) => {
@@ -167,7 +173,7 @@ fn carry(record: Record, floor: i32) -> Option<Record> {
                 ..it
             })
         }
-        // The replica may have been moved back since.
+        // The replica may have been reassigned back to this broker since the copy was made.
         Record::DeletionProof(it) if matches!(it.cause, DeletionCause::Reassigned { .. }) => {
             return None;
         }
@@ -187,7 +193,7 @@ mod tests {
     use crate::{Controller, ModeRecord};
 
     #[test]
-    fn a_store_is_as_new_as_what_it_holds() {
+    fn the_position_of_a_store_is_that_of_its_contents() {
         let raft = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
         let ensemble = Store::ZooKeeper { connect: "zk1:2181".into() };
         let at = |generation| {
@@ -201,7 +207,7 @@ mod tests {
         let found =
             |records: &[Record]| position(&ensemble, &ClusterImage::from_records(records), at(3));
         assert_eq!(found(&[mode(3, &ensemble, None)]), Some(at(3)));
-        // It was left in generation 1.
+        // The cluster switched away from the ensemble, which last served in generation 1.
         assert_eq!(found(&[mode(2, &raft, None)]), Some(at(1)));
         assert_eq!(found(&[mode(2, &raft, Some(&ensemble))]), None);
         let copied = [mode(2, &raft, Some(&ensemble)), Record::Copied(at(2))];

@@ -1,4 +1,4 @@
-//! The narrow waist: the one thing that ZooKeeper and raft must both be able to do.
+//! The trait that the ZooKeeper store and the raft store both implement.
 
 use async_trait::async_trait;
 use tokio::sync::watch;
@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use crate::identity::Conflict;
 use crate::{ClusterImage, CommitError, ControllerEpoch, ControllerId, Offset, Record};
 
-/// What a store knows of the election. `leader` is `None` while there is none.
+/// A store's view of the controller election. `leader` is `None` while there is no leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Leadership {
     pub epoch: ControllerEpoch,
@@ -16,12 +16,12 @@ pub struct Leadership {
 /// Durable, fenced storage of cluster metadata, with leader election.
 ///
 /// The contract, checked by [`crate::contract`] on every store:
-/// - At most one controller leads in an epoch, and epochs only rise.
-/// - `commit` is all or nothing, and durable before it returns.
-/// - A commit under an epoch that is no longer the newest changes nothing and is `Fenced`, whoever
-///   sends it: also the same controller, elected again since.
-/// - `load`, called by the leader of the newest epoch, sees every commit that ever succeeded. One
-///   whose outcome was `Unavailable` is either seen by every later `load` or by none.
+/// - At most one controller leads in an epoch, and epochs only increase.
+/// - `commit` is atomic, and durable before it returns.
+/// - A commit under an epoch that is no longer the newest changes nothing and returns `Fenced`,
+///   even if the same controller has been re-elected since.
+/// - `load`, called by the leader of the newest epoch, sees every commit that ever succeeded. A
+///   commit that returned `Unavailable` is seen either by every later `load` or by none.
 #[async_trait]
 pub trait MetadataStore: Send + Sync {
     /// The current leadership. Changes when an election ends and when a leader is lost.
@@ -30,19 +30,20 @@ pub trait MetadataStore: Send + Sync {
     /// The committed state. Called by a controller that has just been elected.
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError>;
 
-    /// Images that were committed lately, oldest first, as far as this store has seen them come. With them
-    /// a new leader tells a broker only what it missed.
+    /// The recently committed images that this store instance has seen, oldest first. A new active
+    /// controller uses them to send a broker only the changes that it missed.
     fn recent(&self) -> Vec<(Offset, ClusterImage)> {
         Vec::new()
     }
 
-    /// A reason not to serve that the store found itself, when it was last opened or loaded.
+    /// A conflict that the store itself detected when it was last opened or loaded, and that
+    /// forbids it to serve.
     fn conflict(&self) -> Option<Conflict> {
         None
     }
 
-    /// Makes `records` durable, all or nothing, iff `epoch` is still the newest. A batch is at most
-    /// [`crate::BATCH_BYTES_MAX`] encoded.
+    /// Atomically makes `records` durable, if and only if `epoch` is still the newest. A batch is
+    /// at most [`crate::BATCH_BYTES_MAX`] bytes when encoded.
     async fn commit(
         &self,
         epoch: ControllerEpoch,

@@ -1,9 +1,9 @@
-//! The live switch between two stores, as decisions without clock and IO.
+//! The decisions of a live mode switch between two stores, as pure functions without clock or I/O.
 //!
-//! A switch is a failover into the next generation. One store serves while the other one is prepared as
-//! its copy; then one record in the store that serves names the other as its successor. Nothing else
-//! decides. `docs/internals/mode-switch.md` has the steps, and `tests/switch-model` walks through every order of
-//! them with the functions of this file.
+//! A switch is a failover into the next generation. The home store serves while its metadata is
+//! copied to the target store; then one record in the home store names the target as its successor.
+//! Only that record commits the switch. `docs/internals/mode-switch.md` describes the steps, and
+//! `tests/switch-model` checks every interleaving of them with the functions of this file.
 //!
 //! ```text
 //! home, generation g      Mode{g, home, next: target} ........ Mode{g+1, target}
@@ -21,15 +21,15 @@ use crate::{CommitError, ControllerEpoch, ControllerId, Position, Record};
 /// The generation of a cluster that never switched. Its store may hold no [`ModeRecord`] at all.
 pub const FIRST_GENERATION: u32 = 1;
 
-/// Names a store.
+/// Identifies a store.
 ///
-/// It is a trait because the explorer of `tests/switch-model` has shorter names.
+/// It is a trait because the model checker in `tests/switch-model` uses smaller identifiers.
 pub trait StoreId: Clone {
-    /// Whether both names mean one store, however they say how to reach it.
+    /// Whether both values identify the same store, even if their addresses differ.
     fn is(&self, other: &Self) -> bool;
 }
 
-/// The kinds of stores.
+/// The type of a metadata store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
@@ -37,7 +37,7 @@ pub enum Mode {
     ZooKeeper,
 }
 
-/// As commands and answers write it.
+/// The spelling used in commands and responses.
 impl std::fmt::Display for Mode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str(match self {
@@ -52,9 +52,9 @@ impl std::fmt::Display for Mode {
 pub enum Store {
     /// A quorum of controllers.
     Raft {
-        /// Drawn for each new quorum; nil for the one with which a cluster was founded.
+        /// Random for each new quorum; nil for the quorum that the cluster was bootstrapped with.
         group: Uuid,
-        /// Who founded it.
+        /// The voters that bootstrapped the quorum.
         voters: Vec<InitialVoter>,
     },
     ZooKeeper {
@@ -63,7 +63,7 @@ pub enum Store {
     },
 }
 
-/// A controller that founds a quorum together with others.
+/// One of the controllers that bootstrap a raft quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct InitialVoter {
     pub id: ControllerId,
@@ -79,7 +79,7 @@ impl Store {
         }
     }
 
-    /// Where the ensemble is; empty for a quorum of controllers.
+    /// The ZooKeeper connect string; empty for a raft quorum.
     pub fn zookeeper_connect(&self) -> &str {
         match self {
             Self::Raft { .. } => "",
@@ -89,7 +89,8 @@ impl Store {
 }
 
 impl StoreId for Store {
-    /// Ensembles are told apart by the generation in which they serve: one of them at a time is in use.
+    /// All ZooKeeper ensembles compare as the same store. Only one is in use at a time, and the
+    /// generation distinguishes them.
     fn is(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Raft { group, .. }, Self::Raft { group: other, .. }) => group == other,
@@ -99,48 +100,50 @@ impl StoreId for Store {
     }
 }
 
-/// The durable record that decides which store serves. A store that was left keeps the one that names
-/// its successor.
+/// The durable record that determines which store serves. After a switch, the old store keeps the
+/// record that names its successor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ModeRecord<S = Store> {
-    /// Rises with every switch.
+    /// Increases with every switch.
     pub generation: u32,
     pub serves: S,
-    /// The store that is being prepared.
+    /// The target store of the switch in progress.
     pub next: Option<S>,
-    /// When the store before decided its last change, in milliseconds since 1970. 0: never switched.
+    /// When the previous store stopped accepting changes, in Unix milliseconds; 0 if no switch led
+    /// to this store.
     pub left_at_ms: i64,
 }
 
-/// What a controller remembers on its own disk: where the metadata was when it last knew.
+/// The last known location of the metadata, which a controller persists on its own disk.
 ///
-/// It tells which stores to open. It never lets a store serve.
+/// It only determines which stores to open, and is never sufficient to let a store serve.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hint<S = Store> {
     pub generation: u32,
     pub home: S,
-    /// A store that is prepared, or that `home` names as its successor.
+    /// The target store of a switch in progress, or the store that `home` names as its successor.
     pub target: Option<S>,
-    /// A person gave up every store of an older generation for lost. None of them serves here again, even if
-    /// it comes back. 0: none was lost.
+    /// An operator declared the stores of all generations below this one lost. This controller
+    /// never serves from them again, even if they come back. 0 if no store was lost.
     #[serde(default)]
     pub lost_before: u32,
 }
 
-/// What tells a controller where the metadata is.
+/// An observation from which a controller learns which store has the metadata.
 #[derive(Clone, Copy, Debug)]
 pub enum Seen<'a, S = Store> {
-    /// The record of the store where it is at home.
+    /// The mode record of the controller's home store.
     Home(&'a ModeRecord<S>),
-    /// The record of the other store that it has open.
+    /// The mode record of the target store that the controller has open.
     Target(&'a ModeRecord<S>),
-    /// What another controller remembers.
+    /// The hint of another controller.
     Peer(&'a Hint<S>),
 }
 
 impl Hint {
-    /// How a controller opens the store that serves. A raft quorum to which the cluster has switched exists already. So
-    /// this names nobody who founds it: a controller with a new disk would found a second, empty one.
+    /// The home store, as a controller should open it. A raft quorum that the cluster has switched
+    /// to already exists, so its initial voters are omitted: otherwise a controller with a new disk
+    /// would bootstrap a second, empty quorum.
     pub fn home_to_open(&self) -> Store {
         match &self.home {
             Store::Raft { group, .. } if self.generation > FIRST_GENERATION => {
@@ -152,28 +155,28 @@ impl Hint {
 }
 
 impl<S: StoreId> Hint<S> {
-    /// What this controller should remember now. A controller that changes its generation leads nothing
-    /// any more, also where the same store serves again.
+    /// Returns the hint updated with an observation. A controller whose generation changes loses
+    /// any leadership, even if the same store serves again.
     pub fn learn(&self, seen: Seen<'_, S>) -> Self {
         let at = |generation, home: &S, target: Option<&S>| {
             let target = target.filter(|target| !target.is(home)).cloned();
             Self { generation, home: home.clone(), target, lost_before: self.lost_before }
         };
         match seen {
-            // An old store that came back.
+            // Ignore a store of an older generation that has come back.
             Seen::Home(mode) if mode.generation < self.generation => self.clone(),
             Seen::Home(mode) if mode.serves.is(&self.home) => {
                 at(mode.generation, &self.home, mode.next.as_ref())
             }
-            // It was left. It stays open until its successor is seen to serve: somebody has to read
-            // the record there.
+            // The home store names a successor. Keep it open until the successor is seen to serve,
+            // because the target's leader must read this record from it.
             Seen::Home(mode) => at(self.generation, &self.home, Some(&mode.serves)),
             Seen::Target(mode) if mode.generation <= self.generation => self.clone(),
             Seen::Target(mode) => match &self.target {
                 Some(target) if mode.serves.is(target) => {
                     at(mode.generation, target, mode.next.as_ref())
                 }
-                // It served and has been left already.
+                // The target has already served, and the cluster has switched away from it again.
                 Some(target) => at(mode.generation - 1, target, Some(&mode.serves)),
                 None => self.clone(),
             },
@@ -185,9 +188,11 @@ impl<S: StoreId> Hint<S> {
         }
     }
 
-    /// Whether the leader of the store `home` is the active controller, given the store's own record.
+    /// Whether the leader of the `home` store is the active controller, given that store's mode
+    /// record.
     ///
-    /// An older record is that of a store which was lost and came back. A newer one must be learned first.
+    /// A record of an older generation belongs to a store that was lost and came back. A record of
+    /// a newer generation must first be passed to [`Self::learn`].
     pub fn serves(&self, mode: Option<&ModeRecord<S>>) -> bool {
         if self.generation < self.lost_before {
             return false;
@@ -199,10 +204,11 @@ impl<S: StoreId> Hint<S> {
     }
 }
 
-/// Whether a store takes records that were decided under `generation`, given its own record. `new`: the
-/// [`ModeRecord`] among them.
+/// Whether a store with the mode record `stored` accepts records that were decided in `generation`.
+/// `new` is the [`ModeRecord`] among them, if any.
 ///
-/// So a store that was left takes nothing more, and none goes back.
+/// As a result, a store accepts no more writes once it has named its successor, and its generation
+/// never decreases.
 pub fn admits<S>(
     stored: Option<&ModeRecord<S>>,
     generation: u32,
@@ -212,7 +218,7 @@ pub fn admits<S>(
     generation >= stored.generation && new.is_none_or(|new| new.generation >= stored.generation)
 }
 
-/// [`admits`] as every store applies it to a batch.
+/// Applies [`admits`] to a batch. Every store calls this when it commits.
 pub fn check(
     stored: Option<&ModeRecord>,
     epoch: ControllerEpoch,
@@ -233,8 +239,9 @@ pub fn check(
     Err(CommitError::Fenced { ours: epoch, current })
 }
 
-/// Whether the leader of the copy `target` takes an image with the record `sent` that stands at
-/// `position`. The copy holds the record `stored`, and has followed its source up to `copied`.
+/// Whether the leader of the `target` store accepts a copied image that has the mode record `sent`
+/// and is at `position`. The target has the mode record `stored`, and has copied its source up to
+/// `copied`.
 pub fn follows<S: StoreId, P: PartialOrd>(
     target: &S,
     stored: Option<&ModeRecord<S>>,
@@ -242,20 +249,21 @@ pub fn follows<S: StoreId, P: PartialOrd>(
     sent: &ModeRecord<S>,
     position: &P,
 ) -> bool {
-    let meant = sent.next.as_ref().is_some_and(|next| next.is(target));
-    meant && position >= copied && stored.is_none_or(|it| sent.generation >= it.generation)
+    let is_for_target = sent.next.as_ref().is_some_and(|next| next.is(target));
+    is_for_target && position >= copied && stored.is_none_or(|it| sent.generation >= it.generation)
 }
 
-/// What the leader of a copy says of it: of which store it speaks, and what that holds.
+/// A report from the leader of a target store: which store it is, and what it contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Confirmation<S = Store, P = (Position, u64)> {
     pub target: S,
-    /// The position in the source, and the fingerprint of the image there.
+    /// The copied position in the source, and the fingerprint of the image at that position.
     pub holds: P,
 }
 
-/// The record with which the active controller leaves its store, once the copy holds everything that it
-/// ever decided. `mode` is the store's present record, `decided` what its image is.
+/// The mode record with which the active controller commits the switch, or `None` until the target
+/// has confirmed every decided change. `mode` is the store's current record, and `decided`
+/// identifies its current image.
 pub fn successor<S: StoreId, P: PartialEq>(
     mode: &ModeRecord<S>,
     decided: &P,
@@ -263,8 +271,8 @@ pub fn successor<S: StoreId, P: PartialEq>(
     left_at_ms: i64,
 ) -> Option<ModeRecord<S>> {
     let next = mode.next.as_ref()?;
-    let is_whole = |holds: &P| holds == decided || mutants::active(Mutant::LeaveTooEarly);
-    let confirmed = confirmed.filter(|it| it.target.is(next) && is_whole(&it.holds));
+    let is_complete = |holds: &P| holds == decided || mutants::active(Mutant::LeaveTooEarly);
+    let confirmed = confirmed.filter(|it| it.target.is(next) && is_complete(&it.holds));
     confirmed.map(|_| ModeRecord {
         generation: mode.generation + 1,
         serves: next.clone(),
@@ -273,8 +281,9 @@ pub fn successor<S: StoreId, P: PartialEq>(
     })
 }
 
-/// Whether the leader of the copy `target` must finish the switch: the record `source` of its source
-/// names it, and the copy does not have that record yet. It verifies the copy first.
+/// Whether the leader of the `target` store must complete the switch: the source's mode record
+/// `source` names the target as serving, and the target does not have that record yet. The leader
+/// verifies the copy first.
 pub fn takes_over<S: StoreId>(
     target: &S,
     stored: Option<&ModeRecord<S>>,
@@ -288,7 +297,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_quorum_of_a_cluster_is_founded_by_who_opens_it() {
+    fn only_the_first_quorum_of_a_cluster_is_bootstrapped_on_open() {
         let voters = vec![InitialVoter { id: 1, endpoint: "127.0.0.1:9093".into() }];
         let home = Store::Raft { group: Uuid::from_u128(1), voters };
         let first = Hint { generation: 1, home, target: None, lost_before: 0 };
@@ -299,17 +308,17 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_store_stays_lost_whatever_is_heard_later() {
+    fn a_lost_store_stays_lost_after_later_observations() {
         let home = Store::ZooKeeper { connect: "zk1:2181".into() };
         let known = Hint { generation: 1, home, target: None, lost_before: 0 };
         assert!(known.serves(None));
-        let told = known.learn(Seen::Peer(&Hint { lost_before: 3, ..known.clone() }));
-        assert!(!told.serves(None));
-        assert_eq!(told.learn(Seen::Peer(&known)), told);
-        let home = told.home.clone();
+        let updated = known.learn(Seen::Peer(&Hint { lost_before: 3, ..known.clone() }));
+        assert!(!updated.serves(None));
+        assert_eq!(updated.learn(Seen::Peer(&known)), updated);
+        let home = updated.home.clone();
         let back = ModeRecord { generation: 2, serves: home.clone(), next: None, left_at_ms: 0 };
-        assert!(!told.learn(Seen::Home(&back)).serves(Some(&back)));
-        let founded = ModeRecord { generation: 3, ..back };
-        assert!(told.learn(Seen::Home(&founded)).serves(Some(&founded)));
+        assert!(!updated.learn(Seen::Home(&back)).serves(Some(&back)));
+        let bootstrapped = ModeRecord { generation: 3, ..back };
+        assert!(updated.learn(Seen::Home(&bootstrapped)).serves(Some(&bootstrapped)));
     }
 }

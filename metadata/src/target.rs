@@ -1,8 +1,8 @@
 //! Decides whether a mode switch may overwrite the contents of its target store.
 //!
-//! The cluster id proves nothing, because operators copy it between clusters. Randomly drawn ids
-//! do: two images that share one have a common origin, at any feature level and whether or not the
-//! other cluster is running.
+//! The cluster id proves nothing, because operators copy it between clusters. Randomly generated
+//! ids do: two images that share one have a common origin, at any feature level and whether or not
+//! the other cluster is running.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::{BrokerId, ClusterImage, ControllerId, Store, Uuid};
 #[derive(Clone, Debug, Default)]
 pub struct Contents {
     pub image: ClusterImage,
-    /// Endpoints by id.
+    /// The endpoints of the controllers that have a session, by id.
     pub live_controllers: BTreeMap<ControllerId, String>,
     pub live_brokers: BTreeSet<BrokerId>,
 }
@@ -59,8 +59,9 @@ pub fn check_origin(source: &ClusterImage, found: &ClusterImage) -> Result<(), T
     Err(TargetError::OtherCluster { topics: found.topics.len(), brokers: found.brokers.len() })
 }
 
-/// Accepts the image `found` in `target` if it is empty, or if the cluster of `source` left it, was
-/// copying to it, or declared it lost. Stores of generations below `lost_before` were declared lost.
+/// Accepts the image `found` in `target` if it is empty, or if the cluster of `source` switched
+/// away from it, was copying to it, or declared it lost. Stores of generations below `lost_before`
+/// were declared lost.
 pub fn check_overwrite(
     source: &ClusterImage,
     target: &Store,
@@ -73,7 +74,8 @@ pub fn check_overwrite(
     if theirs > ours || (serves && theirs == ours) {
         return Err(TargetError::Diverged(theirs));
     }
-    // Either an old backup, or the original of which this cluster is a clone.
+    // A target with an unknown topic is either an old backup, or the original of which this cluster
+    // is a clone.
     if serves
         && theirs >= lost_before
         && let Some(topic) = found.topics.values().find(|it| source.topic_by_id(&it.id).is_none())
@@ -83,8 +85,8 @@ pub fn check_overwrite(
     Ok(())
 }
 
-/// Accepts `found` if only servers of `source` have a session there. Their sessions outlive a switch
-/// or a crash by up to the session timeout.
+/// Accepts `found` if only servers of `source` have a session there. Their sessions outlive a
+/// switch or a crash by up to the session timeout.
 pub fn check_unused(source: &ClusterImage, found: &Contents) -> Result<(), TargetError> {
     for (id, endpoint) in &found.live_controllers {
         if source.controllers.get(id).is_none_or(|ours| ours.endpoint != *endpoint) {
@@ -161,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_this_cluster_left_behind_is_overwritten() {
+    fn only_stale_metadata_of_this_cluster_is_overwritten() {
         let source = image(1, 10, 3, raft());
         let other = Err(TargetError::OtherCluster { topics: 1, brokers: 0 });
         for (case, found, lost_before, expected) in [

@@ -1,7 +1,8 @@
 //! The election after the last eligible replica has returned from an unclean shutdown (KIP-966).
 //!
-//! That replica may have lost the end of its log in a power failure, or run on a restored disk. It stays in the ELR, and
-//! the partition loses its last known leader, which marks it as unverified. All replicas then report their log ends.
+//! That replica may have lost the end of its log in a power failure, or run on a restored disk. It
+//! stays in the ELR, and the partition loses its last known leader, which marks it as unverified.
+//! All replicas then report their log ends.
 
 use uuid::Uuid;
 
@@ -12,9 +13,11 @@ use crate::{BrokerId, BrokerIds, ClusterImage, DeletionCause, Partition};
 /// Brokers of earlier levels do not report the logs of an unverified partition.
 pub const LEVEL: Level = 3;
 
-/// Elects the unverified replica, unless another one has a more complete log. `None`: the partition has to wait.
+/// Elects the unverified replica, unless another one has a more complete log. `None`: the partition
+/// has to wait.
 ///
-/// It waits for that replica, and for all others that have an entry in `reports`, even an empty one.
+/// It waits for that replica, and for all others that have an entry in `reports`, even an empty
+/// one.
 pub fn elect(
     image: &ClusterImage,
     topic_id: Uuid,
@@ -52,7 +55,8 @@ fn candidates(
     unclean_epoch: impl FnOnce() -> Option<i32>,
 ) -> BrokerIds {
     let only_last = BrokerIds::from_iter([last]);
-    // Only an operator may give up a log that is offline.
+    // If the last replica's log is offline, elect it anyway: only an operator may accept the loss
+    // of that log.
     let Some(&(_, own)) = logs.iter().find(|(id, _)| *id == last) else { return only_last };
     if own.end.epoch.is_none() {
         // An empty log has no epoch that would expose a diverged tail of another one.
@@ -62,7 +66,7 @@ fn candidates(
     if most_complete(logs.clone()).contains(&last) {
         return only_last;
     }
-    // Records that an unclean election gave up must not come back.
+    // Records that an unclean election discarded must not reappear.
     let unclean_epoch = unclean_epoch();
     logs.retain(|(id, log)| *id == last || log.end.epoch >= unclean_epoch);
     Some(most_complete(logs)).filter(|best| !best.contains(&last)).unwrap_or(only_last)

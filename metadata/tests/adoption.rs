@@ -1,10 +1,11 @@
-//! The first elections in metadata that Apache Kafka has left.
+//! The first elections in metadata that was adopted from Apache Kafka.
 
 use metadata::contract::{broker, partition};
 use metadata::control::{Defaults, RegisterBroker, decide};
 use metadata::{ClusterImage, Command, Partition, Record, Topic, Uuid};
 
-/// Broker 2 led when Kafka stopped, and never returns. `previous_epoch` is from broker 1's clean shutdown marker.
+/// Broker 2 led when Kafka stopped, and never returns. `previous_epoch` is from broker 1's clean
+/// shutdown marker.
 fn start_broker_1(isr: &[i32], previous_epoch: Option<i64>) -> Partition {
     let topic = Topic { name: "orders".into(), id: Uuid::from_u128(1), partitions: 1 };
     let left = Partition { leader: Some(2), isr: isr.into(), ..partition("orders", 0, &[2, 1]) };
@@ -37,7 +38,7 @@ fn a_replica_that_was_in_sync_and_stopped_cleanly_leads() {
 }
 
 #[test]
-fn any_other_waits_for_the_last_leader() {
+fn any_other_replica_waits_for_the_last_leader() {
     for partition in [start_broker_1(&[2, 1], None), start_broker_1(&[2], Some(-1))] {
         assert_eq!((partition.leader, &*partition.elr), (None, &[2][..]));
     }

@@ -1,5 +1,6 @@
-//! The bytes that are stored and sent. `golden/level-N` pins what each `janus.version` added: a line that changes
-//! there breaks every raft log, snapshot and running server. `UPDATE=1` writes the file of the latest level only.
+//! The bytes that are stored and sent. `golden/level-N` pins what each `janus.version` added: a
+//! line that changes there breaks every raft log, snapshot and running server. `UPDATE=1` writes
+//! the file of the latest level only.
 
 #![allow(clippy::disallowed_methods, reason = "the golden file is one")]
 
@@ -53,7 +54,7 @@ fn added_by(level: Level) -> String {
         // The golden files use the stored name.
         line("record", format!("{record:?}").replace("DeletionProof", "Tombstone"), bytes);
     }
-    // Two servers of different versions compare it.
+    // Servers of different versions compare fingerprints, so pin them too.
     let mut held = sample_records();
     held.retain(|it| {
         it.level() <= level
@@ -86,7 +87,7 @@ fn added_by(level: Level) -> String {
 }
 
 #[test]
-fn a_newer_format_is_refused_with_its_number() {
+fn a_newer_format_is_rejected_with_its_version() {
     let mut bytes = codec::encode_records(&sample_records());
     bytes[0] = FORMAT_VERSION + 1;
     let error = codec::decode_records(&bytes).unwrap_err();
@@ -95,7 +96,7 @@ fn a_newer_format_is_refused_with_its_number() {
 }
 
 #[test]
-fn damage_is_an_error() {
+fn corrupt_input_is_an_error() {
     let bytes = codec::encode_records(&sample_records());
     for len in 0..bytes.len() {
         let error = codec::decode_records(&bytes[..len]).unwrap_err();
@@ -103,14 +104,14 @@ fn damage_is_an_error() {
     }
     let error = codec::decode_records(&[bytes.as_slice(), &[0]].concat()).unwrap_err();
     assert_eq!(error.to_string(), "corrupt records: 1 trailing bytes");
-    // A length of 2^63 allocates nothing to speak of.
+    // A length field of 2^63 must not cause a large allocation.
     let huge = [&[FORMAT_VERSION][..], &[0xff; 8], &[0x7f]].concat();
     assert!(codec::decode_records(&huge).is_err());
     assert!(codec::decode_records(&[0, 0]).is_err());
 }
 
 #[test]
-fn records_are_cut_into_batches_in_order() {
+fn records_are_split_into_batches_in_order() {
     let records: Vec<Record> = (0..100_000)
         .map(|number| {
             Record::from(Partition { id: TopicPartition::new("t", number), ..partition() })
@@ -131,7 +132,7 @@ fn records_are_cut_into_batches_in_order() {
 
 proptest! {
     #[test]
-    fn records_come_back(records in vec(support::record(), 0..20)) {
+    fn records_round_trip(records in vec(support::record(), 0..20)) {
         let bytes = codec::encode_records(&records);
         let len: usize = records.iter().map(codec::encoded_len).sum();
         prop_assert!(bytes.len() <= len + codec::BATCH_OVERHEAD_BYTES);
@@ -142,13 +143,13 @@ proptest! {
     }
 
     #[test]
-    fn commands_come_back(command in command()) {
+    fn commands_round_trip(command in command()) {
         let bytes = codec::encode_command(&command);
         prop_assert_eq!(codec::decode_command(&bytes).unwrap(), command);
     }
 
     #[test]
-    fn no_bytes_panic(mut bytes in vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_does_not_panic(mut bytes in vec(any::<u8>(), 0..200)) {
         let _ = codec::decode_records(&bytes);
         if let Some(first) = bytes.first_mut() {
             *first = FORMAT_VERSION;
@@ -299,7 +300,7 @@ fn quota(entity: QuotaEntity) -> Record {
     Record::ClientQuota(ClientQuota { entity, values })
 }
 
-/// One of each, in the order of the enum.
+/// One record of each variant, in the order of the enum.
 fn sample_records() -> Vec<Record> {
     let config = |resource| {
         Record::Config(Config { resource, values: [("k".to_string(), "v".to_string())].into() })

@@ -1,4 +1,5 @@
-//! Scenarios in `scripts/*`: commands in, records out. `UPDATE_GOLDENFILES=1` records them anew.
+//! Runs the scenarios in `scripts/*`: commands in, records out. `UPDATE_GOLDENFILES=1` regenerates
+//! their output.
 //!
 //! ```text
 //! broker ID [incarnation=N] [rack=R] [previous=EPOCH]     registers a broker, fenced
@@ -7,7 +8,7 @@
 //! topic NAME [partitions=N] [factor=N] [assign="1,2 2,3"] [id=N] [validate=yes] [KEY=VALUE...]
 //! delete NAME | delete id=N | partitions NAME COUNT [assign="1,2"] [validate=yes]
 //! isr TOPIC P "1,2:EPOCH" [by=ID] [leader_epoch=N] [partition_epoch=N] [broker_epoch=N] [id=N]
-//!     [recovering=yes]    what is not said is current, the sender the leader
+//!     [recovering=yes]    omitted values are the current ones; `by` defaults to the leader
 //! elect TOPIC P preferred|unclean | balance PERCENT [limit=N] | reconcile
 //! form CLUSTER | ids BROKER [epoch=N] | controller ID
 //! reassign TOPIC P "1,2" | reassign TOPIC P cancel
@@ -47,8 +48,8 @@ type Failure = Box<dyn Error>;
 struct Runner {
     defaults: Defaults,
     image: ClusterImage,
-    /// Distinguishes topics and incarnations.
-    drawn: u128,
+    /// A counter that generates unique topic ids and incarnation ids.
+    last_id: u128,
 }
 
 impl goldenscript::Runner for Runner {
@@ -120,7 +121,7 @@ impl Runner {
     ) -> RegisterBroker {
         RegisterBroker {
             id,
-            incarnation: Uuid::from_u128(incarnation.unwrap_or_else(|| self.draw())),
+            incarnation: Uuid::from_u128(incarnation.unwrap_or_else(|| self.next_id())),
             listeners: vec![Listener {
                 name: "PLAINTEXT".into(),
                 host: format!("broker{id}"),
@@ -133,9 +134,9 @@ impl Runner {
         }
     }
 
-    fn draw(&mut self) -> u128 {
-        self.drawn += 1;
-        self.drawn
+    fn next_id(&mut self) -> u128 {
+        self.last_id += 1;
+        self.last_id
     }
 
     fn set_defaults(&mut self, arguments: &mut ArgumentConsumer<'_>) -> Result<String, Failure> {
@@ -234,7 +235,7 @@ impl Runner {
 
     fn topic(&mut self, arguments: &mut ArgumentConsumer<'_>) -> Result<CreateTopic, Failure> {
         let name = text(arguments)?;
-        let id = key(arguments, "id")?.unwrap_or_else(|| self.draw());
+        let id = key(arguments, "id")?.unwrap_or_else(|| self.next_id());
         Ok(CreateTopic {
             name,
             id: Uuid::from_u128(id),
@@ -329,7 +330,7 @@ fn assignments(arguments: &mut ArgumentConsumer<'_>) -> Result<Option<Vec<Vec<i3
     text.split(' ').map(ids).collect::<Result<_, Failure>>().map(Some)
 }
 
-/// A record as people read it. What is empty or false is left out.
+/// Formats a record as one readable line. Empty and false fields are omitted.
 fn line(record: &Record) -> String {
     let mut out = match record {
         Record::Broker(it) => broker(it),

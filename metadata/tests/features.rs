@@ -1,4 +1,5 @@
-//! Feature levels: the table, finalizing, and the gate.
+//! Tests of feature levels: the table, finalizing, and the checks of commands and records against
+//! the finalized level.
 
 use metadata::contract::broker;
 use metadata::control::{Report, Server, UpdateFeatures, admit, confine};
@@ -98,7 +99,8 @@ fn controller() -> Controller {
     }
 }
 
-/// A cluster at the initial level with a fenced broker 2, and a request with a report from every server.
+/// A cluster at the initial level with a fenced broker 2, and a request with a report from every
+/// server.
 fn upgraded() -> (ClusterImage, UpdateFeatures) {
     let image = ClusterImage::from_records(&[
         Record::Controller(controller()),
@@ -174,7 +176,7 @@ fn an_auto_created_internal_topic_blocks_finalizing_but_one_from_kafka_does_not(
 }
 
 #[test]
-fn nothing_passes_the_gate_that_a_server_cannot_read() {
+fn records_errors_and_registrations_are_checked_against_the_level() {
     let initial = ClusterImage::default();
     let level = Record::FeatureLevels(FeatureLevels::at(LATEST));
     let finalized = ClusterImage::from_records([&level]);

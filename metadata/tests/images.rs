@@ -1,4 +1,4 @@
-//! Images against arbitrary records: snapshots, differences, hashes and indexes.
+//! Property tests of images built from arbitrary records: snapshots, deltas, hashes and indexes.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use proptest::prelude::*;
 
 use crate::support::record;
 
-/// What records can take back. The rest is never removed.
+/// Whether a later record can remove this record's entity. The other entities are never removed.
 fn is_removable(record: &Record) -> bool {
     !matches!(
         record,
@@ -24,8 +24,8 @@ fn is_removable(record: &Record) -> bool {
     )
 }
 
-/// Topic ids are unique: a topic never takes the id of another one.
-fn with_own_ids(records: Vec<Record>) -> Vec<Record> {
+/// Makes topic ids unique, so that topics with different names never share an id.
+fn with_unique_ids(records: Vec<Record>) -> Vec<Record> {
     let own = |record| match record {
         Record::Topic(mut it) => {
             let name = it.name.bytes().fold(0u128, |sum, byte| (sum << 8) ^ u128::from(byte));
@@ -38,7 +38,7 @@ fn with_own_ids(records: Vec<Record>) -> Vec<Record> {
 }
 
 fn records(size: usize) -> impl Strategy<Value = Vec<Record>> {
-    vec(record(), 0..size).prop_map(with_own_ids)
+    vec(record(), 0..size).prop_map(with_unique_ids)
 }
 
 fn check_indexes(image: &ClusterImage) {
@@ -60,13 +60,13 @@ fn check_indexes(image: &ClusterImage) {
     let ids: BTreeSet<_> = image.topics.values().map(|it| (it.id, it.name.clone())).collect();
     let named: BTreeSet<_> = image.topic_names.iter().map(|(id, it)| (*id, it.clone())).collect();
     assert_eq!(ids, named);
-    let anew = ClusterImage::from_records(&image.records());
-    assert_eq!(image.fingerprint, anew.fingerprint, "it follows every change");
+    let rebuilt = ClusterImage::from_records(&image.records());
+    assert_eq!(image.fingerprint, rebuilt.fingerprint, "it follows every change");
 }
 
 proptest! {
     #[test]
-    fn a_snapshot_is_the_image(records in records(60)) {
+    fn a_snapshot_rebuilds_the_image(records in records(60)) {
         let image = ClusterImage::from_records(&records);
         check_indexes(&image);
         let again = ClusterImage::from_records(&image.records());
@@ -78,7 +78,7 @@ proptest! {
     }
 
     #[test]
-    fn a_difference_leads_from_one_image_to_a_later_one(
+    fn a_delta_turns_an_image_into_a_later_one(
         before in records(40),
         after in records(40),
     ) {
@@ -96,7 +96,7 @@ proptest! {
     }
 
     #[test]
-    fn a_difference_leads_between_any_two_images_of_a_cluster(
+    fn a_delta_converts_between_any_two_images_of_a_cluster(
         before in records(40),
         after in records(40),
     ) {
@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn the_fingerprint_tells_what_a_difference_lost(
+    fn the_fingerprint_detects_a_record_missing_from_a_delta(
         before in records(40),
         after in records(40),
         lost: prop::sample::Index,
@@ -142,7 +142,7 @@ proptest! {
 }
 
 #[test]
-fn a_topic_that_comes_back_under_another_id_is_removed_and_created() {
+fn a_topic_recreated_with_another_id_is_removed_and_created() {
     let topic = |id| {
         Record::Topic(Topic {
             name: "orders".into(),
@@ -155,7 +155,8 @@ fn a_topic_that_comes_back_under_another_id_is_removed_and_created() {
     assert_eq!(first.delta(&second), [Record::TopicRemoved("orders".into()), topic(2)]);
 }
 
-/// `topics` of eight partitions each: more entries than a node of the maps has room for.
+/// An image with `topics` topics of eight partitions each: more entries than fit in one node of the
+/// maps.
 fn large(topics: usize) -> ClusterImage {
     let records = (0..topics).flat_map(|number| topic_records(&format!("topic-{number}"), number));
     ClusterImage::from_records(&records.collect::<Vec<_>>())
@@ -168,9 +169,9 @@ fn topic_records(name: &str, number: usize) -> Vec<Record> {
     created.chain([topic]).collect()
 }
 
-/// What a broker makes of a difference must hold what the controller's image holds. Entries are
-/// compared one by one: equality of the maps may rest on the same walk as their difference.
-fn assert_difference_leads_to(before: &ClusterImage, after: &ClusterImage) {
+/// Asserts that applying the delta, as a broker does, yields the controller's image. Entries are
+/// compared one by one, because map equality may use the same traversal as the delta.
+fn assert_delta_yields(before: &ClusterImage, after: &ClusterImage) {
     let mut replayed = before.clone();
     before.delta(after).iter().for_each(|record| replayed.apply(record));
     assert_eq!(replayed.records(), after.records());
@@ -180,23 +181,23 @@ fn assert_difference_leads_to(before: &ClusterImage, after: &ClusterImage) {
 }
 
 #[test]
-fn a_difference_misses_no_change_in_a_large_image() {
+fn a_delta_misses_no_change_in_a_large_image() {
     let before = large(40);
     for partition in before.partitions.values() {
         let mut after = before.clone();
         let changed = Partition { leader: Some(2), leader_epoch: 1, ..Partition::clone(partition) };
         after.apply(&Record::Partition(changed.clone().into()));
         assert_eq!(before.delta(&after), [Record::Partition(changed.into())]);
-        assert_difference_leads_to(&before, &after);
+        assert_delta_yields(&before, &after);
     }
     for topic in before.topics.values() {
         let mut after = before.clone();
         after.apply(&Record::TopicRemoved(topic.name.clone()));
-        assert_difference_leads_to(&before, &after);
+        assert_delta_yields(&before, &after);
         let next = topic_records(&format!("{}-next", topic.name), 1000);
         let created = after.clone();
         next.iter().for_each(|record| after.apply(record));
-        assert_difference_leads_to(&created, &after);
-        assert_difference_leads_to(&before, &after);
+        assert_delta_yields(&created, &after);
+        assert_delta_yields(&before, &after);
     }
 }

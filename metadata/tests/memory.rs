@@ -1,4 +1,4 @@
-//! The store in memory keeps the contract of the real ones.
+//! The in-memory store passes the contract test of the real stores.
 
 use std::sync::Arc;
 
@@ -36,7 +36,7 @@ impl Contenders for InMemory {
 }
 
 #[tokio::test]
-async fn the_store_in_memory_keeps_the_contract() {
+async fn the_memory_store_passes_the_contract_test() {
     let mut contenders = InMemory { store: Arc::new(MemoryStore::new(1)), next: 0 };
     contenders.elect();
     contract(&mut contenders).await;

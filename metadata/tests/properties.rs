@@ -1,9 +1,9 @@
-//! Random lives of a cluster: whatever happens, after every single record the cluster is valid, and
-//! who is elected cleanly holds every acknowledged record.
+//! Property tests with random command sequences: the metadata is valid after every record, and a
+//! cleanly elected leader has every acknowledged record.
 //!
-//! Beside the image runs a model of the data: which replicas of a partition hold everything that
-//! was acknowledged. Writes are acknowledged all the time, whenever a leader has enough in-sync
-//! replicas. Brokers lose their unsynced data when they stop uncleanly.
+//! A model of the data runs alongside the image, and tracks which replicas of a partition have all
+//! acknowledged records. Writes are acknowledged continuously, whenever a leader has enough in-sync
+//! replicas. Brokers lose their unsynced data when they shut down uncleanly.
 
 #[path = "support/steps.rs"]
 mod steps;
@@ -23,7 +23,7 @@ struct World {
     image: ClusterImage,
     data: BTreeMap<TopicPartition, Data>,
     script: Script,
-    /// Highest epochs ever seen of a topic's partitions.
+    /// The highest leader epoch and partition epoch seen for each partition of a topic id.
     epochs: BTreeMap<(Uuid, TopicPartition), (i32, i32)>,
     producer_ids: i64,
 }
@@ -31,7 +31,8 @@ struct World {
 /// The acknowledged records of one partition.
 #[derive(Clone, Debug, Default)]
 struct Data {
-    /// Replicas that hold all of them. Empty: part of them is lost for good.
+    /// The replicas that have all acknowledged records. If empty, some records are permanently
+    /// lost.
     complete: BTreeSet<BrokerId>,
 }
 
@@ -47,7 +48,8 @@ impl World {
         }
     }
 
-    /// Decides and commits. With `cut` only so many records, and then a new controller takes over.
+    /// Decides and commits one step. With `cut`, only that many records are committed, and then a
+    /// new controller takes over.
     fn run(&mut self, step: &Step, cut: Option<usize>) {
         let Some(command) = self.script.command(&self.image, step) else { return };
         let encoded = metadata::codec::encode_command(&command);
@@ -73,8 +75,9 @@ impl World {
         }
     }
 
-    /// The broker that has lost what it had not synced. Without eligible leader replicas nothing
-    /// protects from that.
+    /// The broker that lost its unsynced data, if `command` registers one after an unclean
+    /// shutdown. The loss is modeled only with ELR enabled, because nothing protects against it
+    /// otherwise.
     fn loses_data(&self, command: &Command) -> Option<BrokerId> {
         match command {
             Command::RegisterBroker(it) if it.previous_epoch.is_none() => {
@@ -112,7 +115,7 @@ impl World {
         let epochs = self.epochs.entry((id, after.id.clone())).or_insert((-1, -1));
         let known = before.partitions.get(&after.id);
         if id.is_nil() || known.is_none() {
-            // A topic that is not there yet.
+            // The topic or the partition is still being created.
             *epochs = (after.leader_epoch, after.partition_epoch);
             let holders = after.isr.iter().copied().collect();
             self.data.insert(after.id.clone(), Data { complete: holders });
@@ -130,22 +133,23 @@ impl World {
 
         let data = self.data.entry(after.id.clone()).or_default();
         if let Command::AlterPartition(_) = command {
-            // Followers that join have fetched everything their leader had.
+            // Followers that join the ISR have fetched everything that their leader had.
             data.complete.extend(after.isr.iter().filter(|it| !known.isr.contains(it)));
         }
         let Some(leader) = after.leader.filter(|it| known.leader != Some(*it)) else { return };
-        // A replica that joins may lead at once: its request completed a reassignment.
+        // A replica that joins the ISR may become the leader at once, if the request completed a
+        // reassignment.
         let unclean = !known.isr.contains(&leader)
             && !known.elr.contains(&leader)
             && !matches!(command, Command::AlterPartition(_));
-        let asked = matches!(command, Command::ElectLeader { election: Election::Unclean, .. });
+        let requested = matches!(command, Command::ElectLeader { election: Election::Unclean, .. });
         if unclean {
             assert!(after.recovering, "an unclean leader recovers: {after:?}");
             let allowed =
                 self.image.configs.values().any(|it| {
                     it.get("unclean.leader.election.enable").is_some_and(|it| it == "true")
                 });
-            assert!(asked || allowed, "nobody allowed an unclean election: {after:?}");
+            assert!(requested || allowed, "nobody allowed an unclean election: {after:?}");
         } else if !data.complete.contains(&leader) {
             assert!(
                 data.complete.is_empty(),
@@ -156,12 +160,12 @@ impl World {
             );
         }
         if !data.complete.contains(&leader) {
-            // What it has is the truth from now on.
+            // From now on, the new leader's log defines the partition's contents.
             data.complete = BTreeSet::from([leader]);
         }
     }
 
-    /// Who is unregistered is said to be gone with all it has.
+    /// An unregistered broker is assumed to have lost all its data.
     fn forget_unregistered(&mut self, record: &Record, command: &Command) {
         let Command::UnregisterBroker { id } = command else { return };
         if !self.defaults.elr_enabled {
@@ -176,7 +180,8 @@ impl World {
         }
     }
 
-    /// Leaders with enough in-sync replicas acknowledge more: others fall behind.
+    /// Leaders with enough in-sync replicas acknowledge new records, so replicas outside the ISR
+    /// fall behind.
     fn acknowledge(&mut self) {
         self.data.retain(|id, _| self.image.partitions.contains_key(id));
         for (id, data) in &mut self.data {
@@ -256,7 +261,7 @@ proptest! {
 }
 
 #[test]
-fn a_refused_command_has_an_error_and_no_records() {
+fn a_rejected_command_has_an_error_and_no_records() {
     let command = Command::UnregisterBroker { id: 1 };
     let outcome = decide(&Defaults::default(), &ClusterImage::default(), &command);
     assert_eq!(outcome, Err(ControlError::BrokerIdNotRegistered(1)));

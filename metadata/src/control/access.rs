@@ -1,4 +1,5 @@
-//! Changes to ACLs, SCRAM credentials and client quotas. All of them are idempotent, because commands may be resent.
+//! Changes to ACLs, SCRAM credentials and client quotas. All of them are idempotent, because
+//! commands may be resent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::{ControlError, Outcome};
 use crate::{ClientQuota, ClusterImage, Record, ResourceAcls, UserCredential};
 
-/// The ACLs of a pattern share a znode. The limit applies in both modes, so that a switch is always possible.
+/// The ACLs of a pattern share a znode. The limit applies in both modes, so that a switch is always
+/// possible.
 const PATTERN_BYTES_MAX: usize = 900_000;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -1,11 +1,12 @@
-//! Giving leadership back to preferred replicas.
+//! Automatic leader rebalancing: moves leadership back to the preferred replicas.
 
 use super::election::{Rules, change};
 use super::state::State;
 use crate::Record;
 
-/// Preferred elections for brokers that lead too little of what they should: of the partitions that
-/// prefer a broker, more than `imbalance_percentage` are led by others. At most `limit` move.
+/// Runs preferred leader elections for each broker whose imbalance is too high: of the partitions
+/// whose preferred leader it is, more than `imbalance_percentage` percent are not led by it. At
+/// most `limit` partitions change their leader.
 pub(super) fn balance_leaders(
     state: State<'_>,
     imbalance_percentage: i32,
@@ -16,11 +17,11 @@ pub(super) fn balance_leaders(
         let preferring =
             || state.image.partitions_on(*broker).filter(|it| it.replicas.first() == Some(broker));
         let misplaced = || preferring().filter(|it| it.leader != Some(*broker));
-        let (total, wrong) = (preferring().count() as i64, misplaced().count() as i64);
-        if wrong * 100 <= total * i64::from(imbalance_percentage) {
+        let (total, imbalanced) = (preferring().count() as i64, misplaced().count() as i64);
+        if imbalanced * 100 <= total * i64::from(imbalance_percentage) {
             continue;
         }
-        // While replicas are being moved, their order is not yet what was asked for.
+        // Skip partitions that are being reassigned: their replica order is not final.
         let settled = misplaced()
             .filter(|it| it.adding_replicas.is_empty() && it.removing_replicas.is_empty());
         let elected = settled.filter_map(|it| {

@@ -1,4 +1,4 @@
-//! Brokers and controllers joining, dying, returning and leaving.
+//! Registration of brokers and controllers; fencing and controlled shutdown of brokers.
 
 use std::sync::Arc;
 
@@ -12,13 +12,14 @@ use crate::{
     Record, codec,
 };
 
-/// The largest registration, encoded. Listeners and directories are few.
+/// The maximum encoded size of a registration. Brokers have few listeners and log directories.
 const REGISTRATION_BYTES_MAX: usize = 64 * 1024;
 
 /// The epoch in the clean shutdown marker of Apache Kafka in ZooKeeper mode.
 const KAFKA_EPOCH: i64 = -1;
 
-/// Registers a broker, fenced. The answer is the [`Record::Broker`] among the records.
+/// Registers a broker as fenced. The caller reads the result from the [`Record::Broker`] among the
+/// records.
 pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
     let before = state.image.brokers.get(&request.id);
     check(request)?;
@@ -41,26 +42,30 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
         )));
     }
     match before {
-        // The same process asks again: it did not hear the answer, or its listeners have changed.
+        // The same incarnation registers again: it missed the response, or its listeners have
+        // changed.
         Some(before) if before.incarnation == request.incarnation => {
             let Broker { epoch, fenced, in_controlled_shutdown, .. } = **before;
-            let again = Broker { epoch, fenced, in_controlled_shutdown, ..registration };
-            Ok(vec![Record::Broker(again)])
+            let updated = Broker { epoch, fenced, in_controlled_shutdown, ..registration };
+            Ok(vec![Record::Broker(updated)])
         }
         Some(before) if !before.fenced => {
             Err(ControlError::DuplicateBrokerRegistration(request.id))
         }
         _ => {
-            // A directory that is not there any more takes its replicas along, however well it was closed.
+            // If a log directory is missing, its replicas are lost, so even a clean shutdown counts
+            // as unclean.
             let clean = before.map_or(request.previous_epoch == Some(KAFKA_EPOCH), |it| {
                 request.previous_epoch == Some(it.epoch)
                     && it.log_dirs.iter().all(|directory| request.log_dirs.contains(directory))
             });
             let mut records = match clean {
-                true => without(state, request.id, Rules::new(state).leaving(request.id)),
-                false => {
-                    without(state, request.id, Rules::new(state).stopped_uncleanly(request.id))
-                }
+                true => remove_from_isrs(state, request.id, Rules::new(state).leaving(request.id)),
+                false => remove_from_isrs(
+                    state,
+                    request.id,
+                    Rules::new(state).stopped_uncleanly(request.id),
+                ),
             };
             records.push(Record::Broker(registration));
             Ok(records)
@@ -68,8 +73,8 @@ pub(super) fn register(state: State<'_>, request: &RegisterBroker) -> Outcome {
     }
 }
 
-/// Rejects a registration that duplicates the advertised listeners of an unfenced broker, as a copied configuration
-/// does. Brokers may share some listeners, such as `localhost:9092`.
+/// Rejects a registration that duplicates the advertised listeners of an unfenced broker, as a
+/// copied configuration does. Brokers may share some listeners, such as `localhost:9092`.
 fn check_addresses(state: State<'_>, request: &RegisterBroker) -> Result<(), ControlError> {
     let mut running = state.image.brokers.values().filter(|it| it.id != request.id && !it.fenced);
     match running.find(|it| it.listeners == request.listeners) {
@@ -119,13 +124,13 @@ pub(super) fn remove_controller(state: State<'_>, id: ControllerId) -> Vec<Recor
     known.then_some(Record::ControllerRemoved(id)).into_iter().collect()
 }
 
-/// Forgets a broker for good. Its replicas stay assigned to it, and the last copy of a partition
-/// stays eligible: it may come back.
+/// Unregisters a broker. Its replicas stay assigned to it, and a replica that is the last eligible
+/// one of its partition stays eligible, because the broker may return.
 pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
     if !state.image.brokers.contains_key(&id) {
         return Err(ControlError::BrokerIdNotRegistered(id));
     }
-    let mut records = without(state, id, Rules::new(state).stopped_uncleanly(id));
+    let mut records = remove_from_isrs(state, id, Rules::new(state).stopped_uncleanly(id));
     records.push(Record::LastBrokerEpoch(last_broker_epoch(state.image)));
     records.push(Record::BrokerRemoved(id));
     // A later broker with this id starts uncordoned.
@@ -138,18 +143,18 @@ pub(super) fn unregister(state: State<'_>, id: BrokerId) -> Outcome {
     Ok(records)
 }
 
-/// Takes a dead broker out of every ISR and moves its leaderships elsewhere.
+/// Fences a broker: removes it from every ISR and elects new leaders for its partitions.
 pub(super) fn fence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
     let broker = registered(state, id, epoch)?;
     if broker.fenced {
         return Ok(Vec::new());
     }
-    let mut records = without(state, id, Rules::new(state).leaving(id));
+    let mut records = remove_from_isrs(state, id, Rules::new(state).leaving(id));
     records.push(Record::Broker(Broker { fenced: true, ..Broker::clone(broker) }));
     Ok(records)
 }
 
-/// Lets a broker serve, and gives a leader to partitions that were waiting for it.
+/// Unfences a broker, and elects leaders for its leaderless partitions.
 pub(super) fn unfence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
     let broker = registered(state, id, epoch)?;
     if !broker.fenced && !broker.in_controlled_shutdown {
@@ -163,8 +168,9 @@ pub(super) fn unfence(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
     Ok(records)
 }
 
-/// Moves leaderships to other members of the ISR, and takes the broker out of ISRs that have
-/// others. What only it can lead it keeps. Asked again, it moves what has become movable.
+/// Moves leaderships to other ISR members, and removes the broker from every ISR that has another
+/// active member. The broker keeps the partitions that only it can lead. A repeated request moves
+/// those that have become movable since.
 pub(super) fn begin_controlled_shutdown(state: State<'_>, id: BrokerId, epoch: i64) -> Outcome {
     let broker = registered(state, id, epoch)?;
     if broker.fenced {
@@ -191,8 +197,9 @@ pub(super) fn begin_controlled_shutdown(state: State<'_>, id: BrokerId, epoch: i
     Ok(records)
 }
 
-/// Every partition on a broker, settled without it. The cost follows its own partitions.
-fn without(state: State<'_>, id: BrokerId, rules: Rules<'_>) -> Vec<Record> {
+/// Removes a broker from the ISR of its partitions, and elects new leaders. The cost is
+/// proportional to the number of partitions on that broker.
+fn remove_from_isrs(state: State<'_>, id: BrokerId, rules: Rules<'_>) -> Vec<Record> {
     state
         .image
         .partitions_on(id)

@@ -1,4 +1,4 @@
-//! Changes of dynamic configuration, checked against the table of keys.
+//! Changes to dynamic configuration, validated against the table of config keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,15 +9,15 @@ use super::state::{MIN_INSYNC_REPLICAS, State, UNCLEAN_LEADER_ELECTION};
 use super::{AlterConfigs, ConfigOperation, Outcome, topic};
 use crate::{ClusterImage, Config, ConfigResource, ControlError, Partition, Record};
 
-/// Room for the configuration of one resource, as JSON in one znode of at most 1 MiB. Both modes have the same
-/// limit, so that a cluster can change its mode.
+/// The maximum size of one resource's configuration, which must fit as JSON in a znode of 1 MiB.
+/// The limit applies in both modes, so that a mode switch is always possible.
 const CONFIG_BYTES_MAX: usize = 1_000_000;
 
-/// AlterConfigs and IncrementalAlterConfigs. No records: nothing changes.
+/// Handles AlterConfigs and IncrementalAlterConfigs. Returns no records if nothing changes.
 ///
-/// Two keys have consequences for partitions. With a lower `min.insync.replicas` leaders may move
-/// the high watermark on their own again, so eligible replicas are given up *before* the new value
-/// shows. Where `unclean.leader.election.enable` becomes true, leaderless partitions get a leader.
+/// Two keys affect partitions. A lower `min.insync.replicas` may let leaders advance the high
+/// watermark again, so the ELR is cleared *before* the new value takes effect. When
+/// `unclean.leader.election.enable` becomes true, leaderless partitions get a leader.
 pub(super) fn alter(state: State<'_>, request: &AlterConfigs) -> Outcome {
     check_resource(state, &request.resource)?;
     let before = state.image.configs.get(&request.resource);
@@ -54,7 +54,7 @@ pub(super) fn alter(state: State<'_>, request: &AlterConfigs) -> Outcome {
     Ok(records)
 }
 
-/// The configuration of a topic that is about to be created.
+/// Validates the configuration of a topic that is about to be created.
 pub(super) fn check_topic(
     state: State<'_>,
     values: &BTreeMap<String, String>,
@@ -63,8 +63,8 @@ pub(super) fn check_topic(
     check_size(values)
 }
 
-/// The partitions whose configuration a resource decides. Those of all topics only for the default
-/// of all brokers, which people change and failovers do not.
+/// The partitions that a resource's configuration applies to. Only the cluster-wide broker default
+/// covers all partitions; operators change it, but failovers do not.
 fn partitions_of<'a>(
     state: State<'a>,
     resource: &'a ConfigResource,
@@ -161,7 +161,8 @@ fn check_resource(state: State<'_>, resource: &ConfigResource) -> Result<(), Con
     }
 }
 
-/// Only what changes is checked: what an earlier version allowed does not stand in the way.
+/// Validates only the changed keys, so that a value that an earlier release allowed does not block
+/// other changes.
 fn check_values(
     state: State<'_>,
     resource: &ConfigResource,
@@ -191,8 +192,8 @@ fn check_values(
     check_size(after)
 }
 
-/// With eligible leader replicas, controller and leaders must agree on when the high watermark can
-/// move. Rules and words are Kafka's.
+/// With eligible leader replicas, the controller and the leaders must agree on when the high
+/// watermark can advance. The rules and error messages are Kafka's.
 fn check_min_insync_replicas(
     state: State<'_>,
     resource: &ConfigResource,
@@ -224,7 +225,7 @@ fn check_size(values: &BTreeMap<String, String>) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// Bytes that a text takes as JSON. Control characters take up to six.
+/// The size of a string in JSON. A control character takes up to six bytes.
 fn json_len(text: &str) -> usize {
     let escaped = |byte: u8| match byte {
         b'"' | b'\\' | b'\n' | b'\r' | b'\t' | 0x08 | 0x0c => 2,
@@ -234,7 +235,8 @@ fn json_len(text: &str) -> usize {
     text.bytes().map(escaped).sum::<usize>() + 2
 }
 
-/// The configuration of brokers as far as the controller knows it.
+/// The broker configuration that the controller knows: built-in defaults and cluster-wide dynamic
+/// defaults.
 fn brokers(state: State<'_>) -> Settings {
     let default = state.image.configs.get(&ConfigResource::BrokerDefault);
     let default = default.map(|it| (**it).clone()).unwrap_or_default();

@@ -1,44 +1,47 @@
-//! Settling one partition: who is in sync, who may lead, who leads, and under which epochs.
+//! Computes the new ISR, ELR, leader and epochs of one partition.
 //!
-//! The rules are Kafka's (KIP-966), with one of ours:
+//! The rules are Kafka's (KIP-966), with additions:
 //!
 //! - Replicas that leave the ISR while it is below `min.insync.replicas` stay *eligible* (ELR): the
-//!   high watermark does not move meanwhile, so they hold every committed record. Once the ISR is
-//!   large enough the ELR is emptied.
-//! - A leader is the current one while it can stay, else the first replica in order of assignment
-//!   that is active and in the ISR, or in the ELR when the ISR is empty. A broker on its way out
-//!   leads only what nobody else can.
-//! - Beyond that, and only where the topic allows an unclean election: the last known leader, or
-//!   else the first active replica. It is alone in the ISR then, and recovering.
-//! - A replica that stopped uncleanly leaves ISR and ELR, but never as the last member of their
-//!   union: that one waits for a comparison of the logs (`crate::unclean_recovery`).
+//!   high watermark does not advance meanwhile, so they have every committed record. The ELR is
+//!   cleared once the ISR is large enough.
+//! - The current leader stays if it can. Otherwise the leader is the first replica in assignment
+//!   order that is active and in the ISR, or in the ELR if the ISR is empty. A broker in controlled
+//!   shutdown leads only if no other replica can.
+//! - If there is no such replica and the topic allows unclean elections, the last known leader is
+//!   elected, or else the first active replica. It is then the only ISR member, and recovering.
+//! - A replica that shut down uncleanly leaves the ISR and the ELR, unless it is the last member of
+//!   their union. In that case the election waits for a comparison of the logs
+//!   (`crate::unclean_recovery`).
 //! - Without ELR the last member of an ISR is never dropped.
-//! - After a recovery ISR and ELR are empty, and `crate::log_report` elects. The topic's configuration does not override
-//!   that; only a requested unclean election does.
+//! - After a metadata recovery the ISR and the ELR are empty, and `crate::log_report` elects the
+//!   leader. The topic's configuration does not override that; only a requested unclean election
+//!   does.
 
 use super::state::State;
 use crate::{BrokerId, BrokerIds, Partition, unclean_recovery};
 
-/// Who may do what while a partition is settled, and how far an election may go.
+/// The inputs of a partition change: overrides of broker states, and the type of election.
 #[derive(Clone, Copy)]
 pub(super) struct Rules<'a> {
     state: State<'a>,
-    /// Counts as gone, though the image says otherwise.
+    /// A broker to treat as fenced, regardless of the image.
     leaving: Option<BrokerId>,
-    /// Counts as active, though the image says otherwise.
+    /// A broker to treat as active, regardless of the image.
     joining: Option<BrokerId>,
-    /// Lost data that it had acknowledged, perhaps.
+    /// A broker that may have lost records that it had acknowledged.
     stopped_uncleanly: Option<BrokerId>,
     election: Election,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Election {
-    /// A leader stays as long as it can.
+    /// The current leader stays if it can.
     Needed,
     /// The preferred replica takes over if it can.
     Preferred,
-    /// A replica outside ISR and ELR will do, whatever the topic says.
+    /// A replica outside the ISR and the ELR may be elected, regardless of the topic's
+    /// configuration.
     Unclean,
 }
 
@@ -74,7 +77,7 @@ impl<'a> Rules<'a> {
     }
 
     /// Whether the only replica that could lead a partition may have lost records that others have.
-    fn doubts_last_replica(&self, partition: &Partition) -> bool {
+    fn must_verify_last_replica(&self, partition: &Partition) -> bool {
         self.stopped_uncleanly.is_some_and(|id| *partition.elr == [id])
             && partition.isr.is_empty()
             && partition.replicas.len() > 1
@@ -84,20 +87,21 @@ impl<'a> Rules<'a> {
             && !self.state.unclean_leader_election(&partition.id.topic)
     }
 
-    /// May become the leader.
+    /// Whether the broker is active, and so may become the leader.
     fn may_lead(&self, id: BrokerId) -> bool {
         self.leaving != Some(id) && (self.joining == Some(id) || self.state.image.is_active(id))
     }
 
-    /// May lead where nobody else can: perhaps on its way out, but still there.
-    fn is_there(&self, id: BrokerId) -> bool {
+    /// Whether the broker may lead as a last resort: it is unfenced, but may be in controlled
+    /// shutdown.
+    fn is_unfenced(&self, id: BrokerId) -> bool {
         self.leaving != Some(id)
             && self.state.image.brokers.get(&id).is_some_and(|broker| !broker.fenced)
     }
 }
 
-/// What becomes of a partition once `edit` has put in what is wished for: a new ISR, other
-/// replicas. `None`: nothing changes.
+/// Applies the requested change `edit`, such as a new ISR or new replicas, and then updates the
+/// ELR, the leader and the epochs. Returns `None` if nothing changes.
 pub(super) fn change(
     before: &Partition,
     rules: Rules<'_>,
@@ -108,7 +112,7 @@ pub(super) fn change(
     complete_reassignment(&mut after);
     let min_insync_replicas =
         rules.state.min_insync_replicas(&before.id.topic).min(after.replicas.len());
-    keep_eligible(before, &mut after, rules, min_insync_replicas);
+    update_elr(before, &mut after, rules, min_insync_replicas);
     let unverified = before.unverified_replica();
     elect(&mut after, rules, unverified);
     if after.isr.len() >= min_insync_replicas {
@@ -116,9 +120,10 @@ pub(super) fn change(
     }
     after.last_known_leader = match (after.leader, before.leader) {
         (Some(_), _) => None,
-        (None, _) if unverified.is_some() || rules.doubts_last_replica(&after) => None,
+        (None, _) if unverified.is_some() || rules.must_verify_last_replica(&after) => None,
         (None, Some(lost)) => Some(lost),
-        // Kafka's znodes name none, which must not look like an unverified replica.
+        // Kafka's znodes have no last known leader. Set one, so that the ELR member is not mistaken
+        // for an unverified replica.
         (None, None) => before.last_known_leader.or(after.elr.first().copied()),
     };
     if after == *before {
@@ -132,15 +137,15 @@ pub(super) fn change(
     Some(after)
 }
 
-/// Fills the ELR, and sees to it that ISR and ELR together are never empty.
-fn keep_eligible(before: &Partition, after: &mut Partition, rules: Rules<'_>, min_isr: usize) {
-    let had = || {
+/// Computes the ELR, and ensures that the ISR and the ELR are never both empty.
+fn update_elr(before: &Partition, after: &mut Partition, rules: Rules<'_>, min_isr: usize) {
+    let former_members = || {
         let union = before.isr.iter().chain(&before.elr).copied();
         union.filter(|it| after.replicas.contains(it) && !after.isr.contains(it))
     };
     if !rules.state.defaults.elr_enabled {
         if after.isr.is_empty() {
-            let isr = had().collect();
+            let isr = former_members().collect();
             after.isr = isr;
         }
         after.elr.clear();
@@ -148,10 +153,10 @@ fn keep_eligible(before: &Partition, after: &mut Partition, rules: Rules<'_>, mi
     }
     let mut elr = BrokerIds::new();
     if after.isr.len() < min_isr {
-        elr = had().filter(|it| rules.stopped_uncleanly != Some(*it)).collect();
+        elr = former_members().filter(|it| rules.stopped_uncleanly != Some(*it)).collect();
     }
     if after.isr.is_empty() && elr.is_empty() {
-        elr = had().collect();
+        elr = former_members().collect();
     }
     elr.sort_unstable();
     elr.dedup();
@@ -164,7 +169,7 @@ fn elect(after: &mut Partition, rules: Rules<'_>, unverified: Option<BrokerId>) 
             || (after.isr.is_empty() && after.elr.contains(&it) && unverified.is_none())
     };
     let clean = |it: &BrokerId| is_clean(*it) && rules.may_lead(*it);
-    let leaving = |it: &BrokerId| is_clean(*it) && rules.is_there(*it);
+    let leaving = |it: &BrokerId| is_clean(*it) && rules.is_unfenced(*it);
     let current = after.leader;
     let preferred = after.replicas.first().copied();
     let first = match rules.election {
@@ -200,8 +205,9 @@ fn elect(after: &mut Partition, rules: Rules<'_>, unverified: Option<BrokerId>) 
     after.leader = unclean_leader;
 }
 
-/// A reassignment is complete once every added replica is in sync and one of those that stay is. Where replicas get
-/// fewer, all that stay must be: copies would go that the others do not make up for (KAFKA-15665, KAFKA-19975).
+/// Completes a reassignment once every adding replica, and at least one target replica, is in sync.
+/// If the replication factor decreases, all target replicas must be in sync; otherwise in-sync
+/// copies would be removed without replacement (KAFKA-15665, KAFKA-19975).
 fn complete_reassignment(after: &mut Partition) {
     if after.adding_replicas.is_empty() && after.removing_replicas.is_empty() {
         return;
@@ -212,8 +218,8 @@ fn complete_reassignment(after: &mut Partition) {
         return;
     }
     let replicas: BrokerIds = after.replicas.iter().copied().filter(stays).collect();
-    let get_fewer = after.adding_replicas.len() < after.removing_replicas.len();
-    if get_fewer && !replicas.iter().all(|it| isr.contains(it)) {
+    let shrinks = after.adding_replicas.len() < after.removing_replicas.len();
+    if shrinks && !replicas.iter().all(|it| isr.contains(it)) {
         return;
     }
     after.replicas = replicas;

@@ -1,4 +1,5 @@
-//! Finalizing feature levels, and the gate that keeps commands, records and servers within them.
+//! Finalizes feature levels, and rejects commands, records and servers that are incompatible with
+//! them.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +14,7 @@ use crate::features::{
 };
 use crate::{BrokerId, ClusterImage, ConfigResource, ControllerId, Record};
 
-/// Obstacles that one error message lists.
+/// The maximum number of obstacles that one error message lists.
 const OBSTACLES_MAX: usize = 20;
 
 /// Changes finalized levels atomically.
@@ -21,13 +22,14 @@ const OBSTACLES_MAX: usize = 20;
 pub struct UpdateFeatures {
     pub updates: Vec<FeatureUpdate>,
     pub validate_only: bool,
-    /// Attached by the active controller, never by the sender. `None` is a quorum member that did not respond.
+    /// Attached by the active controller, never by the sender. `None` is a quorum member that did
+    /// not respond.
     #[serde(skip)]
     pub reports: BTreeMap<Server, Option<Report>>,
 }
 
 impl UpdateFeatures {
-    /// Upgrades to these levels.
+    /// A request to upgrade to these levels.
     pub fn upgrade(levels: Levels) -> Self {
         let update = |(feature, level)| FeatureUpdate { feature, level, allow_downgrade: false };
         let updates = levels.into_iter().map(update).collect();
@@ -81,10 +83,11 @@ impl fmt::Display for Server {
     }
 }
 
-/// What a running server supports.
+/// The highest level that a running server supports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Report {
-    /// The incarnation that was registered when the server reported. A later one may run another build.
+    /// The incarnation that was registered when the server reported. A later one may run another
+    /// build.
     pub incarnation: Option<Uuid>,
     pub max_level: Level,
 }
@@ -106,7 +109,8 @@ pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> Outcome 
     }
     let next = FeatureLevels { epoch: current.epoch.saturating_add(1), levels };
     let target = next.level(JANUS_VERSION);
-    // Every server that could register supports the current level, and so all features that require it.
+    // Every server that could register supports the current level, and so all features that require
+    // it.
     if target > image.level() {
         let mut obstacles = unready_servers(image, request, target);
         obstacles.extend(misconfigured_topics(image));
@@ -147,7 +151,8 @@ fn unready_servers(image: &ClusterImage, request: &UpdateFeatures, target: Level
     reports.into_iter().filter_map(obstacle).collect()
 }
 
-/// Reserved topics that were created as ordinary ones. A coordinator always sets its topic's cleanup policy.
+/// Reserved topics that were created as ordinary ones. A coordinator always sets its topic's
+/// cleanup policy.
 fn misconfigured_topics(image: &ClusterImage) -> impl Iterator<Item = String> {
     let is_ordinary = |name: &&str| {
         let config = image.configs.get(&ConfigResource::Topic((*name).into()));
@@ -159,8 +164,8 @@ fn misconfigured_topics(image: &ClusterImage) -> impl Iterator<Item = String> {
     })
 }
 
-/// Rejects a command above the finalized level, and the registration of a server that does not support that level.
-/// `sender` is the highest `janus.version` that the sender supports.
+/// Rejects a command above the finalized level, and the registration of a server that does not
+/// support that level. `sender` is the highest `janus.version` that the sender supports.
 pub fn admit(image: &ClusterImage, command: &Command, sender: Level) -> Result<(), ControlError> {
     let finalized = image.level();
     if let Some((server, _)) = Server::registering(command).filter(|_| sender < finalized) {
@@ -170,14 +175,15 @@ pub fn admit(image: &ClusterImage, command: &Command, sender: Level) -> Result<(
         )));
     }
     match command {
-        // These only need an active controller that can decode them; `confine` checks what they write.
+        // These only need an active controller that can decode them; `confine` checks what they
+        // write.
         Command::UpdateFeatures(_) | Command::Recover(_) | Command::ElectReplica { .. } => Ok(()),
         _ => require(finalized, command.level()),
     }
 }
 
-/// Rejects a decision with a record that some server may be unable to read, and replaces an error that the sender
-/// cannot decode.
+/// Rejects a decision with a record that some server may be unable to read, and replaces an error
+/// that the sender cannot decode.
 pub fn confine(image: &ClusterImage, outcome: Outcome, sender: Level) -> Outcome {
     let mut records = outcome.map_err(|error| match error.level() > sender {
         true => ControlError::InvalidRequest(error.to_string()),

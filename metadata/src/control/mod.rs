@@ -1,8 +1,9 @@
-//! The controller as a function: image and command in, records out. No clock, no IO, no locks.
+//! The controller's logic as a pure function from an image and a command to records. It uses no
+//! clock, I/O or locks.
 //!
-//! `election` is the heart: whatever happens to a broker or a partition becomes a wish for one
-//! partition, and `election::change` settles ISR, eligible leaders, leader and epochs by one set of
-//! rules. Read it first, then `broker` and `partition`.
+//! `election` is the core: broker and partition events become requested changes to individual
+//! partitions, and `election::change` computes the ISR, ELR, leader and epochs by one set of rules.
+//! Read it first, then `broker` and `partition`.
 
 mod access;
 mod balance;
@@ -39,8 +40,8 @@ use crate::{
     TopicPartition, UserCredential,
 };
 
-/// Everything that can ask the controller for a change. Commands cross gRPC: like records, variants
-/// are only ever appended.
+/// A request to the controller to change the metadata. Commands are sent over gRPC, so variants are
+/// only ever appended, as for records.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Command {
     RegisterBroker(RegisterBroker),
@@ -48,17 +49,18 @@ pub enum Command {
     UnregisterBroker {
         id: BrokerId,
     },
-    /// The broker counts as dead: it leaves every ISR and leads nothing.
+    /// Fences a broker: it leaves every ISR and loses its leaderships.
     FenceBroker {
         id: BrokerId,
         epoch: i64,
     },
-    /// The broker has recovered and is caught up: it may serve.
+    /// Unfences a broker that has recovered its logs and caught up with the metadata.
     UnfenceBroker {
         id: BrokerId,
         epoch: i64,
     },
-    /// Moves leaderships away and takes the broker out of ISRs that can spare it.
+    /// Moves leaderships away from the broker, and removes it from ISRs that have another active
+    /// member.
     BeginControlledShutdown {
         id: BrokerId,
         epoch: i64,
@@ -69,7 +71,7 @@ pub enum Command {
     },
     CreatePartitions {
         topic: Arc<str>,
-        /// The new total.
+        /// The new total number of partitions.
         count: i32,
         assignments: Option<Vec<Vec<BrokerId>>>,
         validate_only: bool,
@@ -85,35 +87,39 @@ pub enum Command {
         imbalance_percentage: i32,
         limit: usize,
     },
-    /// One block of producer ids; the record says which: `[next - 1000, next)`.
+    /// Allocates one block of producer ids: `[next - 1000, next)` of the resulting record.
     AllocateProducerIds {
         broker: BrokerId,
         broker_epoch: i64,
     },
     AlterConfigs(AlterConfigs),
-    /// The first command of a new active controller: finishes what its predecessor left half done
-    /// (partitions without a topic are removed, leaderless partitions get a leader where possible).
+    /// The first command of a new active controller. It completes its predecessor's interrupted
+    /// changes: partitions without a topic are removed, and leaderless partitions get a leader
+    /// where possible.
     Reconcile,
     /// The first command of a new cluster.
     FormCluster {
         cluster_id: String,
     },
-    /// Moves a partition to these replicas (AlterPartitionReassignments); `None` takes back the
-    /// move that is under way.
+    /// Reassigns a partition to these replicas (AlterPartitionReassignments). `None` cancels the
+    /// reassignment in progress.
     ReassignPartition {
         partition: TopicPartition,
         replicas: Option<Vec<BrokerId>>,
     },
-    /// Plans a live switch, or takes that back: the store's record with another `next`.
+    /// Starts or aborts a mode switch. Contains the current mode record with a different `next`.
     ChangeMode(ModeRecord),
-    /// Forgets a controller that is gone for good. One that runs registers again with the next active controller.
+    /// Unregisters a decommissioned controller. If it is still running, it registers again with the
+    /// next active controller.
     RemoveController {
         id: ControllerId,
     },
     UpdateFeatures(UpdateFeatures),
-    /// Writes ordinary records, so it works at every feature level.
+    /// A step of a metadata recovery. It writes ordinary records, so it works at every feature
+    /// level.
     Recover(crate::recovery::Step),
-    /// An unclean election of one broker, whose log ends in the leader epoch `log_epoch` (`janus strays restore`).
+    /// An unclean election of one broker, whose log ends in the leader epoch `log_epoch`
+    /// (`janus strays restore`).
     ElectReplica {
         topic_id: Uuid,
         partition: i32,
@@ -134,21 +140,21 @@ pub struct RegisterBroker {
     pub listeners: Vec<Listener>,
     pub rack: Option<String>,
     pub log_dirs: Vec<Uuid>,
-    /// From the clean-shutdown file; `None` after an unclean stop. A broker that stopped uncleanly
-    /// leaves ISR and ELR, but never as the last member of their union.
+    /// The broker epoch in the clean shutdown file; `None` after an unclean shutdown. A broker that
+    /// shut down uncleanly leaves the ISR and the ELR, unless it is the last member of their union.
     pub previous_epoch: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CreateTopic {
     pub name: Arc<str>,
-    /// Drawn by the caller: `decide` names no random number.
+    /// Generated by the caller, because `decide` uses no random numbers.
     pub id: Uuid,
-    /// -1: `num.partitions`.
+    /// -1 means `num.partitions`.
     pub partitions: i32,
-    /// -1: `default.replication.factor`.
+    /// -1 means `default.replication.factor`.
     pub replication_factor: i16,
-    /// Empty: the controller places the replicas.
+    /// If empty, the controller places the replicas.
     pub assignments: Vec<Vec<BrokerId>>,
     pub configs: BTreeMap<String, String>,
     pub validate_only: bool,
@@ -169,7 +175,8 @@ pub struct AlterPartition {
     pub partition: i32,
     pub leader_epoch: i32,
     pub partition_epoch: i32,
-    /// Members with the broker epochs that the leader saw them fetch with; -1: not known.
+    /// The proposed ISR members, each with the broker epoch that the leader saw in its fetches, or
+    /// -1 if unknown.
     pub isr: Vec<(BrokerId, i64)>,
     pub recovering: bool,
 }
@@ -193,20 +200,21 @@ pub struct AlterConfigs {
 pub enum ConfigOperation {
     Set(String),
     Delete,
-    /// For lists: adds and removes elements.
+    /// `Append` and `Subtract` add and remove elements of a list value.
     Append(String),
     Subtract(String),
 }
 
-/// What a command brought about: the records that were committed for it, in order. The caller reads
-/// its answer from them (topic id, new ISR, block of producer ids).
+/// The result of a command: the records that were committed for it, in order. The caller builds its
+/// response from them (topic id, new ISR, block of producer ids).
 pub type Outcome = Result<Vec<Record>, ControlError>;
 
-/// The whole controller, as a function. Every prefix of the records is a valid state.
+/// Computes the records for a command. Every prefix of the records is a valid state.
 pub fn decide(defaults: &Defaults, image: &ClusterImage, command: &Command) -> Outcome {
     let mut records = decide_changes(defaults, image, command)?;
     if image.level() >= DATA_SAFETY {
-        // In the rare case that fencing completes a reassignment, a removed replica that is down becomes a stray.
+        // In the rare case that fencing completes a reassignment, a removed replica that is down
+        // becomes a stray.
         let assignments = match command {
             Command::FenceBroker { .. } => Assignments::Unchanged,
             _ => Assignments::MayHaveChanged,
@@ -263,7 +271,8 @@ fn decide_changes(defaults: &Defaults, image: &ClusterImage, command: &Command) 
     }
 }
 
-/// Why a command was refused. Each variant is one reaction of the caller, and one Kafka error code.
+/// Why a command was rejected. Each variant corresponds to one Kafka error code, and to one way for
+/// the caller to handle it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum ControlError {
     #[error("topic '{0}' already exists")]
@@ -297,7 +306,7 @@ pub enum ControlError {
     FencedLeaderEpoch { got: i32, current: i32 },
     #[error("partition epoch {got} is behind {current}")]
     InvalidUpdateVersion { got: i32, current: i32 },
-    /// The sender knows a newer epoch than this controller: it is stale itself.
+    /// The sender has a newer epoch than this controller knows, so this controller is stale.
     #[error("this controller is behind the sender")]
     NotController,
     #[error("replica {0} may not join the ISR")]

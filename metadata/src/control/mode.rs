@@ -1,29 +1,29 @@
-//! Planning a live switch, and taking that back. What follows from it is in `crate::switch`.
+//! Starts and aborts a mode switch. The later steps are in `crate::switch`.
 
 use super::Outcome;
 use super::state::State;
 use crate::switch::{FIRST_GENERATION, StoreId};
 use crate::{ControlError, ModeRecord, Record};
 
-/// Names the store to prepare, or none any more. Everything else must be as it is: a request that knows an older
-/// state of affairs is refused.
-pub(super) fn change(state: State<'_>, wanted: &ModeRecord) -> Outcome {
-    let refused = |reason: &str| Err(ControlError::InvalidRequest(reason.into()));
+/// Sets or clears the target store of a switch. The generation and the serving store must match the
+/// current record, so a request based on stale state is rejected.
+pub(super) fn change(state: State<'_>, requested: &ModeRecord) -> Outcome {
+    let reject = |reason: &str| Err(ControlError::InvalidRequest(reason.into()));
     let current = state.image.mode.as_deref();
-    if wanted.generation != current.map_or(FIRST_GENERATION, |mode| mode.generation)
-        || current.is_some_and(|mode| !mode.serves.is(&wanted.serves))
+    if requested.generation != current.map_or(FIRST_GENERATION, |mode| mode.generation)
+        || current.is_some_and(|mode| !mode.serves.is(&requested.serves))
     {
-        return refused("the mode has changed in the meantime; check `janus mode status`");
+        return reject("the mode has changed in the meantime; check `janus mode status`");
     }
     let prepared = current.and_then(|mode| mode.next.as_ref());
-    match (prepared, &wanted.next) {
-        (Some(prepared), Some(next)) if prepared != next => refused(
+    match (prepared, &requested.next) {
+        (Some(prepared), Some(next)) if prepared != next => reject(
             "another mode switch is in progress; wait for it, or cancel it with `janus mode abort`",
         ),
         (None, None) => Ok(Vec::new()),
         _ => {
             let left_at_ms = current.map_or(0, |mode| mode.left_at_ms);
-            Ok(vec![Record::Mode(ModeRecord { left_at_ms, ..wanted.clone() })])
+            Ok(vec![Record::Mode(ModeRecord { left_at_ms, ..requested.clone() })])
         }
     }
 }

@@ -1,4 +1,4 @@
-//! ISR changes that partition leaders propose, and elections that people ask for.
+//! ISR changes that partition leaders propose, and elections that operators request.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use super::state::State;
 use super::{AlterPartition, Election, Outcome};
 use crate::{BrokerId, ControlError, Partition, Record, TopicPartition};
 
-/// Changes an ISR (KIP-497, KIP-903). The checks and their order are Kafka's. The answer is the one
-/// [`Record::Partition`]: if it names another leader than the sender, a reassignment was completed
-/// or the sender is on its way out, and the sender's answer is NEW_LEADER_ELECTED.
+/// Changes an ISR (KIP-497, KIP-903). The checks and their order are Kafka's. The result is one
+/// [`Record::Partition`]. If its leader is not the sender, then a reassignment was completed or the
+/// sender is giving up leadership, which corresponds to Kafka's NEW_LEADER_ELECTED.
 ///
-/// Beyond Kafka, a leader may propose an ISR without itself: its log is damaged, or none of its followers
-/// reaches it.
+/// Unlike in Kafka, a leader may propose an ISR without itself, if its log is corrupt or none of
+/// its followers can reach it.
 pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
     state.check_broker_epoch(request.broker, request.broker_epoch)?;
     let topic = state
@@ -30,14 +30,15 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
     }
     let resigns = request.isr.iter().all(|(member, _)| *member != request.broker);
     let rules = match resigns {
-        // Its log may be damaged: it must not be elected before it has caught up again.
+        // The leader's log may be corrupt, so it must not be elected until it has caught up again.
         true => Rules::new(state).stopped_uncleanly(request.broker),
         false => Rules::new(state),
     };
     let after = change(partition, rules, |after| {
         after.isr = request.isr.iter().map(|(member, _)| *member).collect();
         after.recovering = request.recovering;
-        // A leader on its way out stays in sync only as long as nobody can take over.
+        // A leader in controlled shutdown stays in the ISR only while no active member can take
+        // over.
         if after.isr.iter().any(|it| state.image.is_active(*it)) {
             after.isr.retain(|it| state.image.is_active(*it));
         }
@@ -45,7 +46,7 @@ pub(super) fn alter(state: State<'_>, request: &AlterPartition) -> Outcome {
     Ok(vec![after.map_or_else(|| Record::Partition(partition.clone()), Record::from)])
 }
 
-/// A sender with higher epochs knows more than this controller, which must be stale itself.
+/// If the sender has higher epochs than this controller knows, this controller is stale.
 fn check_epochs(partition: &Partition, request: &AlterPartition) -> Result<(), ControlError> {
     if request.leader_epoch > partition.leader_epoch
         || request.partition_epoch > partition.partition_epoch
@@ -80,7 +81,7 @@ fn check_isr(partition: &Partition, request: &AlterPartition) -> Result<(), Cont
             return invalid(format!("{member} appears twice in the ISR of {}", partition.id));
         }
     }
-    // A leader may leave it, unlike in Kafka, but only to others.
+    // Unlike in Kafka, a leader may leave the ISR, but other members must remain.
     if request.isr.is_empty() {
         return invalid(format!("the ISR of {} would be empty", partition.id));
     }
@@ -93,8 +94,8 @@ fn check_isr(partition: &Partition, request: &AlterPartition) -> Result<(), Cont
     Ok(())
 }
 
-/// A follower must be active, and fetch as the process that is registered (KIP-903). The leader
-/// itself may be on its way out: it hands over with this very request.
+/// A follower must be active, and must fetch with its registered broker epoch (KIP-903). The leader
+/// may be in controlled shutdown, because this request hands over its leadership.
 fn is_eligible(state: State<'_>, leader: BrokerId, member: BrokerId, epoch: i64) -> bool {
     state.image.brokers.get(&member).is_some_and(|broker| {
         !broker.fenced
@@ -103,7 +104,7 @@ fn is_eligible(state: State<'_>, leader: BrokerId, member: BrokerId, epoch: i64)
     })
 }
 
-/// An election that somebody asks for (ElectLeaders).
+/// Runs an election that an ElectLeaders request asks for.
 pub(super) fn elect_leader(state: State<'_>, id: &TopicPartition, election: Election) -> Outcome {
     if !state.image.topics.contains_key(&id.topic) {
         return Err(ControlError::UnknownTopicOrPartition(Some(id.topic.to_string())));

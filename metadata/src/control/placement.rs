@@ -1,11 +1,12 @@
-//! Where the replicas of new partitions go: over racks first, then over brokers.
+//! Replica placement for new partitions: spreads replicas over racks first, then over brokers.
 //!
-//! Kafka's striped placement (`StripedReplicaPlacer`). Racks take turns, and so do the brokers
-//! within a rack; each further partition starts one rack and one broker later. Fenced brokers are
-//! used only where a rack has no other left, and never first: a new partition has a leader. After
-//! as many partitions as there are unfenced brokers the order is shuffled, so that the same brokers
-//! do not always follow each other. Where Kafka draws random numbers, this derives them from the
-//! topic's id: the same decision gives the same records.
+//! This is Kafka's striped placement (`StripedReplicaPlacer`). Racks are used round-robin, and so
+//! are the brokers within a rack; each partition starts one rack and one broker later than the
+//! previous one. Fenced brokers are used only if a rack has no unfenced broker left, and never as
+//! the first replica, so a new partition has a leader. After as many partitions as there are
+//! unfenced brokers the order is shuffled, so that the same brokers do not always follow each
+//! other. Where Kafka uses random numbers, this derives them from the topic id, so the result is
+//! deterministic.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +16,8 @@ use crate::{BrokerId, ClusterImage, ConfigResource, ControlError};
 
 pub(super) const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 
-/// The replicas of partitions `first..count` of a topic. They continue the pattern of those before.
+/// Places the replicas of partitions `first..count` of a topic, continuing the pattern of the
+/// earlier partitions.
 pub(super) fn place(
     image: &ClusterImage,
     topic_id: Uuid,
@@ -51,7 +53,8 @@ pub(super) fn place(
     Ok(placements.skip(first).collect())
 }
 
-/// Whether a broker must get no new replicas. The controller does not know the paths of its directories.
+/// Whether a broker must get no new replicas. The controller does not know the paths of its
+/// directories.
 fn is_cordoned(image: &ClusterImage, broker: BrokerId) -> bool {
     let config = image.configs.get(&ConfigResource::Broker(broker));
     config.and_then(|it| it.get(CORDONED_LOG_DIRS)).is_some_and(|it| it == "*")
@@ -79,27 +82,27 @@ struct Racks {
     offset: usize,
     /// How many partitions have been placed since the last shuffle.
     round: usize,
-    sequence: Sequence,
+    random: SplitMix64,
 }
 
 #[derive(Default)]
 struct Rack {
-    unfenced: Turns,
-    fenced: Turns,
+    unfenced: RoundRobin,
+    fenced: RoundRobin,
 }
 
-/// Brokers that take turns. Each round starts with another one.
+/// Brokers that are used round-robin. Each partition starts with the next broker.
 #[derive(Default)]
-struct Turns {
+struct RoundRobin {
     brokers: Vec<BrokerId>,
     offset: usize,
-    /// How many have been handed out for the current partition.
+    /// The number of brokers already used for the current partition.
     taken: usize,
 }
 
 impl Racks {
     fn new(image: &ClusterImage, topic_id: Uuid) -> Self {
-        let mut sequence = Sequence::new(topic_id);
+        let mut random = SplitMix64::new(topic_id);
         let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
         let (mut total, mut unfenced) = (0, 0);
         for broker in image.brokers.values() {
@@ -117,15 +120,16 @@ impl Racks {
         }
         let mut racks: Vec<Rack> = racks.into_values().collect();
         for rack in &mut racks {
-            for turns in [&mut rack.unfenced, &mut rack.fenced] {
-                turns.offset = sequence.below(turns.brokers.len());
+            for round_robin in [&mut rack.unfenced, &mut rack.fenced] {
+                round_robin.offset = random.below(round_robin.brokers.len());
             }
         }
-        let offset = sequence.below(racks.len());
-        Self { racks, total, unfenced, offset, round: 0, sequence }
+        let offset = random.below(racks.len());
+        Self { racks, total, unfenced, offset, round: 0, random }
     }
 
-    /// One partition. There are enough brokers, and one of them is unfenced.
+    /// Places one partition. The caller ensures that there are enough brokers, and that one is
+    /// unfenced.
     fn place(&mut self, replication_factor: usize) -> Vec<BrokerId> {
         if self.round == self.unfenced && self.unfenced > 1 {
             self.shuffle();
@@ -141,14 +145,14 @@ impl Racks {
             .find(|rack| !self.racks[*rack].unfenced.brokers.is_empty())
             .expect("one broker is unfenced");
         let mut replicas: Vec<BrokerId> = self.racks[first].unfenced.next().into_iter().collect();
-        let mut turn = 0;
+        let mut attempt = 0;
         while replicas.len() < replication_factor {
-            let rack = (self.offset + turn) % rack_count;
-            // The first rack has had its turn in the first pass.
-            if turn >= rack_count || rack != first {
+            let rack = (self.offset + attempt) % rack_count;
+            // In the first pass, skip the rack that supplied the first replica.
+            if attempt >= rack_count || rack != first {
                 replicas.extend(self.racks[rack].next());
             }
-            turn += 1;
+            attempt += 1;
         }
         self.round += 1;
         self.offset = (self.offset + 1) % rack_count;
@@ -156,10 +160,10 @@ impl Racks {
     }
 
     fn shuffle(&mut self) {
-        self.sequence.shuffle(&mut self.racks);
+        self.random.shuffle(&mut self.racks);
         for rack in &mut self.racks {
-            self.sequence.shuffle(&mut rack.unfenced.brokers);
-            self.sequence.shuffle(&mut rack.fenced.brokers);
+            self.random.shuffle(&mut rack.unfenced.brokers);
+            self.random.shuffle(&mut rack.fenced.brokers);
         }
     }
 }
@@ -170,7 +174,7 @@ impl Rack {
     }
 }
 
-impl Turns {
+impl RoundRobin {
     fn begin(&mut self) {
         self.taken = 0;
         if !self.brokers.is_empty() {
@@ -186,10 +190,10 @@ impl Turns {
     }
 }
 
-/// Numbers that look random and follow from a topic's id (splitmix64).
-struct Sequence(u64);
+/// A pseudorandom number generator (splitmix64), seeded with the topic id.
+struct SplitMix64(u64);
 
-impl Sequence {
+impl SplitMix64 {
     fn new(topic_id: Uuid) -> Self {
         let (high, low) = topic_id.as_u64_pair();
         Self(high ^ low)

@@ -4,10 +4,10 @@ use super::Outcome;
 use super::state::State;
 use crate::{BrokerId, ControlError, ProducerIds, Record};
 
-/// How many ids a block has, as in Kafka.
+/// The number of ids in a block, as in Kafka.
 pub(super) const BLOCK_LEN: i64 = 1000;
 
-/// Hands out the next block. It is `[next - 1000, next)` of the record.
+/// Allocates the next block: `[next - 1000, next)` of the returned record.
 pub(super) fn allocate(state: State<'_>, broker: BrokerId, broker_epoch: i64) -> Outcome {
     state.check_broker_epoch(broker, broker_epoch)?;
     let first = state.image.producer_ids.as_ref().map_or(0, |it| it.next);

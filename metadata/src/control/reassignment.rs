@@ -1,7 +1,7 @@
 //! Moving replicas of a partition to other brokers (KIP-455).
 //!
-//! A partition first has the wanted replicas and, behind them, those that will go. Once the added
-//! ones are in sync, `election::change` drops the others.
+//! During a reassignment the replica list has the target replicas, followed by the removing
+//! replicas. Once the adding replicas are in sync, `election::change` drops the removing ones.
 
 use std::sync::Arc;
 
@@ -10,8 +10,8 @@ use super::state::State;
 use super::{Outcome, placement, topic};
 use crate::{BrokerId, BrokerIds, ControlError, Partition, Record, TopicPartition, Uuid};
 
-/// Begins or changes a reassignment; with `None` takes back the one that is under way. No records:
-/// the partition is as wanted.
+/// Starts or changes a reassignment; `None` cancels the one in progress. Returns no records if the
+/// partition already has the requested assignment.
 pub(super) fn reassign(
     state: State<'_>,
     id: &TopicPartition,
@@ -61,18 +61,19 @@ pub(super) fn elect_replica(
 fn begin(
     state: State<'_>,
     partition: &Arc<Partition>,
-    wanted: &[BrokerId],
+    target: &[BrokerId],
 ) -> Result<Option<Partition>, ControlError> {
-    topic::check_assignment(state, wanted, None)?;
-    placement::check_uncordoned(state.image, &without(wanted, &partition.replicas))?;
+    topic::check_assignment(state, target, None)?;
+    placement::check_uncordoned(state.image, &without(target, &partition.replicas))?;
     let original = without(&partition.replicas, &partition.adding_replicas);
-    let adding = without(wanted, &original);
-    let removing = without(&original, wanted);
-    let replicas = [wanted, &removing].concat();
+    let adding = without(target, &original);
+    let removing = without(&original, target);
+    let replicas = [target, &removing].concat();
     topic::check_replaced(state, &partition.id, [&replicas, &adding, &removing])?;
-    // What an earlier reassignment was adding, and this one does not want, goes at once.
+    // Replicas that an earlier reassignment was adding, and that are not in the new target, are
+    // removed immediately.
     let dropped = without(&partition.replicas, &replicas);
-    let isr = spare(partition, &dropped)?;
+    let isr = isr_without(partition, &dropped)?;
     Ok(change(partition, Rules::new(state), |after| {
         after.replicas = replicas.into();
         after.isr = isr;
@@ -86,7 +87,7 @@ fn cancel(state: State<'_>, partition: &Arc<Partition>) -> Result<Option<Partiti
     if adding.is_empty() && partition.removing_replicas.is_empty() {
         return Err(ControlError::NoReassignmentInProgress(partition.id.to_string()));
     }
-    let isr = spare(partition, adding)?;
+    let isr = isr_without(partition, adding)?;
     Ok(change(partition, Rules::new(state), |after| {
         after.replicas = without(&partition.replicas, adding);
         after.isr = isr;
@@ -95,10 +96,10 @@ fn cancel(state: State<'_>, partition: &Arc<Partition>) -> Result<Option<Partiti
     }))
 }
 
-/// The ISR without these, unless they alone hold the data.
-fn spare(partition: &Partition, these: &[BrokerId]) -> Result<BrokerIds, ControlError> {
-    let isr = without(&partition.isr, these);
-    if isr.is_empty() && without(&partition.elr, these).is_empty() {
+/// Returns the ISR without `removed`. Fails if no other replica is in the ISR or the ELR.
+fn isr_without(partition: &Partition, removed: &[BrokerId]) -> Result<BrokerIds, ControlError> {
+    let isr = without(&partition.isr, removed);
+    if isr.is_empty() && without(&partition.elr, removed).is_empty() {
         return Err(ControlError::InvalidReplicaAssignment(format!(
             "Unable to revert partition assignment for {} because it would require an unclean \
              leader election.",
@@ -108,6 +109,6 @@ fn spare(partition: &Partition, these: &[BrokerId]) -> Result<BrokerIds, Control
     Ok(isr)
 }
 
-fn without(all: &[BrokerId], these: &[BrokerId]) -> BrokerIds {
-    all.iter().copied().filter(|it| !these.contains(it)).collect()
+fn without(all: &[BrokerId], removed: &[BrokerId]) -> BrokerIds {
+    all.iter().copied().filter(|it| !removed.contains(it)).collect()
 }

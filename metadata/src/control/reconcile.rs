@@ -8,8 +8,8 @@ use super::election::{Rules, change};
 use super::state::{MIN_INSYNC_REPLICAS, State};
 use crate::{Cluster, Config, ConfigResource, ControlError, Record, Topic, TopicPartition};
 
-/// Names the cluster. Where eligible leader replicas are kept, `min.insync.replicas` becomes one
-/// value for all brokers at the same time: controller and leaders must agree on it.
+/// Records the cluster id. With ELR enabled it also sets a cluster-wide `min.insync.replicas`,
+/// because the controller and the leaders must agree on that value.
 pub(super) fn form_cluster(state: State<'_>, cluster_id: &str) -> Outcome {
     match state.image.cluster_id.as_deref() {
         Some(id) if id == cluster_id => return Ok(Vec::new()),
@@ -30,9 +30,9 @@ pub(super) fn form_cluster(state: State<'_>, cluster_id: &str) -> Outcome {
     Ok(records)
 }
 
-/// Finishes what a predecessor left half done: partitions and configurations of topics that never
-/// came to be or are gone, new partitions that their topic does not count yet, and partitions
-/// without a leader that can have one.
+/// Completes the interrupted changes of the previous controller. Removes partitions and
+/// configurations whose topic does not exist, updates the partition count of topics with new
+/// partitions, and elects leaders for leaderless partitions where possible.
 pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
     let mut records: Vec<Record> = orphans(state).map(Record::TopicRemoved).collect();
     for resource in state.image.configs.keys() {
@@ -51,7 +51,8 @@ pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
             records.push(Record::Topic(Topic { partitions, ..Topic::clone(topic) }));
         }
     }
-    // In metadata from Kafka, leaders and ISRs name brokers that have stopped. They remain eligible.
+    // In metadata from Kafka, leaders and ISRs name brokers that have stopped. They remain
+    // eligible.
     if state.image.brokers.is_empty() {
         let adopted = state.image.partitions.values();
         let adopted = adopted.filter(|it| state.image.topics.contains_key(&it.id.topic));
@@ -69,7 +70,8 @@ pub(super) fn reconcile(state: State<'_>) -> Vec<Record> {
     records
 }
 
-/// Topics that have partitions but do not exist. Goes from topic to topic, not through partitions.
+/// The names of topics that have partitions but no topic record. It visits one partition per topic,
+/// not all partitions.
 fn orphans<'a>(state: State<'a>) -> impl Iterator<Item = Arc<str>> + use<'a> {
     let mut next = TopicPartition { topic: "".into(), partition: 0 };
     std::iter::from_fn(move || {

@@ -39,7 +39,8 @@ pub(super) fn decide(state: State<'_>, step: &Step) -> Outcome {
     }
 }
 
-/// An outdated retention setting must not remove what a broker with a newer copy has kept.
+/// Extends the retention of recovered topics, so that an outdated setting does not delete records
+/// that a broker with newer metadata has kept.
 fn extend_retention(state: State<'_>, reports: &LogReports) -> impl Iterator<Item = Record> {
     let mut topics: BTreeMap<ConfigResource, Retention> = BTreeMap::new();
     for ((topic_id, index), log) in reports.values().flat_map(|it| &it.logs) {

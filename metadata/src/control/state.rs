@@ -1,4 +1,4 @@
-//! What a decision rests on: the image, and the configuration behind it.
+//! The inputs of a decision: the image and the controller's static configuration.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use crate::{BrokerId, ClusterImage, ConfigResource, ControlError};
 pub(super) const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 pub(super) const UNCLEAN_LEADER_ELECTION: &str = "unclean.leader.election.enable";
 
-/// The controller's own configuration, where the image has no dynamic default for all brokers.
+/// The controller's static configuration. A cluster-wide dynamic default in the image overrides
+/// `min_insync_replicas` and `unclean_leader_election`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Defaults {
     pub num_partitions: i32,
@@ -22,7 +23,7 @@ pub struct Defaults {
 }
 
 impl Defaults {
-    /// Takes them from a controller's `server.properties`.
+    /// Reads the defaults from a controller's `server.properties`.
     pub fn new(settings: &config::Settings) -> Self {
         let factor = settings.i32("default.replication.factor");
         Self {
@@ -44,7 +45,7 @@ impl Default for Defaults {
     }
 }
 
-/// The cluster as a decision sees it.
+/// The image and the defaults that a decision reads.
 #[derive(Clone, Copy)]
 pub(super) struct State<'a> {
     pub(super) defaults: &'a Defaults,
@@ -67,7 +68,7 @@ impl<'a> State<'a> {
         }
     }
 
-    /// Refuses requests of earlier incarnations.
+    /// Rejects a request with a stale broker epoch.
     pub(super) fn check_broker_epoch(self, id: BrokerId, got: i64) -> Result<(), ControlError> {
         let current = self.image.brokers.get(&id).map(|broker| broker.epoch);
         if current == Some(got) {
@@ -77,7 +78,7 @@ impl<'a> State<'a> {
         }
     }
 
-    /// A key that topics and brokers have under the same name.
+    /// The topic's value of `key`, or else the cluster-wide broker default of the same name.
     fn topic_value(self, topic: &Arc<str>, key: &str) -> Option<&'a String> {
         let value = |resource| self.image.configs.get(&resource)?.get(key);
         value(ConfigResource::Topic(topic.clone())).or_else(|| value(ConfigResource::BrokerDefault))

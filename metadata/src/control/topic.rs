@@ -1,4 +1,4 @@
-//! Topics: their names, their partitions, their end.
+//! Topic creation and deletion, partition creation, and the validation of names and assignments.
 
 use std::sync::Arc;
 
@@ -9,16 +9,17 @@ use crate::{
     TopicPartition,
 };
 
-/// Room for the assignment of one topic, as JSON in one znode of at most 1 MiB. Both modes have the
-/// same limit, so that a cluster can change its mode.
+/// The maximum size of one topic's assignment, which must fit as JSON in a znode of 1 MiB. The
+/// limit applies in both modes, so that a mode switch is always possible.
 const ASSIGNMENT_BYTES_MAX: usize = 1_000_000;
 
-/// The longest name of a topic, as in Kafka: a directory's name has room for a partition behind it.
+/// The maximum length of a topic name, as in Kafka. It leaves space for the partition number in a
+/// log directory's name.
 const NAME_LEN_MAX: usize = 249;
 
-/// Creates a topic. Its partitions come first and the topic last: partitions without a topic are
-/// invisible. The answer is the [`Record::Topic`]. The same request again (the same id) gives the
-/// same answer.
+/// Creates a topic. The partition records come first and the [`Record::Topic`] last, because
+/// partitions without a topic are invisible. The caller reads the result from that last record. A
+/// retry with the same topic id returns the same result.
 pub(super) fn create(state: State<'_>, request: &CreateTopic) -> Outcome {
     check_name(&request.name)?;
     if let Some(before) = state.image.topics.get(&request.name) {
@@ -157,7 +158,7 @@ fn assign(state: State<'_>, request: &CreateTopic) -> Result<Vec<Vec<BrokerId>>,
     }
     let replication_factor = match request.replication_factor {
         -1 => state.defaults.default_replication_factor,
-        wish => wish,
+        requested => requested,
     };
     if replication_factor < 1 {
         return Err(ControlError::InvalidReplicationFactor(
@@ -166,7 +167,7 @@ fn assign(state: State<'_>, request: &CreateTopic) -> Result<Vec<Vec<BrokerId>>,
     }
     let partitions = match request.partitions {
         -1 => state.defaults.num_partitions,
-        wish => wish,
+        requested => requested,
     };
     if partitions < 1 {
         return Err(ControlError::InvalidPartitions(
@@ -207,7 +208,7 @@ fn existing(state: State<'_>, topic: &Topic) -> Vec<Record> {
     partitions.chain([Record::Topic(topic.clone())]).collect()
 }
 
-/// Replicas that somebody names: registered brokers, each once.
+/// Validates a manual assignment: every replica is a registered broker, and appears once.
 pub(super) fn check_assignment(
     state: State<'_>,
     replicas: &[BrokerId],
@@ -240,7 +241,7 @@ pub(super) fn check_assignment(
     Ok(())
 }
 
-/// A new partition has a leader.
+/// Requires an active replica, so that the new partition has a leader.
 fn check_active(
     state: State<'_>,
     partition: usize,
@@ -255,7 +256,7 @@ fn check_active(
     )))
 }
 
-/// Whether a topic may be called so; the words are Kafka's.
+/// Validates a topic name. The error messages are Kafka's.
 pub fn check_name(name: &str) -> Result<(), ControlError> {
     let invalid =
         |why: String| Err(ControlError::InvalidTopic(format!("Topic name is invalid: {why}")));
@@ -280,7 +281,8 @@ pub fn check_name(name: &str) -> Result<(), ControlError> {
     Ok(())
 }
 
-/// Metric names hold no dots: `a.b` and `a_b` would be one.
+/// Finds an existing topic whose name collides with `name`. Metric names replace dots with
+/// underscores, so `a.b` and `a_b` collide.
 pub(super) fn colliding(state: State<'_>, name: &str) -> Option<Arc<str>> {
     if !name.contains(['.', '_']) {
         return None;
@@ -292,7 +294,8 @@ pub(super) fn colliding(state: State<'_>, name: &str) -> Option<Arc<str>> {
     state.image.topics.keys().find(collides).cloned()
 }
 
-/// Before anything is allocated for it: every replica takes two bytes and every partition five.
+/// Rejects an oversized topic before its assignment is allocated. In JSON every replica takes at
+/// least two bytes, and every partition five more.
 fn check_count(name: &str, partitions: usize, replicas: usize) -> Result<(), ControlError> {
     match partitions.saturating_mul(5 + 2 * replicas) {
         bytes if bytes > ASSIGNMENT_BYTES_MAX => Err(too_large(name, partitions, bytes)),
@@ -300,7 +303,7 @@ fn check_count(name: &str, partitions: usize, replicas: usize) -> Result<(), Con
     }
 }
 
-/// The replicas of a partition; those of them that are being added; and those that will go.
+/// The replicas, adding replicas and removing replicas of a partition.
 pub(super) type Assignment<'a> = [&'a [BrokerId]; 3];
 
 fn assignment(partition: &Partition) -> Assignment<'_> {
@@ -318,13 +321,13 @@ pub(super) fn check_size<'a>(
     Ok(())
 }
 
-/// Bytes that the assignments of a topic take as JSON; and how many there are.
+/// Returns the JSON size in bytes of a topic's assignments, and the number of partitions.
 fn json_len<'a>(assignments: impl Iterator<Item = Assignment<'a>>) -> (usize, usize) {
     let digits = |number: i32| number.unsigned_abs().checked_ilog10().unwrap_or(0) as usize + 1;
     let (mut bytes, mut partitions) = (0, 0);
     for (number, assignment) in assignments.enumerate() {
         for replicas in assignment.into_iter().filter(|replicas| !replicas.is_empty()) {
-            // `"12":[1,2,3],`
+            // The JSON of one entry looks like `"12":[1,2,3],`.
             bytes += digits(number as i32) + 6;
             bytes += replicas.iter().map(|id| digits(*id) + 1).sum::<usize>();
         }
@@ -333,8 +336,8 @@ fn json_len<'a>(assignments: impl Iterator<Item = Assignment<'a>>) -> (usize, us
     (bytes, partitions)
 }
 
-/// Whether the assignments of a topic still fit when one partition has this one. A reassignment that is under
-/// way takes more room than its end.
+/// Checks that a topic's assignments stay within the size limit if partition `id` gets the
+/// assignment `new`. A reassignment in progress takes more space than its final assignment.
 pub(super) fn check_replaced(
     state: State<'_>,
     id: &TopicPartition,
@@ -359,7 +362,7 @@ fn too_large(name: &str, partitions: usize, bytes: usize) -> ControlError {
     ))
 }
 
-/// Used by the checks of configuration: a topic that exists.
+/// Fails if the topic does not exist.
 pub(super) fn exists(state: State<'_>, name: &Arc<str>) -> Result<(), ControlError> {
     match state.image.topics.contains_key(name) {
         true => Ok(()),

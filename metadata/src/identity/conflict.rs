@@ -12,12 +12,12 @@ pub enum ConflictKind {
     Edited,
 }
 
-/// A store must not serve.
+/// The reason why a store must not serve.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("metadata store rejected as {}: {detail}; {}", kind.name(), kind.remedy())]
 pub struct Conflict {
     pub kind: ConflictKind,
-    /// The evidence.
+    /// The evidence of the conflict, for the error message.
     pub detail: String,
 }
 
@@ -26,7 +26,8 @@ impl ConflictKind {
         Conflict { kind: self, detail: detail.into() }
     }
 
-    /// Whether store and server have no common history. Either of them may then be the misplaced one.
+    /// Whether the store and the server have no common history. Either of them may then be the
+    /// misconfigured one.
     pub fn is_unrelated(self) -> bool {
         matches!(self, Self::Empty | Self::Foreign)
     }

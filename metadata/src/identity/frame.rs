@@ -1,4 +1,5 @@
-//! The encoding of marks and checkpoints: version (1 byte), length (8), checksum (8), then postcard.
+//! The encoding of marks and checkpoints: version (1 byte), length (8), checksum (8), then
+//! postcard.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -6,7 +7,7 @@ use sha2::{Digest, Sha256};
 
 const VERSION: u8 = 1;
 
-/// Why bytes are not a frame.
+/// Why a frame cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     #[error("the data is truncated")]

@@ -5,12 +5,13 @@ use uuid::Uuid;
 
 use crate::{BrokerId, ClusterImage, Position};
 
-/// Brokers, directories and topics sampled from an image.
+/// The maximum number of brokers, of directories and of topics sampled from an image.
 const SAMPLE_MAX: usize = 64;
-/// Topic ids sampled from disk, where some may belong to deleted topics.
+/// The maximum number of topic ids sampled from disk, where some may belong to deleted topics.
 const LOGS_MAX: usize = 1024;
 
-/// What a server has seen. The default means: some store, of which nothing is known.
+/// A summary of the metadata that a server has seen. The default value means that the server has
+/// seen a store, but knows nothing about it.
 ///
 /// Persisted and sent between servers in a [`super::frame`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +31,7 @@ pub struct Mark {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SeenTerm {
     pub(super) bootstrap_id: Uuid,
-    /// How many terms preceded it.
+    /// The number of terms before this one.
     pub(super) number: u64,
     pub(super) nonce: Uuid,
 }
@@ -43,7 +44,7 @@ pub(super) struct SeenBroker {
 }
 
 impl Mark {
-    /// The cost does not depend on the number of partitions.
+    /// Summarizes an image. The cost does not depend on the number of partitions.
     pub fn of(position: Position, image: &ClusterImage) -> Self {
         let term = image.lineage.as_ref().and_then(|lineage| {
             let (last, earlier) = lineage.terms.split_last()?;
@@ -65,19 +66,21 @@ impl Mark {
         }
     }
 
-    /// For a broker that has logs but no metadata checkpoint: its directory ids and the topic ids of its logs.
+    /// For a broker that has logs but no metadata checkpoint: its directory ids and the topic ids
+    /// of its logs.
     pub fn of_logs(directories: Vec<Uuid>, topics: impl IntoIterator<Item = Uuid>) -> Self {
         Self { directories, topics: topics.into_iter().take(LOGS_MAX).collect(), ..Self::default() }
     }
 
-    /// Topic ids and directory ids are random, so a store that was bootstrapped separately has none of them.
+    /// Topic ids and directory ids are random, so a store that was bootstrapped separately has none
+    /// of them.
     pub(super) fn shares_ids_with(&self, image: &ClusterImage) -> bool {
         self.topics.iter().any(|id| image.topic_names.contains_key(id))
             || directories(image).any(|id| self.directories.contains(&id))
     }
 
-    /// A broker may move from a store without topics to one that has some, and registers its directories there. Only a
-    /// common registration shows that such a mark belongs to `image`.
+    /// A broker may move from a store without topics to one that has some, and registers its
+    /// directories there. Only a common registration shows that such a mark belongs to `image`.
     pub(super) fn may_be_from_unused_store(&self, image: &ClusterImage) -> bool {
         let is_registered = |seen: &SeenBroker| {
             image.brokers.get(&seen.id).is_some_and(|it| it.incarnation == seen.incarnation)

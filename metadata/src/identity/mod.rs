@@ -1,8 +1,8 @@
 //! Decides whether a metadata store continues the history that a server has seen.
 //!
-//! A server summarises its newest metadata in a [`Mark`], and [`check`] compares that with a store. With a
-//! [`Lineage`] the result is exact. Without one (`janus.version` 1) it rests on offsets and on counters that never
-//! decrease. See `docs/internals/store-identity.md`.
+//! A server summarizes its newest metadata in a [`Mark`], and [`check`] compares that with a store.
+//! With a [`Lineage`] the result is exact. Without one (`janus.version` 1) it relies on offsets and
+//! on counters that never decrease. See `docs/internals/store-identity.md`.
 
 mod conflict;
 pub mod frame;
@@ -24,7 +24,8 @@ use crate::{ClusterImage, Lineage, Offset, Position, TermStart};
 pub struct StoreState<'a> {
     pub position: Position,
     pub image: &'a ClusterImage,
-    /// What the active controller loaded. Only that controller knows it.
+    /// The state that the active controller loaded at the start of its term. Only that controller
+    /// knows it.
     pub start: Option<TermStart>,
     /// The [`digest`] that the current term had at the offset of the mark, if known.
     pub digest_at_mark: Option<u64>,
@@ -47,7 +48,8 @@ pub fn is_same_store(one: &ClusterImage, other: &ClusterImage) -> bool {
 
 /// Succeeds if the store contains everything up to `mark`, or results from a later recovery.
 ///
-/// The state of a deposed controller also fails, as [`ConflictKind::Older`]. Loading it again tells the two apart.
+/// The state of a deposed controller also fails, as [`ConflictKind::Older`]. Loading it again tells
+/// the two apart.
 pub fn check(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
     if mutants::active(Mutant::TrustAnyStore) {
         return Ok(());
@@ -95,15 +97,17 @@ fn was_recovered_since(mark: &Mark, store: StoreState<'_>) -> bool {
     match store.position.epoch.generation.saturating_sub(mark.position.epoch.generation) {
         0 => false,
         1 => skipped,
-        // Several mode switches skip generations too, but leave their time in the store.
+        // Several mode switches also skip generations, but they set `left_at_ms`, and a recovery
+        // does not.
         _ => skipped || store.image.mode.as_ref().is_none_or(|it| it.left_at_ms == 0),
     }
 }
 
 fn check_unrelated(mark: &Mark, image: &ClusterImage) -> Result<(), Conflict> {
-    // A new server may have joined an empty store by mistake. It has nothing to protect from the real one.
-    let knows_nothing = mark.brokers.is_empty() && !image.brokers.is_empty();
-    if mark.topics.is_empty() && (knows_nothing || !image.topics.is_empty()) {
+    // A new server may have joined an empty store by mistake. It has no data to lose, so it may
+    // join the correct store.
+    let saw_no_brokers = mark.brokers.is_empty() && !image.brokers.is_empty();
+    if mark.topics.is_empty() && (saw_no_brokers || !image.topics.is_empty()) {
         return Ok(());
     }
     if image.topics.is_empty() {

@@ -1,4 +1,5 @@
-//! Arbitrary records, small enough that they meet: few names, few numbers.
+//! Strategies for arbitrary records. They use few names and numbers, so that records often affect
+//! the same entity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,9 +70,9 @@ fn deletion_proof() -> impl Strategy<Value = DeletionProof> {
 }
 
 fn store() -> impl Strategy<Value = Store> {
-    let founder = (id(), "[a-z:0-9]{0,9}").prop_map(|(id, endpoint)| InitialVoter { id, endpoint });
+    let voter = (id(), "[a-z:0-9]{0,9}").prop_map(|(id, endpoint)| InitialVoter { id, endpoint });
     prop_oneof![
-        (uuid(), vec(founder, 0..3)).prop_map(|(group, voters)| Store::Raft { group, voters }),
+        (uuid(), vec(voter, 0..3)).prop_map(|(group, voters)| Store::Raft { group, voters }),
         "[a-z:0-9,/]{0,12}".prop_map(|connect| Store::ZooKeeper { connect }),
     ]
 }

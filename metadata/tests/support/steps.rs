@@ -1,4 +1,4 @@
-//! Random lives of a cluster: what may be asked of its controller, one step after the other.
+//! Strategies for random sequences of controller commands.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -69,26 +69,26 @@ pub(crate) fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Turns steps into commands, which know the cluster as it is then.
+/// Turns steps into commands, using the current image for epochs and partitions.
 #[derive(Default)]
 pub(crate) struct Script {
-    drawn: u128,
+    last_id: u128,
 }
 
 impl Script {
-    fn draw(&mut self) -> Uuid {
-        self.drawn += 1;
-        Uuid::from_u128(self.drawn)
+    fn next_id(&mut self) -> Uuid {
+        self.last_id += 1;
+        Uuid::from_u128(self.last_id)
     }
 
-    /// `None`: there is nothing yet that the step could be about.
+    /// Returns `None` if the step has no partition, topic or leader to apply to yet.
     pub(crate) fn command(&mut self, image: &ClusterImage, step: &Step) -> Option<Command> {
         Some(match *step {
             Step::Register { id, clean, again } => {
                 let before = image.brokers.get(&id).cloned();
                 let incarnation = match &before {
                     Some(before) if again => before.incarnation,
-                    _ => self.draw(),
+                    _ => self.next_id(),
                 };
                 Command::RegisterBroker(RegisterBroker {
                     id,
@@ -118,7 +118,7 @@ impl Script {
                 }
                 Command::CreateTopic(CreateTopic {
                     name: TOPICS[topic].into(),
-                    id: self.draw(),
+                    id: self.next_id(),
                     partitions,
                     replication_factor: factor,
                     assignments: Vec::new(),
