@@ -1,4 +1,5 @@
-//! Users, ACLs and quotas that differ in a copy that was not chosen. A recovery undoes such changes, revocations too.
+//! Users, ACLs and quotas that differ in a copy that was not chosen. A recovery undoes such
+//! changes, revocations too.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +10,8 @@ use serde::Serialize;
 use crate::survey::Survey;
 use metadata_copy::ImageCopy;
 
-/// A user, resource pattern or set of quotas whose state in `copy` may be newer than the recovered one.
+/// A user, resource pattern or set of quotas whose state in `copy` may be newer than the recovered
+/// one.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct OmittedAccess {
     pub subject: String,

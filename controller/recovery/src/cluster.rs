@@ -23,7 +23,7 @@ use metadata_copy::ImageCopy;
 
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// For requests that transfer or commit a whole image.
+/// The timeout of requests that transfer or commit a whole image.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How to reach the controllers of a cluster.
@@ -62,19 +62,21 @@ impl Quorum {
         active.max_by_key(|(view, _)| view.epoch.map(|it| it.term)).map(|(_, mode)| mode)
     }
 
-    /// According to the active controller.
+    /// The voters, according to the active controller.
     pub(crate) fn voters(&self) -> Vec<ControllerId> {
         let view = self.active().and_then(|it| self.0.get(&it.answered_by));
         let members = view.into_iter().flat_map(|(view, _)| &view.members);
         members.filter(|it| it.voter).map(|it| it.id).collect()
     }
 
-    /// Whether a controller has stopped serving because its store does not continue what servers have seen.
+    /// Whether a controller has stopped serving because its store does not continue what servers
+    /// have seen.
     pub(crate) fn is_halted(&self) -> bool {
         self.0.values().any(|(view, _)| view.store_conflict.as_ref().is_some_and(|it| it.halted))
     }
 
-    /// The leader that a majority of the voters follows. A minority may follow a failed one, and cannot elect another.
+    /// The leader that a majority of the voters follows. A minority may follow a failed one, and
+    /// cannot elect another.
     pub(crate) fn followed(&self) -> Option<ControllerId> {
         let followers = || {
             self.0.values().map(|(view, _)| view).filter(|view| {
@@ -124,8 +126,8 @@ impl Cluster {
         Err(Error::NoActiveController)
     }
 
-    /// The copies in the stores and the memory of a controller, and the newest one that a broker sends it within
-    /// `collect_ms`.
+    /// The copies in the stores and the memory of a controller, and the newest one that a broker
+    /// sends it within `collect_ms`.
     pub async fn read_copies(
         &self,
         id: ControllerId,
@@ -141,7 +143,7 @@ impl Cluster {
         .await
     }
 
-    /// `None`: the controller is of an earlier release.
+    /// Returns `None` if the controller is of an earlier release that lacks this request.
     pub(crate) async fn collect_copies(
         &self,
         id: ControllerId,
@@ -219,7 +221,8 @@ impl Cluster {
     }
 }
 
-/// Adds a running controller to the voters, as soon as it has learned of the active controller's quorum.
+/// Adds a running controller to the voters, as soon as it has learned of the active controller's
+/// quorum.
 pub async fn add_voter(cluster: &Cluster, id: ControllerId) -> Result<(), Error> {
     let endpoint = cluster.controllers.get(&id).ok_or(Error::NoController)?.clone();
     let deadline = Instant::now() + REQUEST_TIMEOUT;

@@ -4,8 +4,8 @@
 //! survey: copies and logs --> plan (pure) --> operator confirms --> new quorum --> leaders from log ends
 //! ```
 //!
-//! Nothing changes before the operator has confirmed. If the store is intact, only the last step runs: that completes
-//! an earlier recovery, or continues after the loss of a broker's disk.
+//! Nothing changes before the operator has confirmed. If the store is intact, only the last step
+//! runs: that completes an earlier recovery, or continues after the loss of a broker's disk.
 
 mod access;
 mod cluster;

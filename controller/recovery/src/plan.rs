@@ -1,4 +1,4 @@
-//! Decides, without IO, what a recovery does with what was found.
+//! Computes the plan of a recovery from the survey, without I/O.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ pub struct Options {
     pub export: Option<Export>,
     /// The name of the copy to recover, instead of the best one. Replaces even an intact store.
     pub copy: Option<String>,
-    /// Elect leaders without the replicas that are silent or offline.
+    /// Elect leaders without waiting for replicas that do not respond or are offline.
     pub accept_data_loss: bool,
 }
 
@@ -34,7 +34,7 @@ pub struct Export {
 /// What was found, and what a recovery would do.
 #[derive(Clone, Debug, Serialize)]
 pub struct Plan {
-    /// False: the store is intact, and only partitions are recovered.
+    /// If false, the store is intact, and only partitions are recovered.
     pub replaces_store: bool,
     pub copies: Vec<CopySummary>,
     pub silent_controllers: Vec<ControllerId>,
@@ -61,7 +61,8 @@ pub struct CopySummary {
     pub offset: u64,
     pub topics: usize,
     pub partitions: usize,
-    /// `chosen`, or how it relates to that copy: `same`, `superseded`, `older`, `newer`, `diverged` or `another store`.
+    /// `chosen`, or how it relates to that copy: `same`, `superseded`, `older`, `newer`, `diverged`
+    /// or `another store`.
     pub status: &'static str,
 }
 
@@ -130,8 +131,8 @@ impl Plan {
         })
     }
 
-    /// Whether the operator saw that this partition lacks the logs of these brokers. A broker that had not opened its
-    /// logs finds a missing one only after the recovery.
+    /// Whether the operator saw that this partition lacks the logs of these brokers. A broker that
+    /// had not opened its logs finds a missing one only after the recovery.
     pub(crate) fn shows_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
         let key = (&partition.id.topic, partition.id.partition);
         self.waiting.binary_search_by_key(&key, |it| (&it.topic, it.partition)).is_ok_and(|index| {
@@ -152,8 +153,9 @@ impl Plan {
     }
 }
 
-/// Positions of different histories cannot be compared: an empty or restored store may have the highest. So the best
-/// copy is the one that continues what most brokers have, because they have the data.
+/// Positions of different histories cannot be compared: an empty or restored store may have the
+/// highest. So the best copy is the one that continues what most brokers have, because they have
+/// the data.
 fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, Error> {
     if let Some(name) = name {
         if survey.copies.contains_key(&(Origin::Logs, -1)) && survey.reports().is_empty() {
@@ -166,10 +168,10 @@ fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, E
     }
     let is_rejected = survey.store_rejected;
     let rank = |copy: &&ImageCopy| {
-        // A server that has seen no topic has nothing to protect.
-        let witnesses = || survey.images().filter(|it| !it.image.topics.is_empty());
+        // A server that has seen no topic has no data to lose, so it gets no vote.
+        let with_topics = || survey.images().filter(|it| !it.image.topics.is_empty());
         let continued =
-            |origin| witnesses().filter(|it| it.origin == origin && copy.continues(it)).count();
+            |origin| with_topics().filter(|it| it.origin == origin && copy.continues(it)).count();
         let votes = [Origin::Broker, Origin::Export, Origin::Memory].map(continued);
         let is_trusted = !is_rejected || copy.origin != Origin::Store;
         (votes, !copy.image.brokers.is_empty(), is_trusted, copy.position, copy.origin)
@@ -204,8 +206,9 @@ fn add_brokers(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
     }
 }
 
-/// A new replica gets its records from a leader that knew of it. So an assignment is complete if none of its brokers has
-/// seen more than the source. Otherwise the partition loses its last known leader, and waits for all brokers.
+/// Clears the ISRs, and marks the assignments that may be outdated. A new replica fetches from a
+/// leader that knows of it, so an assignment is complete if none of its brokers has newer metadata
+/// than the source. Otherwise the partition loses its last known leader, and waits for all brokers.
 fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
     let is_covered = |it: &&ImageCopy| {
         it.position.epoch.generation == source.position.epoch.generation && source.continues(it)
@@ -228,7 +231,8 @@ fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &Image
     }
 }
 
-/// What any copy has handed out is used up, and the feature level never goes down.
+/// Producer ids and broker epochs that any copy has assigned are never reused, and feature levels
+/// never go back.
 fn raise_counters(image: &mut ClusterImage, survey: &Survey) {
     let images = || survey.images().map(|it| &*it.image);
     if let Some(ids) = images().filter_map(|it| it.producer_ids.as_deref()).max_by_key(|it| it.next)

@@ -1,4 +1,4 @@
-//! The steps of a recovery, in order. After a failure at any of them it can be run again.
+//! The steps of a recovery, in order. A recovery can be run again after a failure at any step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,8 @@ use metadata_copy::{ImageCopy, Origin};
 
 /// The surviving servers may have missed one mode switch, and another one may have begun since.
 const GENERATIONS_SKIPPED: u32 = 2;
-/// How long running brokers may take to open their logs and report them. Leaders are also elected later.
+/// How long to wait for running brokers to open and report their logs. The controller still elects
+/// leaders after this timeout.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(60);
 const PARTITIONS_PER_REQUEST: usize = 500;
 
@@ -71,7 +72,8 @@ pub struct Report {
     pub waiting: Vec<Waiting>,
 }
 
-/// Replaces a store that is lost or does not continue the brokers' metadata, and brings partitions back online.
+/// Replaces a store that is lost or does not continue the brokers' metadata, and brings partitions
+/// back online.
 pub async fn recover(
     cluster: &Cluster,
     options: &Options,
@@ -101,7 +103,7 @@ pub async fn recover(
     if !recovery.operator.confirm(&plan) {
         return Err(Error::Declined);
     }
-    // The operator may have taken a long time.
+    // Refresh the plan, because the operator may have taken a long time to confirm.
     plan = recovery.refresh(&plan).await?;
     if plan.replaces_store {
         plan = recovery.replace_store(plan).await?;
@@ -146,7 +148,7 @@ impl<O: Operator> Recovery<'_, O> {
         Plan::new(&self.survey, &controllers, self.options.copy.as_deref())
     }
 
-    /// Collects again, and asks again if that changes the plan.
+    /// Collects the copies again, and asks for a new confirmation if that changes the plan.
     async fn refresh(&mut self, confirmed: &Plan) -> Result<Plan, Error> {
         let plan = self.plan(&confirmed.silent_brokers).await?;
         if !plan.is_covered_by(confirmed) {
@@ -167,7 +169,8 @@ impl<O: Operator> Recovery<'_, O> {
             return Err(Error::OldControllers);
         }
         let used = self.survey.quorum.generation();
-        // From here on the old store decides nothing, even if it returns. So the next collection is final.
+        // After this the old store commits nothing, even if it comes back, so the next collection
+        // is final.
         cluster.abandon_stores(&running, next_generation(&self.survey, used)).await?;
         self.survey.quorum.0.values_mut().for_each(|(_, mode)| mode.active = false);
         let plan = self.refresh(&confirmed).await?;
@@ -199,7 +202,7 @@ impl<O: Operator> Recovery<'_, O> {
         }
         let reports = self.survey.reports();
         for Waiting { topic, partition, .. } in &plan.waiting {
-            // Without a running replica, the partition is better off with its ELR.
+            // If no replica is running, keep the partition's ELR instead of clearing it.
             if let Some(state) = image.partition(topic, *partition)
                 && !state.awaits_log_ends()
                 && state.replicas.iter().any(|id| reports.contains_key(id))
@@ -212,8 +215,8 @@ impl<O: Operator> Recovery<'_, O> {
         Ok(())
     }
 
-    /// The controller elects clean leaders by itself. This waits for them, requests the unclean elections that the
-    /// operator has accepted, and returns the partitions that remain offline.
+    /// The controller elects clean leaders by itself. This waits for them, requests the unclean
+    /// elections that the operator has accepted, and returns the partitions that remain offline.
     async fn elect_leaders(&mut self, plan: &Plan) -> Result<Vec<Waiting>, Error> {
         let (accept, silent) = (self.options.accept_data_loss, &plan.silent_brokers);
         let deadline = Instant::now() + ELECTION_TIMEOUT;
@@ -308,7 +311,8 @@ impl<O: Operator> Recovery<'_, O> {
     }
 }
 
-/// `used`: the highest generation that the controllers knew before this recovery.
+/// The generation of the new store. `used` is the highest generation that the controllers knew
+/// before this recovery.
 pub(crate) fn next_generation(survey: &Survey, used: u32) -> u32 {
     let generations = survey.images().flat_map(|copy| {
         [copy.position.epoch.generation, copy.image.mode.as_ref().map_or(0, |it| it.generation)]

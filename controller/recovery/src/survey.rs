@@ -1,4 +1,4 @@
-//! Collects what is left: the copies of the metadata, and the brokers' logs. Changes nothing.
+//! Collects the surviving copies of the metadata and the brokers' log reports. Changes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,17 +14,19 @@ use crate::Error;
 use crate::cluster::{Cluster, POLL_INTERVAL, Quorum};
 use metadata_copy::{ImageCopy, Origin};
 
-/// An intact store has an active controller within this time, and the controller of a lost one has resigned.
+/// An intact store has an active controller within this time, and the controller of a lost one has
+/// resigned.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
-/// A broker is silent if it has sent nothing this long after the previous one did.
+/// A broker counts as silent if it has not responded this long after the previous broker's
+/// response.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
-/// For controllers of an earlier release, which collect for a fixed time.
+/// The collection time for controllers of an earlier release, which collect for a fixed time.
 const COLLECT_MS: u32 = 2000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) quorum: Quorum,
-    /// The latest copy from each place.
+    /// The latest copy from each origin and node.
     pub(crate) copies: BTreeMap<(Origin, i32), ImageCopy>,
     /// A controller has found that its store does not continue what servers have seen.
     pub(crate) store_rejected: bool,
@@ -41,7 +43,8 @@ impl Survey {
         Ok(survey)
     }
 
-    /// Reads the copies of the controllers that have not been asked yet: some may have started late.
+    /// Reads the copies of the controllers that have not been asked yet: some may have started
+    /// late.
     pub(crate) async fn read_stores(&mut self, cluster: &Cluster) -> Result<(), Error> {
         self.store_rejected |= self.quorum.is_halted();
         let mut unread = self.quorum.running();
@@ -76,12 +79,12 @@ impl Survey {
         self.brokers().filter_map(|it| Some((it.node, it.logs.clone()?))).collect()
     }
 
-    /// What the active controller serves.
+    /// The image that the active controller serves.
     pub(crate) fn served(&self) -> Option<&ImageCopy> {
         self.copies.get(&(Origin::Memory, self.quorum.active()?.answered_by))
     }
 
-    /// Asks all brokers, and waits for those that are not known to be `silent`.
+    /// Requests the copies of all brokers, and waits for those that are not known to be `silent`.
     pub(crate) async fn collect(
         &mut self,
         cluster: &Cluster,
@@ -90,7 +93,8 @@ impl Survey {
         let collection = Uuid::new_v4().as_u64_pair().1;
         let mut received: Vec<BrokerId> = Vec::new();
         let mut deadline = Instant::now() + BROKER_TIMEOUT;
-        // Every broker that is looking for a controller asks within this time, also one that no copy lists.
+        // Every broker that is searching for a controller contacts one within this time, even a
+        // broker that no copy lists.
         let earliest = Instant::now() + 5 * POLL_INTERVAL;
         while Instant::now() < deadline {
             for id in self.quorum.running() {
@@ -116,7 +120,8 @@ impl Survey {
             }
             sleep(POLL_INTERVAL).await;
         }
-        // Last, so that an intact store is not behind any broker's copy.
+        // Read the active controller's image last, so that an intact store is not behind any
+        // broker's copy.
         self.quorum = cluster.describe().await;
         if let Some(active) = self.quorum.active().map(|it| it.answered_by) {
             let request = CollectCopiesRequest { published: true, ..Default::default() };
@@ -144,7 +149,8 @@ impl Survey {
     }
 }
 
-/// Waits until it is clear whether a controller is active. One that has just lost its store may still claim to be.
+/// Waits until it is clear whether a controller is active. One that has just lost its store may
+/// still claim to be.
 pub(crate) async fn settled_quorum(cluster: &Cluster) -> Result<Quorum, Error> {
     let start = Instant::now();
     let mut leaderless_since = start;

@@ -1,4 +1,4 @@
-//! Plans for what a survey may find, and the elections that follow.
+//! Tests of recovery plans for various survey results, and of the elections that follow.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ use crate::survey::Survey;
 use crate::{Error, Plan};
 use metadata_copy::{ImageCopy, Origin};
 
-/// Name and id.
+/// A topic's name and id.
 type TestTopic = (&'static str, u128);
 const ORDERS: TestTopic = ("orders", 1);
 const LATER: TestTopic = ("later", 2);
@@ -80,7 +80,7 @@ fn of_broker(id: i32, offset: u64, known: &[TestTopic], on_disk: &[(TestTopic, i
     ImageCopy { logs: Some(report(id, &logs)), ..copy(Origin::Broker, id, offset, image(known)) }
 }
 
-/// A controller with a copy in memory is active.
+/// Builds a survey in which the controller with an in-memory copy is active.
 fn survey(copies: impl IntoIterator<Item = ImageCopy>) -> Survey {
     let mut survey = Survey::default();
     for copy in copies {
@@ -136,7 +136,7 @@ fn counters_and_generations_of_copies_that_are_not_chosen_are_skipped() {
 }
 
 #[test]
-fn topics_and_partitions_that_only_disks_know_are_restored() {
+fn topics_and_partitions_found_only_on_disk_are_restored() {
     let plan = plan([of_broker(1, 9, &[ORDERS], &[(ORDERS, 0), (ORDERS, 2), (LATER, 0)])]);
     assert_eq!(plan.image.topics["orders"].partitions, 3);
     assert_eq!(plan.image.topics["later"].id, Uuid::from_u128(LATER.1));
@@ -164,11 +164,8 @@ fn without_any_copy_the_topics_are_rebuilt_from_the_logs_on_request() {
 #[test]
 fn a_deleted_topic_is_not_restored() {
     let stale = || of_broker(2, 5, &[ORDERS, LATER], &[(LATER, 0)]);
-    let without_tombstone = plan([stale(), of_broker(1, 9, &[ORDERS], &[])]);
-    assert_eq!(
-        (without_tombstone.restored_topics.len(), without_tombstone.omitted_topics.len()),
-        (0, 1)
-    );
+    let without_proof = plan([stale(), of_broker(1, 9, &[ORDERS], &[])]);
+    assert_eq!((without_proof.restored_topics.len(), without_proof.omitted_topics.len()), (0, 1));
 
     let mut deleted = image(&[ORDERS]);
     let topic_id = Uuid::from_u128(LATER.1);
@@ -217,7 +214,7 @@ fn open(epoch: impl Into<Option<i32>>, offset: i64) -> LogState {
     })
 }
 
-/// `states`: of brokers 1, 2 and so on. The other brokers are fenced.
+/// `states` are the log states of brokers 1, 2 and so on. The other brokers are fenced.
 fn elect(partition: &Partition, states: &[LogState], accept_data_loss: bool) -> Verdict {
     let reports: LogReports =
         (1..).zip(states).map(|(id, it)| (id, report(id, &[(ORDERS, 0, *it)]))).collect();
@@ -327,7 +324,7 @@ fn a_missing_replica_blocks_the_election_until_the_loss_is_accepted() {
 }
 
 #[test]
-fn only_a_replica_that_has_stopped_writing_is_believed() {
+fn only_reports_of_replicas_that_stopped_writing_are_used() {
     let end = LogEnd { epoch: Some(0), offset: 10 };
     let at = |leader_epoch| {
         [open(0, 10), LogState::Open(OpenLog { leader_epoch, end, ..Default::default() })]
@@ -421,7 +418,7 @@ async fn a_copy_arrives_whole_or_not_at_all() {
     assert!(receive(&messages[1..]).await.is_err() && receive(&messages[..2]).await.is_err());
 }
 
-/// A restarted controller remembers whom it followed.
+/// A restarted controller still reports the leader that it followed before.
 #[test]
 fn a_leader_counts_only_if_a_majority_of_the_voters_follows_it() {
     let followed = |views: &[(i32, i32)]| {

@@ -1,4 +1,5 @@
-//! Topics and partitions that the chosen copy lacks: which of them are restored, and with what assignment.
+//! Topics and partitions that the chosen copy lacks: which of them are restored, and with what
+//! assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use serde::Serialize;
 use crate::survey::Survey;
 use metadata_copy::{ImageCopy, Origin};
 
-/// No topic has this many partitions. The number comes from the name of a directory.
+/// An upper bound on partition indexes, which come from directory names. No topic has this many
+/// partitions.
 const PARTITIONS_MAX: i32 = 100_000;
 
 #[derive(Clone, Debug, PartialEq, Serialize)]
@@ -28,7 +30,7 @@ pub struct RestoredTopic {
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct OmittedTopic {
     pub topic: Arc<str>,
-    /// Why, and how to get it back.
+    /// Why the topic is omitted, and how to restore it.
     pub reason: String,
 }
 
@@ -45,7 +47,7 @@ pub struct OmittedConfig {
 struct Logs {
     name: Arc<str>,
     holders: BTreeMap<i32, Vec<BrokerId>>,
-    /// Not all of them are strays.
+    /// Whether at least one of the logs is not a stray.
     in_use: bool,
 }
 
@@ -66,13 +68,15 @@ pub(crate) fn missing(
             continue;
         }
         let name = known.map_or(&logs.name, |topic| &topic.name);
-        let knowing = || survey.images().filter(|it| it.image.topic_names.contains_key(id));
-        let definition = knowing()
+        let copies_with_topic =
+            || survey.images().filter(|it| it.image.topic_names.contains_key(id));
+        let definition = copies_with_topic()
             .max_by_key(|it| (it.image.topic_by_id(id).map(|it| it.partitions), it.position));
-        // Before feature level 2 a deletion leaves no tombstone, and a broker that was down keeps its logs.
+        // Before feature level 2 a deletion leaves no deletion proof, and a broker that was down
+        // keeps its logs.
         let seems_deleted = match definition {
             _ if known.is_some() => false,
-            Some(_) => knowing().all(|it| {
+            Some(_) => copies_with_topic().all(|it| {
                 it.origin != Origin::Export
                     && it.origin != Origin::Superseded
                     && it.position.epoch.generation + 1 >= source.position.epoch.generation
@@ -130,7 +134,8 @@ pub(crate) fn missing(
     (restored, omitted)
 }
 
-/// The topics that an earlier recovery brought back, and that stay offline because brokers have deleted their logs.
+/// The topics that an earlier recovery brought back, and that stay offline because brokers have
+/// deleted their logs.
 fn deleted_since(survey: &Survey, image: &ClusterImage) -> Vec<OmittedTopic> {
     let deleted: BTreeSet<Uuid> =
         survey.images().flat_map(|it| deleted_topics(&it.image)).collect();

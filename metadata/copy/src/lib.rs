@@ -1,4 +1,4 @@
-//! A copy of the metadata, and how it travels between brokers, controllers and tools.
+//! A copy of the metadata, and its transfer between brokers, controllers and tools.
 
 use std::sync::Arc;
 
@@ -9,23 +9,24 @@ use metadata::log_report::LogReport;
 use metadata::{Cluster, ClusterImage, ControllerEpoch, Position, Record, codec};
 use tonic::Status;
 
-/// A million partitions take a tenth of this.
+/// The maximum size of a received copy. A million partitions take a tenth of this.
 const BYTES_MAX: usize = 1 << 30;
-/// With the longest topic names, they take 1.5 MB.
+/// With the longest topic names, a message with this many logs takes 1.5 MB.
 const LOGS_PER_MESSAGE: usize = 5000;
 
 /// Where a copy was found. Among equal copies, a recovery uses the last in this order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
-    /// Nothing but the cluster id: all topics are restored from the brokers' logs. Never sent.
+    /// A placeholder with only the cluster id: all topics are restored from the brokers' logs. It
+    /// is never sent.
     Logs,
-    /// What a broker had before the latest recovery.
+    /// The metadata that a broker had before the latest recovery.
     Superseded,
     Export,
     /// The target of a mode switch.
     NextStore,
     Store,
-    /// What a controller published last.
+    /// The image that a controller published last.
     Memory,
     Broker,
 }
@@ -57,7 +58,7 @@ pub struct ImageCopy {
     /// The broker or controller that has it; -1 for an export.
     pub node: i32,
     pub position: Position,
-    /// Of the whole image, also in a summary.
+    /// The fingerprint of the whole image, even in a summary.
     pub fingerprint: u64,
     /// Empty in a summary, and from a broker that has no metadata.
     pub image: Arc<ClusterImage>,
@@ -89,7 +90,7 @@ impl ImageCopy {
         }
     }
 
-    /// Where it was found, for a sentence.
+    /// Describes where the copy was found, for use in messages.
     pub fn owner(&self) -> String {
         match self.origin {
             Origin::Broker | Origin::Superseded => format!("broker {}", self.node),
@@ -98,7 +99,7 @@ impl ImageCopy {
         }
     }
 
-    /// Whether this is `earlier`, or a later state of the same history.
+    /// Whether this copy equals `earlier`, or is a later state of the same history.
     pub fn continues(&self, earlier: &Self) -> bool {
         let mark = Mark::of(earlier.position, &earlier.image);
         match identity::check(&mark, StoreState::new(self.position, &self.image)) {
@@ -106,7 +107,7 @@ impl ImageCopy {
                 identity::is_same_store(&earlier.image, &self.image)
                     || earlier.image.brokers.is_empty()
             }
-            // An export lacks the record of the mode, and so has another fingerprint.
+            // An export lacks the mode record, and so has a different fingerprint.
             Err(conflict) if conflict.kind == ConflictKind::Edited => {
                 [self.origin, earlier.origin].contains(&Origin::Export)
                     && (self.position.offset != earlier.position.offset
@@ -123,7 +124,7 @@ impl ImageCopy {
         }
     }
 
-    /// At least one message.
+    /// Encodes the copy as one or more messages.
     pub fn to_messages(&self, cluster_id: &str) -> Vec<MetadataCopy> {
         let head = MetadataCopy {
             cluster_id: cluster_id.to_owned(),
@@ -191,7 +192,7 @@ impl ImageCopy {
             let MetadataPosition { epoch, offset } = message.position.unwrap_or_default();
             let grpc::Epoch { generation, term } = epoch.unwrap_or_default();
             return Ok(Some(Self {
-                // Earlier tools name no origin.
+                // Tools of earlier releases send no origin.
                 origin: origin.unwrap_or(Origin::Export),
                 node: message.broker_id,
                 position: Position { epoch: ControllerEpoch { generation, term }, offset },

@@ -1,12 +1,13 @@
-//! Has the process behind a port ended?
+//! Detects that the process that listened on a port has exited.
 //!
-//! A process that dies closes its sockets: its connections break, and from then on its port refuses new
-//! ones. A network that drops packets does neither, nor does a paused process. A firewall or a stopped proxy
-//! also refuses connections, so a refusal is only a hint: callers act on it for a peer that they have reached
-//! before ([`accepts`]), and epochs and leases keep a wrong guess safe.
+//! A process that exits closes its sockets: its connections break, and from then on its port
+//! refuses new ones. A network that drops packets does neither, nor does a paused process. A
+//! firewall or a stopped proxy also refuses connections, so a refused connection is only a hint:
+//! callers act on it for a peer that they have reached before ([`accepts`]), and epochs and leases
+//! keep a false positive safe.
 //!
-//! - [`refuses_at_once`]: is my leader dead? Controllers of a raft quorum ask before they vote.
-//! - [`until_refused`]: the active controller asks about a broker whose stream broke.
+//! - [`refuses_at_once`]: controllers of a raft quorum probe their leader before they vote.
+//! - [`until_refused`]: the active controller probes a broker whose stream broke.
 //! - [`until_ended`]: in ZooKeeper mode a standby watches the active controller.
 
 use std::io::ErrorKind;
@@ -16,70 +17,73 @@ use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long one attempt goes on, and what it takes for a sign of life.
+/// The timeouts of one probe.
 struct Timeouts {
     deadline: Duration,
-    /// A connection that is still open after this time has a process behind it.
+    /// A connection that is still open after this time shows that the process is alive.
     open_for: Duration,
 }
 
-/// While an election waits for the answer.
+/// The timeouts of a probe that an election is waiting for.
 const SHORT: Timeouts =
     Timeouts { deadline: Duration::from_millis(100), open_for: Duration::from_millis(10) };
 const LONG: Timeouts =
     Timeouts { deadline: Duration::from_secs(1), open_for: Duration::from_millis(100) };
 
-/// A dying process closes its sockets one after the other.
-const PAUSE: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Between two attempts at a process that lives.
-const AGAIN_AFTER: Duration = Duration::from_millis(250);
+/// The minimum backoff between connection attempts. An exiting process closes its sockets one after
+/// the other.
+const BACKOFF_MIN: Duration = Duration::from_millis(5);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// The interval between probes of a process that is alive.
+const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Whether a connection can be established.
 pub async fn accepts(address: &str) -> bool {
     matches!(timeout(LONG.deadline, connect(address)).await, Ok(Ok(_)))
 }
 
-/// True iff the port refuses connections, now. The answer comes within 100 ms.
+/// Whether the port currently refuses connections. Returns within 100 ms.
 pub async fn refuses_at_once(address: &str) -> bool {
     refuses(address, &SHORT).await
 }
 
-/// Waits until the port refuses connections; `answered` is told once that it did not at first.
-pub async fn until_refused(address: &str, answered: impl FnOnce()) {
+/// Waits until the port refuses connections. Calls `on_alive` once if the first probe is not
+/// refused.
+pub async fn until_refused(address: &str, on_alive: impl FnOnce()) {
     if refuses(address, &LONG).await {
         return;
     }
-    answered();
+    on_alive();
     loop {
-        sleep(AGAIN_AFTER).await;
+        sleep(PROBE_INTERVAL).await;
         if refuses(address, &LONG).await {
             return;
         }
     }
 }
 
-/// Holds a connection to `address` and returns when nobody listens there any more.
+/// Holds a connection to `address`, and returns when no process listens there any more.
 ///
-/// Of a process that never answered nothing is known: its address may be wrong, and controllers would
-/// depose each other without end.
+/// It never returns for a process that has not accepted a connection: the address may be wrong, and
+/// controllers would then depose each other endlessly.
 pub async fn until_ended(address: &str) {
-    let mut has_answered = false;
-    let mut pause = PAUSE;
+    let mut has_connected = false;
+    let mut backoff = BACKOFF_MIN;
     loop {
         match timeout(LONG.deadline, connect(address)).await {
             Ok(Ok(mut stream)) => {
                 let opened = Instant::now();
-                has_answered = true;
+                has_connected = true;
                 while let Ok(1..) = stream.read(&mut [0; 512]).await {}
-                let lasted = opened.elapsed() > PAUSE_MAX;
-                pause = if lasted { PAUSE } else { (pause * 2).min(PAUSE_MAX) };
+                let lasted = opened.elapsed() > BACKOFF_MAX;
+                backoff = if lasted { BACKOFF_MIN } else { (backoff * 2).min(BACKOFF_MAX) };
             }
-            Ok(Err(error)) if has_answered && is_refusal(&error) => return,
-            // A name that is unknown, a network that is away: no proof.
-            Ok(Err(_)) | Err(_) => pause = PAUSE_MAX,
+            Ok(Err(error)) if has_connected && is_refusal(&error) => return,
+            // A failed name lookup or an unreachable network does not prove that the process has
+            // exited.
+            Ok(Err(_)) | Err(_) => backoff = BACKOFF_MAX,
         }
-        sleep(pause).await;
+        sleep(backoff).await;
     }
 }
 
@@ -92,18 +96,19 @@ async fn refused(address: &str, open_for: Duration) -> bool {
     loop {
         match connect(address).await {
             Err(error) => return is_refusal(&error),
-            // While the listener of a dying process is still open, the kernel accepts for it, and
-            // resets the connection a moment later.
+            // While the listener of an exiting process is still open, the kernel accepts
+            // connections for it, and resets them a moment later.
             Ok(mut stream) => match timeout(open_for, stream.read(&mut [0])).await {
                 Err(_) | Ok(Ok(1..)) => return false,
                 // A proxy may accept and close indefinitely, so back off.
-                Ok(Ok(0) | Err(_)) => sleep(PAUSE.max(started.elapsed() / 2)).await,
+                Ok(Ok(0) | Err(_)) => sleep(BACKOFF_MIN.max(started.elapsed() / 2)).await,
             },
         }
     }
 }
 
-/// A refusal at a cached address would prove nothing: the peer may have moved.
+/// Resolves the name again: a refused connection to a cached address proves nothing, because the
+/// peer may have moved.
 async fn connect(address: &str) -> std::io::Result<TcpStream> {
     TcpStream::connect(&*resolver::resolve_fresh(address).await?).await
 }
@@ -127,7 +132,7 @@ mod tests {
     #[tokio::test]
     async fn only_a_closed_port_refuses() {
         let (listener, address) = listen().await;
-        // Nobody accepts: the process might be paused, but it is there.
+        // The listener never calls accept, like a paused process, which must count as alive.
         assert!(!refuses_at_once(&address).await);
         drop(listener);
         assert!(refuses_at_once(&address).await);
@@ -135,7 +140,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_that_is_just_dying_is_found_dead() {
+    async fn an_exit_during_the_probe_is_detected() {
         for timeouts in [SHORT, LONG] {
             let (listener, address) = listen().await;
             let timeouts = Timeouts { deadline: Duration::from_secs(60), ..timeouts };
@@ -147,13 +152,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_process_that_dies_later_is_found_dead_then() {
+    async fn an_exit_after_the_first_probe_is_detected() {
         let (listener, address) = listen().await;
-        let (answered, lived) = tokio::sync::oneshot::channel();
+        let (on_alive, is_alive) = tokio::sync::oneshot::channel();
         let probe = tokio::spawn(async move {
-            until_refused(&address, || answered.send(()).unwrap()).await;
+            until_refused(&address, || on_alive.send(()).unwrap()).await;
         });
-        lived.await.unwrap();
+        is_alive.await.unwrap();
         assert!(!probe.is_finished());
         drop(listener);
         probe.await.unwrap();
@@ -164,7 +169,7 @@ mod tests {
         let (listener, address) = listen().await;
         let watching = tokio::spawn(async move { until_ended(&address).await });
         let (first, _) = listener.accept().await.unwrap();
-        // A connection that breaks is no proof while somebody listens.
+        // A broken connection proves nothing while the port is still open.
         drop(first);
         let (second, _) = listener.accept().await.unwrap();
         assert!(!watching.is_finished());
@@ -174,9 +179,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_address_where_nobody_ever_answered_proves_nothing() {
-        let (nobody, refusing) = listen().await;
-        drop(nobody);
+    async fn an_address_that_never_accepted_a_connection_proves_nothing() {
+        let (listener, refusing) = listen().await;
+        drop(listener);
         for address in ["no such address", &refusing] {
             let waited = timeout(Duration::from_millis(50), until_ended(address)).await;
             assert!(waited.is_err(), "{address}");
