@@ -80,7 +80,7 @@ fn certificates(tls: &tls::Connector) -> Result<TlsCerts, Error> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     Open,
-    /// As in Kafka: only the creator writes, and anyone reads except where credentials are.
+    /// As in Kafka: only the creator can write, and anyone can read znodes without credentials.
     Protected,
 }
 

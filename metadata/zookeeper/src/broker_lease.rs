@@ -1,7 +1,7 @@
-//! A broker's sign of life: the ephemeral znode in `/brokers/ids` that it holds itself.
+//! Broker liveness: the ephemeral znode in `/brokers/ids` that each broker holds.
 //!
-//! The controllers take a broker for alive while its znode is there, and the broker takes itself for
-//! alive while the lease of its session runs. The lease ends first.
+//! The controllers consider a broker alive while its znode exists. The broker considers itself
+//! alive while the lease of its session is valid. The lease expires before the session.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -18,30 +18,30 @@ use crate::lease::{self, Renewal};
 use crate::session::{self, retried};
 use crate::znodes::{BROKER_IDS, signs};
 
-/// Rest before another session is asked for.
+/// Backoff before a new session is requested.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-/// What a release leaves behind that takes longer goes with the session.
+/// If a release takes longer, the znode remains until the session expires.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a broker says of itself in its znode, and where.
+/// The contents of a broker's znode, and the ensemble that stores it.
 #[derive(Clone, Debug)]
 pub struct BrokerLeaseConfig {
-    /// host:port,... and an optional chroot behind the last one, as the controller tells it.
+    /// `host:port,...` followed by an optional chroot, as received from the controller.
     pub connect: String,
-    /// Where to reach servers of the ensemble instead of where `connect` says, for a proxy between.
+    /// Overrides server addresses in `connect`, to route connections through a proxy.
     pub server_address_map: BTreeMap<String, String>,
     pub security: Security,
-    /// As asked for. The ensemble may grant another one.
+    /// The requested timeout. The ensemble may negotiate a different one.
     pub session_timeout_ms: u32,
     pub broker_id: BrokerId,
-    /// As registered.
+    /// The listeners that the broker registered with the controller.
     pub listeners: Vec<Listener>,
     pub rack: Option<String>,
 }
 
-/// A broker's ephemeral znode, held session after session until this is released or dropped.
+/// A broker's ephemeral znode, recreated in each new session until it is released or dropped.
 ///
-/// Dropping it is like the death of the process: the znode stays until the session expires.
+/// Dropping the lease acts like a process crash: the znode stays until the session expires.
 pub struct BrokerLease {
     renewals: watch::Receiver<Option<Renewal>>,
     release: mpsc::Sender<oneshot::Sender<()>>,
@@ -49,10 +49,10 @@ pub struct BrokerLease {
 }
 
 impl BrokerLease {
-    /// Begins to hold the znode, in place of what an earlier process of this broker left there. So
-    /// the controller must have accepted the registration of this one before.
+    /// Starts holding the znode, and replaces one left by an earlier process of this broker. Call
+    /// this only after the controller has accepted the registration of this process.
     ///
-    /// An ensemble that does not answer is tried for ever. Must be called inside a tokio runtime.
+    /// An unreachable ensemble is retried indefinitely. Must be called inside a tokio runtime.
     pub fn hold(config: BrokerLeaseConfig) -> Result<Self, OpenError> {
         let ensemble =
             Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
@@ -63,8 +63,8 @@ impl BrokerLease {
         Ok(Self { renewals, release, _task: task })
     }
 
-    /// The newest answer of the ensemble while the znode is there; `None` before, and when the lease
-    /// has run out or somebody else has taken the broker's place.
+    /// The latest lease renewal. `None` until the znode is created, after the lease expires, and
+    /// while another session owns the znode.
     pub fn renewals(&self) -> watch::Receiver<Option<Renewal>> {
         self.renewals.clone()
     }
@@ -92,11 +92,11 @@ struct Holder {
     released: mpsc::Receiver<oneshot::Sender<()>>,
 }
 
-/// Why the znode is not held any more.
+/// Why this lease no longer holds the znode.
 enum Stop {
     Released,
-    /// Somebody else has made it anew: another process of this broker, or an earlier lease of this one
-    /// whose last request came late.
+    /// Another session recreated the znode: another process of this broker, or an earlier lease of
+    /// this process whose last request was delayed.
     Replaced,
 }
 
@@ -106,7 +106,7 @@ impl Holder {
             let root = session::connect(&self.ensemble, &self.config.security).await;
             let ended = match root.map(|root| session::chrooted(root, &self.ensemble)) {
                 Ok(Ok(client)) => match self.hold(&client).await {
-                    Ok(Stop::Replaced) => self.wait_for_its_end(&client).await,
+                    Ok(Stop::Replaced) => self.wait_for_deletion(&client).await,
                     ended => ended,
                 },
                 Err(error) => Err(error),
@@ -140,7 +140,7 @@ impl Holder {
         loop {
             let (stat, watcher) = tokio::select! {
                 seen = retried(|| client.check_and_watch_stat(&path)) => seen?,
-                over = &mut leased => return Err(over),
+                error = &mut leased => return Err(error),
             };
             match stat {
                 Some(stat) if stat.ephemeral_owner == client.session_id().0 => {}
@@ -154,12 +154,12 @@ impl Holder {
             }
             tokio::select! {
                 _ = watcher.changed() => {}
-                over = &mut leased => return Err(over),
+                error = &mut leased => return Err(error),
                 Some(done) = self.released.recv() => {
-                    // Another lease of this broker may have taken it over a moment ago.
+                    // Another lease of this broker may have just taken over the znode.
                     client.sync("/").await.ok();
-                    let there = client.check_stat(&path).await.ok().flatten();
-                    if there.is_some_and(|it| it.ephemeral_owner == client.session_id().0) {
+                    let current = client.check_stat(&path).await.ok().flatten();
+                    if current.is_some_and(|it| it.ephemeral_owner == client.session_id().0) {
                         client.delete(&path, None).await.ok();
                     }
                     done.send(()).ok();
@@ -169,9 +169,9 @@ impl Holder {
         }
     }
 
-    /// Waits until the znode that somebody else made is gone. Two leases that removed each other's znode would never
-    /// come to an end.
-    async fn wait_for_its_end(&mut self, client: &Client) -> Result<Stop, Error> {
+    /// Waits until the znode of the other session is deleted. Two leases that deleted each other's
+    /// znode would loop forever.
+    async fn wait_for_deletion(&mut self, client: &Client) -> Result<Stop, Error> {
         self.renewed.send_replace(None);
         let path = format!("{BROKER_IDS}/{}", self.config.broker_id);
         tracing::info!(

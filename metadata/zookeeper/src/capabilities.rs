@@ -52,7 +52,7 @@ pub(crate) async fn check_transaction_size(
     Err(config.unsupported(reason).into())
 }
 
-/// The chroot or its nearest existing ancestor, followed by the base znodes that exist.
+/// Returns the chroot or its nearest existing ancestor, then the base znodes that exist.
 async fn existing_parents(root: &Client, ensemble: &Ensemble) -> Result<Vec<String>, Error> {
     let mut top = ensemble.chroot.as_str();
     while !top.is_empty() && root.check_stat(top).await?.is_none() {
@@ -67,8 +67,8 @@ async fn existing_parents(root: &Client, ensemble: &Ensemble) -> Result<Vec<Stri
     Ok(parents)
 }
 
-/// Creates and deletes a child of each parent, then fails the transaction on purpose. Returns why the
-/// ensemble rejected an earlier operation, if it did.
+/// Creates and deletes a child of each parent, then fails the transaction on purpose. Returns why
+/// the ensemble rejected an earlier operation, if it did.
 async fn dry_run(
     root: &Client,
     access: Access,

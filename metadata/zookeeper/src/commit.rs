@@ -1,10 +1,12 @@
-//! One transaction of a term, applied exactly once however often it has to be sent.
+//! Writes one transaction of a term, which is applied exactly once however often it is sent.
 //!
-//! Every transaction checks the version of `/controller_epoch` (nobody else was elected since) and
-//! sets `/janus/offset` on the version that it last had (nothing of this term is missing or still
-//! under way). So a transaction whose answer was lost is simply sent again: if the first one was
-//! applied the second is refused, and the token in `/janus/offset` tells that it was ours. What was
-//! given up and is still under way somewhere can never be applied after the next one.
+//! Every transaction checks the version of `/controller_epoch`, which proves that no other
+//! controller was elected since. It also sets `/janus/offset` conditionally on its last known
+//! version, which proves that no write of this term is missing or still in flight.
+//!
+//! A transaction whose response was lost is therefore resent. If the first attempt was applied, the
+//! second is rejected, and the token in `/janus/offset` identifies the commit as ours. An abandoned
+//! transaction that is still in flight can never be applied after the next one.
 
 use std::collections::BTreeMap;
 
@@ -20,14 +22,14 @@ use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, format_after, missing_paren
 use crate::znodes::signs::{self, OffsetJson};
 use crate::znodes::{CONTROLLER_EPOCH, JANUS, OFFSET};
 
-/// Requests that are under way at once when many znodes are looked at.
-const LOOKS_IN_FLIGHT: usize = 256;
-/// How often a transaction is sent before its answers are given up.
-const SENT_MAX: usize = 5;
-/// How often the tree may turn out to differ from what is known of it, within one transaction.
+/// Maximum number of concurrent requests when many znodes are read.
+const REQUESTS_IN_FLIGHT: usize = 256;
+/// Maximum number of times that a transaction is sent when its responses are lost.
+const ATTEMPTS_MAX: usize = 5;
+/// Maximum number of repairs per transaction when the tree differs from the cached image.
 const REPAIRS_MAX: usize = 3;
 
-/// The last commit, and the version of the znode that counts them.
+/// The offset of the last commit, and the znode version of `/janus/offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cursor {
     pub(crate) offset: Offset,
@@ -38,19 +40,19 @@ pub(crate) struct Cursor {
     pub(crate) digest: Option<u64>,
 }
 
-/// Why a transaction is not known to be applied.
+/// Why a transaction failed or has an unknown outcome.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WriteError {
-    /// Somebody else was elected, and this changed nothing.
+    /// Another controller was elected. The transaction was not applied.
     #[error("epoch {current} has begun")]
     Fenced { current: ControllerEpoch },
-    /// The outcome is unknown. A server closes the connection on a request that is too large for it.
+    /// The outcome is unknown. A server closes the connection on an oversized request.
     #[error(
         "ZooKeeper closes the connection on a transaction of {bytes} bytes; check that its \
          jute.maxbuffer is at least 1048575"
     )]
     Disconnects { bytes: usize },
-    /// It is not known whether this was applied, or somebody must do something.
+    /// The outcome is unknown, or the error needs an operator's intervention.
     #[error("{0}")]
     Unknown(String),
     /// A znode is missing or malformed.
@@ -73,24 +75,24 @@ impl From<Error> for WriteError {
     }
 }
 
-/// How one try ended.
-enum Try {
+/// The result of sending a transaction once.
+enum Attempt {
     Done {
         version: i32,
     },
-    /// No answer: it may have been applied.
+    /// The response was lost, so the transaction may have been applied.
     Lost,
-    /// The epoch is not the one of the term.
+    /// `/controller_epoch` has changed since this term began.
     Deposed,
-    /// `/janus/offset` has another version.
-    Overtaken,
-    /// `/janus/offset` is gone, and nothing was applied.
-    Uncounted,
-    /// A znode is there, or is not, against what is known.
-    Differs,
+    /// `/janus/offset` has an unexpected version.
+    OffsetChanged,
+    /// `/janus/offset` does not exist. The transaction was not applied.
+    OffsetMissing,
+    /// A znode unexpectedly exists, is missing or has children.
+    TreeMismatch,
 }
 
-/// Writes the changes and counts the commit. `token` is this transaction's alone.
+/// Writes the changes and increments the offset. `token` must be unique to this transaction.
 pub(crate) async fn write(
     term: &Term,
     cursor: Cursor,
@@ -101,8 +103,8 @@ pub(crate) async fn write(
     write_at(term, cursor, cursor.offset + 1, token, changes).await
 }
 
-/// Makes sure that nothing which was sent earlier in this term is still under way. Returns the token of the
-/// transaction that was applied last.
+/// Ensures that no transaction sent earlier in this term can still be applied. Also returns the
+/// token of the last applied transaction.
 pub(crate) async fn settle(term: &Term) -> Result<(Cursor, Uuid), WriteError> {
     let (_, OffsetJson { offset, commit: last, version: format, digest }, version) =
         read_fences(&term.client).await?;
@@ -120,14 +122,14 @@ async fn write_at(
     let (mut lost, mut repairs) = (0, 0);
     loop {
         match try_write(term, cursor, offset, token, &changes).await? {
-            Try::Done { version } => return Ok(Cursor { offset, version, ..cursor }),
-            Try::Lost if lost + 1 < SENT_MAX => lost += 1,
-            Try::Lost => {
+            Attempt::Done { version } => return Ok(Cursor { offset, version, ..cursor }),
+            Attempt::Lost if lost + 1 < ATTEMPTS_MAX => lost += 1,
+            Attempt::Lost => {
                 let bytes = changes.iter().map(|it| it.encoded_len(term.client.path())).sum();
                 return Err(WriteError::Disconnects { bytes });
             }
-            Try::Deposed => return deposed(term, cursor, offset, token, lost > 0).await,
-            Try::Overtaken => {
+            Attempt::Deposed => return deposed(term, cursor, offset, token, lost > 0).await,
+            Attempt::OffsetChanged => {
                 let (_, found, version) = read_fences(&term.client).await?;
                 if found.commit == token {
                     return Ok(Cursor { offset, version, ..cursor });
@@ -136,21 +138,21 @@ async fn write_at(
                     "{OFFSET} was written by another client: it has version {version}"
                 )));
             }
-            // With an answer lost, nobody can tell whether this was applied before.
-            Try::Uncounted if repairs < REPAIRS_MAX && lost == 0 => {
+            // After a lost response, it is unknown whether an earlier attempt was applied.
+            Attempt::OffsetMissing if repairs < REPAIRS_MAX && lost == 0 => {
                 tracing::warn!("{OFFSET} was deleted by another client; recreating it");
                 repairs += 1;
                 create_offset(term, cursor).await?;
                 cursor.version = 0;
             }
-            Try::Uncounted => {
+            Attempt::OffsetMissing => {
                 return Err(WriteError::Unknown(format!("{OFFSET} was deleted by another client")));
             }
-            Try::Differs if repairs < REPAIRS_MAX => {
+            Attempt::TreeMismatch if repairs < REPAIRS_MAX => {
                 repairs += 1;
                 changes = repair(&term.client, changes).await?;
             }
-            Try::Differs => {
+            Attempt::TreeMismatch => {
                 let reason = "another client keeps modifying the znodes";
                 return Err(WriteError::Unknown(reason.into()));
             }
@@ -164,7 +166,7 @@ async fn try_write(
     offset: Offset,
     token: Uuid,
     changes: &[Change],
-) -> Result<Try, WriteError> {
+) -> Result<Attempt, WriteError> {
     let client = &term.client;
     let epoch_version = (!mutants::active(Mutant::IgnoreOwnEpoch)).then_some(term.epoch_version);
     let mut writer = client.new_check_writer(CONTROLLER_EPOCH, epoch_version)?;
@@ -184,25 +186,25 @@ async fn try_write(
     }
     match writer.commit().await {
         Ok(results) => match results.first() {
-            Some(MultiWriteResult::SetData { stat }) => Ok(Try::Done { version: stat.version }),
+            Some(MultiWriteResult::SetData { stat }) => Ok(Attempt::Done { version: stat.version }),
             other => {
                 Err(WriteError::Unknown(format!("unexpected response from ZooKeeper: {other:?}")))
             }
         },
-        Err(CheckWriteError::RequestFailed { source }) if is_lost(&source) => Ok(Try::Lost),
+        Err(CheckWriteError::RequestFailed { source }) if is_lost(&source) => Ok(Attempt::Lost),
         Err(CheckWriteError::CheckFailed { source: Error::BadVersion | Error::NoNode }) => {
-            Ok(Try::Deposed)
+            Ok(Attempt::Deposed)
         }
         Err(CheckWriteError::OperationFailed { index: 0, source: Error::BadVersion }) => {
-            Ok(Try::Overtaken)
+            Ok(Attempt::OffsetChanged)
         }
         Err(CheckWriteError::OperationFailed { index: 0, source: Error::NoNode }) => {
-            Ok(Try::Uncounted)
+            Ok(Attempt::OffsetMissing)
         }
         Err(CheckWriteError::OperationFailed {
             source: Error::NoNode | Error::NodeExists | Error::NotEmpty,
             index: 1..,
-        }) => Ok(Try::Differs),
+        }) => Ok(Attempt::TreeMismatch),
         Err(CheckWriteError::OperationFailed { index, source }) => {
             let path =
                 index.checked_sub(1).and_then(|it| changes.get(it)).map_or(OFFSET, Change::path);
@@ -212,7 +214,8 @@ async fn try_write(
     }
 }
 
-/// Creates `/janus/offset` again with the offset that it had: brokers take no metadata with a lower one than they know.
+/// Recreates `/janus/offset` with its previous offset, because brokers reject metadata with a lower
+/// offset than they have seen.
 async fn create_offset(term: &Term, Cursor { offset, format, .. }: Cursor) -> Result<(), Error> {
     for (path, data) in
         [(JANUS, signs::format(format)), (OFFSET, signs::offset(format, offset, Uuid::nil(), None))]
@@ -226,8 +229,8 @@ async fn create_offset(term: &Term, Cursor { offset, format, .. }: Cursor) -> Re
     Ok(())
 }
 
-/// What became of a transaction that met another epoch. Had it been applied earlier, its token would
-/// be there until the next leader commits.
+/// Determines the outcome of a transaction that failed the epoch check. If an earlier attempt was
+/// applied, its token stays in `/janus/offset` until the next leader commits.
 async fn deposed(
     term: &Term,
     cursor: Cursor,
@@ -253,7 +256,7 @@ async fn deposed(
     Err(WriteError::Fenced { current })
 }
 
-/// The controller epoch; and the last commit, with the version of its znode.
+/// Reads the controller epoch, the last commit, and the znode version of `/janus/offset`.
 pub(crate) async fn read_fences(client: &Client) -> Result<(u64, OffsetJson, i32), WriteError> {
     let results = retried(|| async {
         let synced = client.sync("/");
@@ -281,40 +284,40 @@ pub(crate) async fn read_fences(client: &Client) -> Result<(u64, OffsetJson, i32
     Ok((epoch, signs::parse_offset(OFFSET, &offset)?, version))
 }
 
-/// The same changes, made to fit the tree as it is: somebody else created or deleted znodes.
+/// Adapts the changes to the actual tree, after another client created or deleted znodes.
 async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, WriteError> {
     let parents: Vec<String> = missing_parents(&changes).into_iter().map(str::to_owned).collect();
     let mut paths = parents.clone();
     paths.extend(changes.iter().map(|change| change.path().to_owned()));
     let exists: BTreeMap<String, bool> = stream::iter(paths)
-        .map(|path| look(client.clone(), path))
-        .buffered(LOOKS_IN_FLIGHT)
+        .map(|path| check_exists(client.clone(), path))
+        .buffered(REQUESTS_IN_FLIGHT)
         .try_collect()
         .await?;
-    let is_there = |path: &str| exists.get(path).copied().unwrap_or(false);
+    let is_present = |path: &str| exists.get(path).copied().unwrap_or(false);
     let mut repaired = Vec::new();
-    for path in parents.into_iter().filter(|path| !is_there(path)) {
+    for path in parents.into_iter().filter(|path| !is_present(path)) {
         tracing::warn!("{path} was deleted by another client; recreating it");
         repaired.push(Change::Create { path, data: Vec::new() });
     }
     for change in changes {
         repaired.extend(match change {
             // Kafka creates the same parents.
-            Change::Create { path, data } if is_there(&path) && data.is_empty() => Vec::new(),
-            Change::Create { path, data } if is_there(&path) => {
+            Change::Create { path, data } if is_present(&path) && data.is_empty() => Vec::new(),
+            Change::Create { path, data } if is_present(&path) => {
                 tracing::warn!("{path} was created by another client; overwriting it");
                 vec![Change::Set { path, data }]
             }
-            Change::Set { path, data } if !is_there(&path) => {
+            Change::Set { path, data } if !is_present(&path) => {
                 tracing::warn!("{path} was deleted by another client; recreating it");
                 vec![Change::Create { path, data }]
             }
-            Change::Delete { path } if !is_there(&path) => Vec::new(),
+            Change::Delete { path } if !is_present(&path) => Vec::new(),
             Change::Delete { path } => vec![Change::Delete { path }],
             change => vec![change],
         });
     }
-    delete_strangers(client, &mut repaired).await?;
+    delete_foreign_descendants(client, &mut repaired).await?;
     let bytes: usize = repaired.iter().map(|change| change.encoded_len(client.path())).sum();
     if bytes > CHANGES_BYTES_MAX {
         return Err(WriteError::Unknown(format!(
@@ -324,41 +327,44 @@ async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, Wr
     Ok(repaired)
 }
 
-async fn look(client: Client, path: String) -> Result<(String, bool), Error> {
+async fn check_exists(client: Client, path: String) -> Result<(String, bool), Error> {
     let stat = retried(|| client.check_stat(&path)).await?;
     Ok((path, stat.is_some()))
 }
 
-/// A znode goes with everything below it, also with what other programs put there.
-async fn delete_strangers(client: &Client, changes: &mut Vec<Change>) -> Result<(), Error> {
+/// Adds deletions for the znodes that other clients created below a znode that is being deleted.
+async fn delete_foreign_descendants(
+    client: &Client,
+    changes: &mut Vec<Change>,
+) -> Result<(), Error> {
     let deleted: Vec<String> = changes
         .iter()
         .filter(|change| matches!(change, Change::Delete { .. }))
         .map(|change| change.path().to_owned())
         .collect();
-    let mut strangers = Vec::new();
+    let mut foreign = Vec::new();
     for path in &deleted {
         for below in descendants(client, path).await? {
-            if !deleted.contains(&below) && !strangers.contains(&below) {
+            if !deleted.contains(&below) && !foreign.contains(&below) {
                 tracing::warn!("{below} was created by another client; deleting it with {path}");
-                strangers.push(below);
+                foreign.push(below);
             }
         }
     }
-    // Children before parents, and all of them before what is above them.
-    strangers.sort_by_key(|path| std::cmp::Reverse(path.matches('/').count()));
-    changes.splice(0..0, strangers.into_iter().map(|path| Change::Delete { path }));
+    // Delete children before parents, and all foreign znodes before the planned changes.
+    foreign.sort_by_key(|path| std::cmp::Reverse(path.matches('/').count()));
+    changes.splice(0..0, foreign.into_iter().map(|path| Change::Delete { path }));
     Ok(())
 }
 
-/// Everything below a znode, parents before their children.
+/// Returns the paths of all descendants of a znode, parents before their children.
 pub(crate) async fn descendants(client: &Client, path: &str) -> Result<Vec<String>, Error> {
     let mut found = Vec::new();
     let mut level = vec![path.to_owned()];
     while !level.is_empty() {
         let listed: Vec<Vec<String>> = stream::iter(level)
             .map(|path| list(client.clone(), path))
-            .buffered(LOOKS_IN_FLIGHT)
+            .buffered(REQUESTS_IN_FLIGHT)
             .try_collect()
             .await?;
         level = listed.into_iter().flatten().collect();

@@ -1,4 +1,4 @@
-//! What a controller's ZooKeeper store is told when it opens.
+//! The configuration of a controller's ZooKeeper store, and the errors of opening it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,40 +8,41 @@ use metadata::{ControllerId, Uuid};
 
 use crate::access::Security;
 
-/// Everything that [`crate::ZooKeeperStore::open`] needs to know.
+/// The settings for [`crate::ZooKeeperStore::open`].
 #[derive(Clone, Debug)]
 pub struct ZooKeeperConfig {
-    /// `zookeeper.connect`: host:port,... and an optional chroot behind the last one.
+    /// `zookeeper.connect`: `host:port,...` followed by an optional chroot.
     pub connect: String,
-    /// `zookeeper.session.timeout.ms`, as asked for. The ensemble may grant another one.
+    /// `zookeeper.session.timeout.ms`. The ensemble may negotiate a different timeout.
     pub session_timeout_ms: u32,
     pub controller_id: ControllerId,
-    /// host:port of this controller's gRPC services. It must listen before the store opens: other
-    /// controllers that find it refusing connections take this process for dead.
+    /// `host:port` of this controller's gRPC services. The port must be listening before the store
+    /// opens: other controllers consider this process dead if it refuses connections.
     pub endpoint: String,
     pub cluster_id: String,
     /// From this controller's `meta.properties`.
     pub directory_id: Uuid,
     /// `janus.zookeeper.ignored.metadata`: kinds of unsupported Kafka metadata that are tolerated.
     pub ignored_metadata: Vec<String>,
-    /// Kinds of metadata for which a tree that only Kafka has used is raised to `janus.version` 3.
+    /// Kinds of Kafka metadata to adopt, by raising a tree that only Kafka has used to
+    /// `janus.version` 3.
     pub adopted_metadata: Vec<&'static str>,
     /// Whether SCRAM credentials may be written.
     pub allow_credentials: bool,
-    /// First half of the epochs of this store: rises with every mode switch.
+    /// The generation in this store's controller epochs. Every mode switch increases it.
     pub generation: u32,
-    /// Elect as soon as the active controller's process is seen to be dead (its connection broke and
-    /// its port refuses), instead of waiting for its session to expire.
+    /// Start an election as soon as the active controller's process is dead (its connection broke
+    /// and its port refuses connections), instead of waiting for its session to expire.
     pub fast_failover: bool,
-    /// Where to reach other controllers instead of where they say, for a proxy between named pairs.
+    /// Overrides the advertised addresses of other controllers, to route through a proxy.
     pub address_map: BTreeMap<ControllerId, String>,
-    /// Where to reach servers of the ensemble instead of where `connect` says, likewise.
+    /// Overrides server addresses in `connect`, to route connections through a proxy.
     pub server_address_map: BTreeMap<String, String>,
     pub security: Security,
 }
 
 impl ZooKeeperConfig {
-    /// The target of a mode switch adopts nothing.
+    /// Whether Kafka's metadata may be adopted. The target of a mode switch never adopts it.
     pub(crate) fn may_adopt(&self) -> bool {
         self.generation == metadata::switch::FIRST_GENERATION && !self.adopted_metadata.is_empty()
     }
@@ -51,26 +52,26 @@ impl ZooKeeperConfig {
     }
 }
 
-/// Why a store does not open.
+/// Why a store cannot be opened.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// Change the configuration.
+    /// The configuration is invalid.
     #[error("{0}")]
     Config(String),
-    /// Another cluster lives there. Choose another chroot, or another ensemble.
+    /// The znodes belong to another cluster. Use another chroot or another ensemble.
     #[error(
         "ZooKeeper {connect} belongs to cluster {found}, this controller was formatted for \
          {expected}; give each cluster its own chroot in zookeeper.connect"
     )]
     Foreign { connect: String, found: String, expected: String },
-    /// This process has seen the cluster there, and nothing of it is left. To found it anew would be to forget all
-    /// topics.
+    /// This process has seen the cluster's metadata in this ensemble, and it is now gone.
+    /// Bootstrapping again would lose all topics.
     #[error(
         "ZooKeeper {connect} has lost the metadata of this cluster: keep controllers and brokers running, and \
          reattach its data directories or run `janus mode recover`"
     )]
     Lost { connect: String },
-    /// The ensemble lacks something that Janus needs, or holds something that Janus cannot honor.
+    /// The ensemble lacks a feature that Janus needs, or holds metadata that Janus cannot honor.
     #[error("ZooKeeper {connect} cannot be used: {reason}")]
     Unsupported { connect: String, reason: String },
     /// Apache Kafka owns the ephemeral znode `path`.
@@ -79,16 +80,16 @@ pub enum OpenError {
          before you start a Janus controller there, or use another chroot"
     )]
     KafkaRunning { connect: String, path: String },
-    /// Try again later.
+    /// The ensemble cannot be reached. The caller may retry.
     #[error("ZooKeeper {connect} cannot be reached: {reason}")]
     Unreachable { connect: String, reason: String },
-    /// What is stored there cannot be read, because a newer program wrote it or it is damaged.
+    /// The stored metadata cannot be read, because it is corrupt or a newer release wrote it.
     #[error("ZooKeeper {connect}: {reason}")]
     Unreadable { connect: String, reason: String },
 }
 
 impl OpenError {
-    /// How a running controller reports that its ensemble was wiped or exchanged.
+    /// The conflict that a running controller reports if its ensemble was wiped or replaced.
     pub(crate) fn conflict(&self) -> Option<Conflict> {
         match self {
             Self::Lost { .. } => Some(ConflictKind::Empty.because("its znodes are gone")),
@@ -100,21 +101,21 @@ impl OpenError {
     }
 }
 
-/// Shortest session that is worth asking for: two ticks of the shortest useful tick.
+/// Minimum session timeout: two ticks at the shortest practical `tickTime`.
 const SESSION_TIMEOUT_MS_MIN: u32 = 100;
 
-/// Where to find an ensemble, checked.
+/// The validated connection settings of an ensemble.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Ensemble {
-    /// host:port,...
+    /// `host:port,...`
     pub(crate) servers: String,
-    /// Starts with a slash; empty where there is none.
+    /// Starts with a slash. Empty if there is no chroot.
     pub(crate) chroot: String,
     pub(crate) session_timeout: Duration,
 }
 
 impl Ensemble {
-    /// `addresses`: where to reach servers instead of where `connect` says.
+    /// `addresses` overrides the addresses of the servers in `connect`.
     pub(crate) fn new(
         connect: &str,
         addresses: &BTreeMap<String, String>,
@@ -148,14 +149,14 @@ impl Ensemble {
             )));
         }
         Ok(Self {
-            servers: reached(servers, addresses),
+            servers: map_addresses(servers, addresses),
             chroot: chroot.into(),
             session_timeout: Duration::from_millis(session_timeout_ms.into()),
         })
     }
 }
 
-fn reached(servers: &str, addresses: &BTreeMap<String, String>) -> String {
+fn map_addresses(servers: &str, addresses: &BTreeMap<String, String>) -> String {
     let address = |server| addresses.get(server).map_or(server, String::as_str);
     servers.split(',').map(address).collect::<Vec<_>>().join(",")
 }
@@ -182,18 +183,18 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_reached_where_the_map_says() {
+    fn the_address_map_overrides_a_server() {
         let map = [("b:2".to_owned(), "proxy:3".to_owned())].into();
         let ensemble = Ensemble::new("a:1,b:2/janus", &map, 18_000).unwrap();
         assert_eq!((&*ensemble.servers, &*ensemble.chroot), ("a:1,proxy:3", "/janus"));
     }
 
     #[test]
-    fn a_senseless_session_is_refused() {
+    fn an_invalid_session_timeout_is_rejected() {
         assert!(Ensemble::new("a:1", &BTreeMap::new(), 18_000).is_ok());
         for bad in [0, 99, u32::MAX] {
-            let refused = Ensemble::new("a:1", &BTreeMap::new(), bad);
-            assert!(matches!(refused, Err(OpenError::Config(_))));
+            let rejected = Ensemble::new("a:1", &BTreeMap::new(), bad);
+            assert!(matches!(rejected, Err(OpenError::Config(_))));
         }
     }
 }

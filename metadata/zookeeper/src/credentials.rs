@@ -1,4 +1,5 @@
-//! Keeps SCRAM credentials out of znodes that anyone can read, and out of a tree that the cluster has left.
+//! Keeps SCRAM credentials out of world-readable znodes, and removes them from a tree after the
+//! cluster has switched to raft.
 
 use metadata::{Store, Uuid};
 use zookeeper_client::{Client, Error};
@@ -16,8 +17,9 @@ use crate::{inspection, load};
 )]
 pub struct UnprotectedCredentials;
 
-/// Removes the credentials from a tree, if the cluster left it for a raft quorum of `config.generation`. Returns the
-/// number of users. It fails if another controller writes to the tree meanwhile, and can then be retried.
+/// Removes the credentials from a tree if the cluster has switched from it to a raft quorum of
+/// `config.generation`. Returns the number of users. Fails if another controller writes to the tree
+/// concurrently, and can then be retried.
 pub async fn remove_credentials(config: &ZooKeeperConfig) -> Result<usize, OpenError> {
     let failed =
         |reason: String| OpenError::Unreachable { connect: config.connect.clone(), reason };
@@ -40,7 +42,8 @@ async fn remove(client: &Client, generation: u32) -> Result<usize, WriteError> {
     }
     let users = access::remove_credentials(&load::read_access(client).await?);
     for (path, data) in &users {
-        // The version of the offset orders this with the commits of a switch back. The digest no longer holds.
+        // The version check on `/janus/offset` orders this write with the commits of a switch back
+        // to ZooKeeper. The digest is cleared because it no longer matches.
         let mut writer = client.new_multi_writer();
         writer.add_set_data(
             OFFSET,

@@ -1,24 +1,25 @@
-//! Who leads: Kafka's election, with a quick way around a dead process.
+//! Controller election as in Kafka, with fast failover when the leader's process has exited.
 //!
 //! ```text
-//!   look at /controller and watch it
-//!     nobody      create it and raise /controller_epoch, in one transaction
-//!     somebody    follow; watch their process too
-//!     this one    lead
-//!   something changed: look again
+//!   read and watch /controller
+//!     missing          create it and increment /controller_epoch, in one transaction
+//!     another owner    follow, and monitor the owner's process
+//!     this session     lead
+//!   on any change: read it again
 //! ```
 //!
-//! A controller that raises `/controller_epoch` fences all before it, so it is safe to take leadership from
-//! one that may still be alive: from a process that is dead by all appearance, from an earlier
-//! session of this controller, or from a leader that asks for it. Taking over deletes and creates
-//! `/controller` and raises the epoch in one transaction, on the version of the epoch that was seen.
+//! Incrementing `/controller_epoch` fences all earlier leaders, so it is safe to take over from a
+//! leader that may still be alive: a process that appears dead, an earlier session of this
+//! controller, or a leader that requests a transfer. A takeover deletes and recreates `/controller`
+//! and increments the epoch in one transaction, conditional on the version of the epoch that was
+//! read.
 //!
-//! An ensemble that the cluster has left keeps a `/controller` that belongs to no session. Nobody who still
-//! believes in that ensemble can be elected there, neither a controller that slept nor a broker of Apache Kafka,
-//! until the cluster comes back under a newer generation.
+//! After the cluster switches to raft, the ensemble keeps a persistent `/controller` that no
+//! session owns. This prevents the election of a stale controller or of an Apache Kafka broker,
+//! until the cluster switches back with a newer generation.
 //!
-//! All of it happens in one task per store, one step after the other. While the ensemble is away a
-//! step may wait; the lease runs out meanwhile on its own (`lease`).
+//! The election runs sequentially in one task per store. A step may block while the ensemble is
+//! unreachable; the lease expires independently of it (see `lease`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -36,7 +37,7 @@ use zookeeper_client::{Client, Error, MultiReadResult, MultiWriteResult, Stat};
 
 use crate::access::Access;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
-use crate::leadership::{Standing, Term};
+use crate::leadership::{ElectionState, Term};
 use crate::lease;
 use crate::registration::{self, Session};
 use crate::session::{self, SessionError, is_lost, retried};
@@ -45,34 +46,34 @@ use crate::znodes::{
     BROKER_IDS, CANDIDATES, CONTROLLER, CONTROLLER_EPOCH, MODE, candidate_path, json,
 };
 
-/// Rest before another session is asked for.
+/// Backoff before a new session is requested.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
-/// Rest before something that somebody must repair is looked at again.
+/// Backoff before rechecking an error that an operator must fix.
 const REPAIR_PAUSE: Duration = Duration::from_secs(2);
-/// How often this controller tries to mark an ensemble that is being left.
-const MARKS_MAX: usize = 5;
-/// How long a controller that resigned leaves leadership to others.
-const RESIGNED_FOR: Duration = Duration::from_secs(1);
+/// Maximum number of attempts to mark an ensemble as abandoned after a mode switch.
+const MARK_ATTEMPTS_MAX: usize = 5;
+/// How long a controller stays out of elections after it resigns.
+const RESIGN_BACKOFF: Duration = Duration::from_secs(1);
 
-/// What the store asks of the election.
+/// A request from the store to the election task.
 pub(crate) enum Request {
-    /// Stop leading, and let others go first.
+    /// Give up leadership, and let the other controllers contend first.
     Resign(oneshot::Sender<()>),
-    /// Ask a controller to take over, or nobody any more.
-    Hand { to: Option<ControllerId>, done: oneshot::Sender<()> },
-    /// `/controller_epoch` is not what it was when this controller was elected.
-    LookAgain,
-    /// Give up everything that this session holds. Nothing happens afterwards.
+    /// Ask a controller to take over. `None` cancels the transfer.
+    Transfer { to: Option<ControllerId>, done: oneshot::Sender<()> },
+    /// Read the election znodes again, because `/controller_epoch` may have changed.
+    Recheck,
+    /// Release the znodes of this session, and end the election task.
     Close(oneshot::Sender<()>),
 }
 
-/// The task that contends for leadership, session after session.
+/// The task that contends for leadership. It starts a new session whenever one ends.
 pub(crate) struct Election {
     pub(crate) ensemble: Ensemble,
     pub(crate) config: Arc<ZooKeeperConfig>,
-    pub(crate) standing: Arc<Standing>,
+    pub(crate) state: Arc<ElectionState>,
     pub(crate) requests: mpsc::Receiver<Request>,
-    /// This controller does not contend before then.
+    /// After a resignation, this controller does not contend before this time.
     pub(crate) resigned_until: Option<Instant>,
 }
 
@@ -80,22 +81,23 @@ pub(crate) struct Election {
 struct Closed;
 
 impl Election {
-    /// Runs until the store is closed or refused. `opened` is told how the first try to begin a
-    /// session ended; an ensemble that does not answer is tried for ever.
+    /// Runs until the store is closed or Kafka is found on the ensemble. `opened` receives the
+    /// result of the first attempt to start a session. An unreachable ensemble is retried
+    /// indefinitely.
     pub(crate) async fn run(mut self, opened: oneshot::Sender<Result<(), OpenError>>) {
         let mut opened = Some(opened);
-        let mut tell = |result| drop(opened.take().map(|opened| opened.send(result)));
+        let mut report_open = |result| drop(opened.take().map(|opened| opened.send(result)));
         let mut tree = None;
         loop {
-            let (config, standing) = (self.config.clone(), self.standing.clone());
-            let term = standing.epoch().term;
+            let (config, state) = (self.config.clone(), self.state.clone());
+            let term = state.epoch().term;
             let session = match registration::begin(&self.ensemble, &config, term, &mut tree).await
             {
                 Ok(session) => session,
-                // No retry: it would take over as soon as Kafka's brokers restart.
-                Err(SessionError::Refused(error @ OpenError::KafkaRunning { .. })) => {
+                // Do not retry: this controller would take over as soon as Kafka's brokers restart.
+                Err(SessionError::Rejected(error @ OpenError::KafkaRunning { .. })) => {
                     tracing::error!("{error}");
-                    return tell(Err(error));
+                    return report_open(Err(error));
                 }
                 Err(SessionError::WrongEnsemble(reason)) => {
                     tracing::warn!(
@@ -103,32 +105,33 @@ impl Election {
                          connection; the address will be resolved again",
                         config.connect
                     );
-                    // At startup, the other session may be that of the machine that this one replaces.
-                    standing.set_conflict(tree.map(|_| ConflictKind::Foreign.because(&reason)));
-                    tell(Ok(()));
+                    // At startup this is not a conflict: the other session may belong to the
+                    // machine that this one replaces.
+                    state.set_conflict(tree.map(|_| ConflictKind::Foreign.because(&reason)));
+                    report_open(Ok(()));
                     sleep(REPAIR_PAUSE).await;
                     continue;
                 }
-                Err(SessionError::Refused(error)) => {
+                Err(SessionError::Rejected(error)) => {
                     tracing::error!("{error}");
-                    standing.set_conflict(error.conflict());
-                    tell(Err(error));
+                    state.set_conflict(error.conflict());
+                    report_open(Err(error));
                     sleep(REPAIR_PAUSE).await;
                     continue;
                 }
                 Err(SessionError::Lost(error)) => {
                     tracing::warn!("ZooKeeper {} cannot be reached: {error}", config.connect);
-                    tell(Ok(()));
+                    report_open(Ok(()));
                     sleep(RECONNECT_PAUSE).await;
                     continue;
                 }
             };
-            tell(Ok(()));
+            report_open(Ok(()));
             let began = Instant::now();
-            standing.set_conflict(None);
-            standing.begin_session(&session.bulk);
+            state.set_conflict(None);
+            state.begin_session(&session.bulk);
             let leased = lease::keep(&session.client, |renewal| {
-                standing.set_lease(renewal.is_some());
+                state.set_lease(renewal.is_some());
             });
             let ensemble = self.ensemble.clone();
             let ended = tokio::select! {
@@ -141,7 +144,7 @@ impl Election {
                     Err(Error::ClientClosed)
                 }
             };
-            standing.end_session();
+            state.end_session();
             match ended {
                 Ok(Closed) => return,
                 Err(error) => {
@@ -149,7 +152,7 @@ impl Election {
                         "ZooKeeper session {} ended: {error}",
                         session.client.session_id()
                     );
-                    // One that ended at once would be followed by the next, which ends in the same way.
+                    // Back off if the session ended immediately: the next one would too.
                     if began.elapsed() < RECONNECT_PAUSE {
                         sleep(RECONNECT_PAUSE).await;
                     }
@@ -164,7 +167,7 @@ impl Election {
         let mut candidates = self.read_candidates(client).await?;
         let mut mode = self.read_mode(client).await?;
         loop {
-            let (view, mut changed) = look(client).await?;
+            let (view, mut changed) = read_view(client).await?;
             let Some(view) = view else {
                 sleep(REPAIR_PAUSE).await;
                 continue;
@@ -198,7 +201,7 @@ impl Election {
                     () = &mut ended => {
                         let leader = view.lock.as_ref().map(|it| it.value.controller);
                         tracing::info!("The process of active controller {leader:?} has exited; taking over");
-                        self.standing.follow(self.epoch(view.term), None);
+                        self.state.follow(self.epoch(view.term), None);
                         self.elect(client, &view).await?;
                         break;
                     }
@@ -206,7 +209,7 @@ impl Election {
                     Some(request) = self.requests.recv() => {
                         match self.handle(client, &view, request).await? {
                             Handled::Stay => {}
-                            Handled::Look => break,
+                            Handled::Recheck => break,
                             Handled::Close => return Ok(Closed),
                         }
                     }
@@ -215,25 +218,27 @@ impl Election {
         }
     }
 
-    /// Whether this session holds `/controller`. An earlier one of this controller may hold it still.
-    fn holds(&self, client: &Client, lock: &Held) -> bool {
+    /// Whether this session owns `/controller`. An earlier session of this controller may still own
+    /// it.
+    fn holds(&self, client: &Client, lock: &HeldLock) -> bool {
         lock.owner == client.session_id().0
             || mutants::active(Mutant::TrustLastSession)
                 && lock.value.controller == self.config.controller_id
     }
 
-    /// Whether this session holds `/controller`, and nothing was edited under it.
+    /// Whether this session owns `/controller`, and the epoch was not edited since the election.
     fn is_leader(&self, client: &Client, view: &View) -> bool {
-        let term = self.standing.term();
+        let term = self.state.term();
         view.lock.as_ref().is_some_and(|lock| self.holds(client, lock))
             && view.lock.as_ref().is_some_and(|lock| lock.value.term == Some(view.term))
-            && view.term >= self.standing.epoch().term
+            && view.term >= self.state.epoch().term
             && term.is_none_or(|term| {
                 term.epoch.term != view.term || term.epoch_version == view.term_version
             })
     }
 
-    /// The live set comes first: a controller that has just been elected acts upon it.
+    /// Publishes the live brokers before the leadership, because a newly elected controller acts on
+    /// that set.
     async fn lead(
         &mut self,
         session: &Session,
@@ -248,7 +253,7 @@ impl Election {
             client: session.bulk.clone(),
             access: Access::of(&self.config.security),
         };
-        self.standing.lead(self.config.controller_id, term);
+        self.state.lead(self.config.controller_id, term);
         Ok(live)
     }
 
@@ -267,10 +272,10 @@ impl Election {
                  was elected in epoch {claimed:?}"
             );
         }
-        self.standing.follow(self.epoch(view.term), other);
+        self.state.follow(self.epoch(view.term), other);
     }
 
-    /// Why this controller should take leadership now.
+    /// Returns the reason for starting an election now, if there is one.
     fn must_elect(&self, session: &Session, view: &View) -> Option<&'static str> {
         let me = self.config.controller_id;
         let Some(lock) = &view.lock else {
@@ -297,15 +302,15 @@ impl Election {
                 .fast_failover
                 .then_some("an earlier session of this controller owns /controller");
         }
-        if view.term < self.standing.epoch().term {
-            // Epochs only rise, so this controller could never follow that leader.
+        if view.term < self.state.epoch().term {
+            // Epochs never decrease, so this controller could never follow that leader.
             return Some("the controller epoch went backwards");
         }
         (lock.value.successor == Some(me))
             .then_some("the active controller requested a leadership transfer")
     }
 
-    /// Resolves when the process of another leader has ended.
+    /// Resolves when another controller is the leader and its process has exited.
     fn leader_ended(&self, client: &Client, view: &View) -> BoxFuture<'static, ()> {
         let other = view.lock.as_ref().filter(|lock| {
             self.config.fast_failover
@@ -323,14 +328,16 @@ impl Election {
         }
     }
 
-    /// Takes leadership in one transaction, unless another controller was quicker. Looking again tells.
+    /// Takes leadership in one transaction, unless another controller wins first. The caller learns
+    /// the result by reading `/controller` again.
     async fn elect(&self, client: &Client, view: &View) -> Result<(), Error> {
         self.lock(client, view, None).await
     }
 
-    /// Writes `/controller` for this controller or, in an ensemble that was `left`, for nobody.
+    /// Writes `/controller` for this controller. If `left` is set, writes a persistent znode that
+    /// blocks elections instead.
     async fn lock(&self, client: &Client, view: &View, left: Option<u32>) -> Result<(), Error> {
-        let term = view.term.max(self.standing.epoch().term) + 1;
+        let term = view.term.max(self.state.epoch().term) + 1;
         let lock = signs::lock(&Lock {
             controller: self.config.controller_id,
             timestamp: milliseconds().to_string(),
@@ -375,22 +382,22 @@ impl Election {
         request: Request,
     ) -> Result<Handled, Error> {
         match request {
-            Request::LookAgain => Ok(Handled::Look),
+            Request::Recheck => Ok(Handled::Recheck),
             Request::Resign(done) => {
-                self.leave(client).await?;
-                self.resigned_until = Some(Instant::now() + RESIGNED_FOR);
+                self.release_leadership(client).await?;
+                self.resigned_until = Some(Instant::now() + RESIGN_BACKOFF);
                 done.send(()).ok();
-                Ok(Handled::Look)
+                Ok(Handled::Recheck)
             }
-            Request::Hand { to, done } => {
-                self.ask(client, view, to).await?;
+            Request::Transfer { to, done } => {
+                self.set_successor(client, view, to).await?;
                 done.send(()).ok();
                 Ok(Handled::Stay)
             }
             Request::Close(done) => {
                 match self.left(client).await? {
-                    Some(generation) => self.mark(client, generation).await?,
-                    None => self.leave(client).await?,
+                    Some(generation) => self.mark_abandoned(client, generation).await?,
+                    None => self.release_leadership(client).await?,
                 }
                 let candidate = candidate_path(self.config.controller_id);
                 client.delete(&candidate, None).await.ok();
@@ -400,32 +407,34 @@ impl Election {
         }
     }
 
-    /// Gives `/controller` up, if this controller leads.
-    async fn leave(&self, client: &Client) -> Result<(), Error> {
-        let Some(term) = self.standing.term() else { return Ok(()) };
+    /// Deletes `/controller` if this controller is the leader.
+    async fn release_leadership(&self, client: &Client) -> Result<(), Error> {
+        let Some(term) = self.state.term() else { return Ok(()) };
         let mut writer = client.new_check_writer(CONTROLLER_EPOCH, Some(term.epoch_version))?;
         writer.add_delete(CONTROLLER, None)?;
         let written = writer.commit().await.map_err(Error::from);
-        self.standing.follow(term.epoch, None);
+        self.state.follow(term.epoch, None);
         ended_or(written.map(drop))
     }
 
-    /// The generation of the store for which the cluster has left this ensemble.
+    /// If the cluster has switched away from this ensemble, returns the generation of the new
+    /// store.
     async fn left(&self, client: &Client) -> Result<Option<u32>, Error> {
         drop(self.read_mode(client).await?);
-        let mode = self.standing.mode().borrow().clone();
-        // While the cluster prepares to come back, a controller that only stops must not depose the leader of the
-        // copy. When the switch is cancelled, that leader closes its store, too.
-        let speaks = |mode: &ModeRecord| mode.next.is_none() || self.standing.term().is_some();
-        let left = mode.filter(|mode| matches!(mode.serves, Store::Raft { .. }) && speaks(mode));
+        let mode = self.state.mode().borrow().clone();
+        // While a switch back is being prepared, a controller that merely shuts down must not
+        // depose the leader that writes the copy. If the switch is cancelled, that leader closes
+        // its store too.
+        let may_mark = |mode: &ModeRecord| mode.next.is_none() || self.state.term().is_some();
+        let left = mode.filter(|mode| matches!(mode.serves, Store::Raft { .. }) && may_mark(mode));
         Ok(left.map(|mode| mode.generation))
     }
 
-    /// Sees to it that nobody is elected here any more.
-    async fn mark(&self, client: &Client, generation: u32) -> Result<(), Error> {
-        // All controllers close this store at the same time, and one of them writes it.
-        for _ in 0..MARKS_MAX {
-            let (Some(view), _) = look(client).await? else { return Ok(()) };
+    /// Blocks further elections in this ensemble.
+    async fn mark_abandoned(&self, client: &Client, generation: u32) -> Result<(), Error> {
+        // All controllers close this store at the same time, and one of them wins the write.
+        for _ in 0..MARK_ATTEMPTS_MAX {
+            let (Some(view), _) = read_view(client).await? else { return Ok(()) };
             if view.lock.as_ref().is_some_and(|lock| lock.value.left >= Some(generation)) {
                 return Ok(());
             }
@@ -434,35 +443,36 @@ impl Election {
         Ok(())
     }
 
-    /// Names the successor in `/controller`, if this controller leads.
-    async fn ask(
+    /// Writes the successor to `/controller` if this controller is the leader.
+    async fn set_successor(
         &self,
         client: &Client,
         view: &View,
         successor: Option<ControllerId>,
     ) -> Result<(), Error> {
-        let (Some(term), Some(held)) = (self.standing.term(), &view.lock) else { return Ok(()) };
+        let (Some(term), Some(held)) = (self.state.term(), &view.lock) else { return Ok(()) };
         let lock = signs::lock(&Lock { successor, ..held.value.clone() });
         let mut writer = client.new_check_writer(CONTROLLER_EPOCH, Some(term.epoch_version))?;
         writer.add_set_data(CONTROLLER, &lock, None)?;
         ended_or(writer.commit().await.map_err(Error::from).map(drop))
     }
 
-    /// Publishes the brokers that hold an ephemeral znode. The answer resolves when they change.
+    /// Publishes the brokers that hold an ephemeral znode. The returned future resolves when that
+    /// set changes.
     async fn read_live(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
         let (names, watcher) = retried(|| client.list_and_watch_children(BROKER_IDS)).await?;
         let live: BTreeSet<BrokerId> = names.iter().filter_map(|name| name.parse().ok()).collect();
-        self.standing.set_live(live);
+        self.state.set_live(live);
         Ok(async move { drop(watcher.changed().await) }.boxed())
     }
 
-    /// Publishes the record that says which store serves. It is watched before it is read: what changes in
-    /// between is read again.
+    /// Publishes the mode record, which names the active store. The watch is set before the read,
+    /// so that no change is missed.
     async fn read_mode(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
         let (_, watcher) = retried(|| client.check_and_watch_stat(MODE)).await?;
         let data = session::read(client, MODE).await?;
         match data.map(|data| json::parse_mode(MODE, &data)).transpose() {
-            Ok(mode) => self.standing.set_mode(mode),
+            Ok(mode) => self.state.set_mode(mode),
             Err(error) => tracing::error!("{error}"),
         }
         Ok(async move { drop(watcher.changed().await) }.boxed())
@@ -480,7 +490,7 @@ impl Election {
                 }
             }
         }
-        self.standing.set_candidates(candidates);
+        self.state.set_candidates(candidates);
         Ok(async move { drop(watcher.changed().await) }.boxed())
     }
 
@@ -491,28 +501,29 @@ impl Election {
 
 enum Handled {
     Stay,
-    Look,
+    Recheck,
     Close,
 }
 
-/// The two znodes of the election at one moment.
+/// A consistent snapshot of `/controller` and `/controller_epoch`.
 struct View {
     term: u64,
     /// Version of `/controller_epoch`.
     term_version: i32,
-    lock: Option<Held>,
+    lock: Option<HeldLock>,
 }
 
-struct Held {
+struct HeldLock {
     value: Lock,
-    /// The session that holds it; 0: none, it stays until somebody deletes it.
+    /// The session that owns the znode, or 0 if the znode is persistent.
     owner: i64,
-    /// The transaction that created it.
+    /// The zxid that created the znode.
     created: i64,
 }
 
-/// Reads both znodes at once, and watches `/controller`. `None`: they make no sense.
-async fn look(client: &Client) -> Result<(Option<View>, BoxFuture<'static, ()>), Error> {
+/// Reads `/controller` and `/controller_epoch` atomically, and watches `/controller`. The view is
+/// `None` if either value cannot be parsed.
+async fn read_view(client: &Client) -> Result<(Option<View>, BoxFuture<'static, ()>), Error> {
     let (results, watcher) = retried(|| async {
         let mut reader = client.new_multi_reader();
         reader.add_get_data(CONTROLLER_EPOCH)?;
@@ -540,7 +551,7 @@ async fn look(client: &Client) -> Result<(Option<View>, BoxFuture<'static, ()>),
     let view = signs::parse_controller_epoch(CONTROLLER_EPOCH, &epoch).and_then(|term| {
         let lock = lock.map(|(data, stat)| {
             let value = signs::parse_lock(CONTROLLER, &data)?;
-            Ok(Held { value, owner: stat.ephemeral_owner, created: stat.czxid })
+            Ok(HeldLock { value, owner: stat.ephemeral_owner, created: stat.czxid })
         });
         Ok(View { term, term_version: version, lock: lock.transpose()? })
     });
@@ -550,7 +561,8 @@ async fn look(client: &Client) -> Result<(Option<View>, BoxFuture<'static, ()>),
     Ok((view.ok(), changed))
 }
 
-/// Passes on that the session is over. Everything else is seen when `/controller` is read again.
+/// Propagates only errors that end the session. The next read of `/controller` reveals the effect
+/// of any other error.
 fn ended_or(written: Result<(), Error>) -> Result<(), Error> {
     match written {
         Err(error @ (Error::SessionExpired | Error::ClientClosed | Error::AuthFailed)) => {

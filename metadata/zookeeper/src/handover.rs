@@ -1,4 +1,4 @@
-//! What an ensemble holds before a cluster passes from Apache Kafka to Janus, or back. Only reads.
+//! Read-only inspection of an ensemble before a cluster moves from Apache Kafka to Janus, or back.
 
 use metadata::ClusterImage;
 

@@ -10,8 +10,8 @@ use crate::znodes::json::{self, ReadError};
 use crate::znodes::{BROKER_IDS, CANDIDATES, CLUSTER_ID, JANUS, candidate_path, signs};
 use crate::{capabilities, load, unsupported};
 
-/// Checks that a cluster could keep its metadata in this ensemble. Whose metadata it holds now is for
-/// the caller to decide, from its [`contents`].
+/// Checks that a cluster could keep its metadata in this ensemble. The caller uses [`contents`] to
+/// determine which cluster's metadata it currently holds.
 pub async fn check(config: &ZooKeeperConfig) -> Result<(), OpenError> {
     let checked = async {
         let (root, ensemble) = connect(config).await?;
@@ -49,7 +49,8 @@ async fn read_contents(config: &ZooKeeperConfig) -> Result<Contents, SessionErro
     Ok(contents)
 }
 
-/// A session at the root that ends with its client, if the tree passes [`check_tree`].
+/// Opens a session without the chroot, and runs [`check_tree`]. The session ends when the client is
+/// dropped.
 pub(crate) async fn connect(config: &ZooKeeperConfig) -> Result<(Client, Ensemble), SessionError> {
     let ensemble =
         Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
@@ -115,7 +116,7 @@ pub(crate) fn explain(error: SessionError, config: &ZooKeeperConfig) -> SessionE
 
 pub(crate) fn open_error(error: SessionError, config: &ZooKeeperConfig) -> OpenError {
     match explain(error, config) {
-        SessionError::Refused(error) => error,
+        SessionError::Rejected(error) => error,
         error => OpenError::Unreachable {
             connect: config.connect.clone(),
             reason: format!("{error}; check that the ensemble is running"),

@@ -1,7 +1,7 @@
-//! What this controller knows of the election, and what it tells the rest of the program.
+//! This controller's view of the election, as published to the rest of the program.
 //!
-//! Two things together say who leads: what `/controller` shows (`election`), and whether this
-//! session's lease still runs (`lease`). Each writes its part here.
+//! Leadership depends on two inputs: the contents of `/controller` (`election`), and whether this
+//! session's lease is valid (`lease`). Both are combined here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -16,14 +16,15 @@ use zookeeper_client::Client;
 #[derive(Clone, Debug)]
 pub(crate) struct Term {
     pub(crate) epoch: ControllerEpoch,
-    /// The version of `/controller_epoch` since the election: while it holds nobody else was elected.
+    /// The znode version of `/controller_epoch` after the election. While it is unchanged, no other
+    /// controller has been elected.
     pub(crate) epoch_version: i32,
-    /// For the tree.
+    /// The client that reads and writes the metadata znodes.
     pub(crate) client: Client,
     pub(crate) access: crate::access::Access,
 }
 
-pub(crate) struct Standing {
+pub(crate) struct ElectionState {
     state: Mutex<State>,
     leadership: watch::Sender<Leadership>,
     live: watch::Sender<BTreeSet<BrokerId>>,
@@ -31,10 +32,10 @@ pub(crate) struct Standing {
 }
 
 struct State {
-    /// As `/controller` and `/controller_epoch` showed it last.
+    /// The leadership last read from `/controller` and `/controller_epoch`.
     seen: Leadership,
-    lease_runs: bool,
-    /// How often the lease has run out.
+    lease_valid: bool,
+    /// How many times the lease has expired.
     lapses: u64,
     conflict: Option<Conflict>,
     session: Option<(Client, Duration)>,
@@ -42,13 +43,13 @@ struct State {
     candidates: BTreeMap<ControllerId, String>,
 }
 
-impl Standing {
+impl ElectionState {
     pub(crate) fn new(generation: u32) -> Self {
         let seen = Leadership { epoch: ControllerEpoch { generation, term: 0 }, leader: None };
         Self {
             state: Mutex::new(State {
                 seen,
-                lease_runs: false,
+                lease_valid: false,
                 lapses: 0,
                 conflict: None,
                 session: None,
@@ -69,12 +70,12 @@ impl Standing {
         self.live.subscribe()
     }
 
-    /// The record that says which store serves, as it was read last.
+    /// The last mode record that was read. It names the active store.
     pub(crate) fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.mode.subscribe()
     }
 
-    /// Why the znodes must not be served.
+    /// The reason why the metadata in the znodes must not be served, if there is one.
     pub(crate) fn conflict(&self) -> Option<Conflict> {
         self.lock().conflict.clone()
     }
@@ -88,29 +89,29 @@ impl Standing {
         self.mode.send_if_modified(|known| std::mem::replace(known, mode.clone()) != mode);
     }
 
-    /// The newest epoch that was ever seen.
+    /// The highest epoch seen so far.
     pub(crate) fn epoch(&self) -> ControllerEpoch {
         self.lock().seen.epoch
     }
 
-    /// The term in which this controller leads, whether or not its lease runs.
+    /// The term in which this controller leads, even if its lease has expired.
     pub(crate) fn term(&self) -> Option<Term> {
         self.lock().term.clone()
     }
 
-    /// For reading the tree.
+    /// The client for reading the metadata znodes, while there is a session.
     pub(crate) fn client(&self) -> Option<Client> {
         self.lock().session.as_ref().map(|(client, _)| client.clone())
     }
 
-    /// The timeout that the ensemble granted, while there is a session.
+    /// The negotiated session timeout, while there is a session.
     pub(crate) fn session_timeout(&self) -> Option<Duration> {
         self.lock().session.as_ref().map(|(_, timeout)| *timeout)
     }
 
-    /// Whether the ensemble has answered within the lease.
+    /// Whether the lease is valid, which means that the ensemble has responded recently.
     pub(crate) fn is_connected(&self) -> bool {
-        self.lock().lease_runs
+        self.lock().lease_valid
     }
 
     pub(crate) fn candidates(&self) -> BTreeMap<ControllerId, String> {
@@ -121,17 +122,17 @@ impl Standing {
         self.lock().session = Some((client.clone(), client.session_timeout()));
     }
 
-    /// The session is over, and with it everything that was held by it.
+    /// Clears the session, and the term, lease and leader that depended on it.
     pub(crate) fn end_session(&self) {
         self.change(|state| {
             state.session = None;
             state.term = None;
-            state.lease_runs = false;
+            state.lease_valid = false;
             state.seen.leader = None;
         });
     }
 
-    /// This controller leads.
+    /// Records that this controller is the leader.
     pub(crate) fn lead(&self, me: ControllerId, term: Term) {
         self.change(|state| {
             state.seen = Leadership { epoch: term.epoch, leader: Some(me) };
@@ -139,7 +140,8 @@ impl Standing {
         });
     }
 
-    /// Somebody else leads, or nobody does. Epochs only rise, whatever the tree shows.
+    /// Records that another controller is the leader, or that there is none. The epoch never
+    /// decreases, even if the znode does.
     pub(crate) fn follow(&self, epoch: ControllerEpoch, leader: Option<ControllerId>) {
         self.change(|state| {
             let current = epoch >= state.seen.epoch;
@@ -149,14 +151,14 @@ impl Standing {
         });
     }
 
-    pub(crate) fn set_lease(&self, runs: bool) {
+    pub(crate) fn set_lease(&self, valid: bool) {
         self.change(|state| {
-            state.lapses += u64::from(state.lease_runs && !runs);
-            state.lease_runs = runs;
+            state.lapses += u64::from(state.lease_valid && !valid);
+            state.lease_valid = valid;
         });
     }
 
-    /// How often the lease has run out so far.
+    /// How many times the lease has expired so far.
     pub(crate) fn lapses(&self) -> u64 {
         self.lock().lapses
     }
@@ -173,7 +175,7 @@ impl Standing {
     pub(crate) async fn deposed(&self, me: ControllerId, epoch: ControllerEpoch) {
         let ours = Leadership { epoch, leader: Some(me) };
         let mut leadership = self.leadership();
-        // The sender is part of this value.
+        // This cannot fail, because `self` owns the sender.
         leadership.wait_for(|now| *now != ours).await.ok();
     }
 
@@ -181,8 +183,8 @@ impl Standing {
         let mut state = self.lock();
         change(&mut state);
         let Leadership { epoch, leader } = state.seen;
-        let now = Leadership { epoch, leader: leader.filter(|_| state.lease_runs) };
-        // Under the lock, so that what is told is told in order.
+        let now = Leadership { epoch, leader: leader.filter(|_| state.lease_valid) };
+        // Publish under the lock, so that updates are published in order.
         if self.leadership.send_if_modified(|before| std::mem::replace(before, now) != now) {
             tracing::info!(epoch = %now.epoch, leader = ?now.leader, "leadership");
         }
@@ -202,27 +204,27 @@ mod tests {
     }
 
     #[test]
-    fn nobody_leads_without_a_lease() {
-        let standing = Standing::new(3);
-        let leadership = standing.leadership();
+    fn there_is_no_leader_without_a_lease() {
+        let state = ElectionState::new(3);
+        let leadership = state.leadership();
         let now = || *leadership.borrow();
         assert_eq!(now(), Leadership { epoch: epoch(0), leader: None });
-        standing.follow(epoch(4), Some(1));
+        state.follow(epoch(4), Some(1));
         assert_eq!(now(), Leadership { epoch: epoch(4), leader: None });
-        standing.set_lease(true);
+        state.set_lease(true);
         assert_eq!(now(), Leadership { epoch: epoch(4), leader: Some(1) });
-        standing.set_lease(false);
+        state.set_lease(false);
         assert_eq!(now(), Leadership { epoch: epoch(4), leader: None });
     }
 
     #[test]
     fn epochs_only_rise() {
-        let standing = Standing::new(3);
-        standing.set_lease(true);
-        standing.follow(epoch(4), Some(1));
-        standing.follow(epoch(2), Some(2));
-        assert_eq!(*standing.leadership().borrow(), Leadership { epoch: epoch(4), leader: None });
-        standing.end_session();
-        assert_eq!(standing.epoch(), epoch(4));
+        let state = ElectionState::new(3);
+        state.set_lease(true);
+        state.follow(epoch(4), Some(1));
+        state.follow(epoch(2), Some(2));
+        assert_eq!(*state.leadership().borrow(), Leadership { epoch: epoch(4), leader: None });
+        state.end_session();
+        assert_eq!(state.epoch(), epoch(4));
     }
 }

@@ -1,14 +1,15 @@
-//! The lease: how long this controller may believe what it last heard from the ensemble.
+//! The session lease: how long a server may rely on the ensemble's last response.
 //!
-//! A session ends when the ensemble has heard nothing for its timeout. The client library reports
-//! that late or not at all, so the lease is counted here, by the monotonic clock, from the moment at
-//! which a request was *sent* that the ensemble's leader answered. When it runs out nobody is
-//! believed to lead, this controller included; an answer that comes later begins a new lease, unless
-//! the session is over.
+//! A session expires when the ensemble receives nothing from it for the session timeout. The client
+//! library reports that late or not at all, so the lease is tracked here on the monotonic clock. It
+//! starts at the *send* time of the last request that the ensemble's leader responded to. Once it
+//! expires, a controller assumes that there is no leader, not even itself. A later response starts
+//! a new lease, unless the session has ended.
 //!
-//! The request is `sync`, which a ZooKeeper leader with no pending proposal serves without its quorum.
-//! A partitioned leader can therefore renew leases for up to `syncLimit` times `tickTime`; the session
-//! timeout must be well above that. Commits do not depend on the lease: version checks fence them.
+//! The request is `sync`, which a ZooKeeper leader with no pending proposal serves without its
+//! quorum. A partitioned leader can therefore renew leases for up to `syncLimit` times `tickTime`;
+//! the session timeout must be well above that. Commits do not depend on the lease: version checks
+//! fence them.
 
 use std::time::Duration;
 
@@ -17,16 +18,16 @@ use zookeeper_client::{Client, Error};
 
 use crate::session::is_lost;
 
-/// An answer of the ensemble, and how long it is good for.
+/// A lease renewal, obtained from a response of the ensemble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Renewal {
     /// When the request was sent.
     pub sent: Instant,
-    /// From then on. Shorter than the session.
+    /// The duration of the lease, measured from `sent`. It is shorter than the session timeout.
     pub lease: Duration,
 }
 
-/// How often the ensemble is asked, and for how long an answer is good.
+/// The renewal interval and the duration of the lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Timing {
     interval: Duration,
@@ -34,63 +35,64 @@ struct Timing {
 }
 
 impl Timing {
-    /// A server tells the ensemble's leader of its sessions every half tick, and no session is
-    /// shorter than two ticks: a quarter of the session may have passed unreported.
+    /// A ZooKeeper server reports its sessions to the ensemble's leader every half tick, and a
+    /// session lasts at least two ticks. So a quarter of the timeout may pass unreported.
     fn of(session_timeout: Duration) -> Self {
         Self { interval: session_timeout / 8, lease: session_timeout * 3 / 4 }
     }
 }
 
-/// Keeps the lease of a session. Tells of every renewal, and by `None` that the lease has run out.
-/// Returns when the session is over.
-pub(crate) async fn keep(client: &Client, mut tell: impl FnMut(Option<Renewal>)) -> Error {
+/// Renews the lease until the session ends. Calls `notify` with every renewal, and with `None` when
+/// the lease expires.
+pub(crate) async fn keep(client: &Client, mut notify: impl FnMut(Option<Renewal>)) -> Error {
     let Timing { interval, lease } = Timing::of(client.session_timeout());
     let mut valid_until = None;
     loop {
-        let sent = match next_answer(client, valid_until, interval / 8, &mut tell).await {
+        let sent = match next_response(client, valid_until, interval / 8, &mut notify).await {
             Ok(sent) => sent,
-            Err(over) => {
-                tell(None);
-                return over;
+            Err(error) => {
+                notify(None);
+                return error;
             }
         };
         valid_until = Some(sent + lease).filter(|until| Instant::now() < *until);
-        tell(valid_until.map(|_| Renewal { sent, lease }));
+        notify(valid_until.map(|_| Renewal { sent, lease }));
         if valid_until.is_some() {
             sleep(interval).await;
         }
     }
 }
 
-/// When the request was sent that was answered next. Tells when that takes too long.
-async fn next_answer(
+/// Waits for the next response, and returns the time at which its request was sent. Calls `notify`
+/// with `None` if the lease expires first.
+async fn next_response(
     client: &Client,
     valid_until: Option<Instant>,
     pause: Duration,
-    tell: &mut impl FnMut(Option<Renewal>),
+    notify: &mut impl FnMut(Option<Renewal>),
 ) -> Result<Instant, Error> {
-    let asking = ask(client, pause);
-    tokio::pin!(asking);
-    let Some(valid_until) = valid_until else { return asking.await };
-    match timeout_at(valid_until, &mut asking).await {
-        Ok(answered) => answered,
+    let request = sync_with_retries(client, pause);
+    tokio::pin!(request);
+    let Some(valid_until) = valid_until else { return request.await };
+    match timeout_at(valid_until, &mut request).await {
+        Ok(result) => result,
         Err(_) => {
             tracing::warn!("The ZooKeeper lease expired: the ensemble did not respond in time");
-            tell(None);
-            asking.await
+            notify(None);
+            request.await
         }
     }
 }
 
-/// Asks until there is an answer.
-async fn ask(client: &Client, pause: Duration) -> Result<Instant, Error> {
+/// Retries `sync` until it succeeds, and returns the send time of the successful request.
+async fn sync_with_retries(client: &Client, pause: Duration) -> Result<Instant, Error> {
     loop {
         let sent = Instant::now();
-        // Answered by the ensemble's leader, unlike a ping.
+        // Unlike a ping, `sync` is served by the ensemble's leader.
         match client.sync("/").await {
             Ok(()) => return Ok(sent),
             Err(error) if is_lost(&error) => sleep(pause).await,
-            Err(over) => return Err(over),
+            Err(error) => return Err(error),
         }
     }
 }
@@ -100,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_ends_before_its_session_and_outlives_lost_answers() {
+    fn a_lease_ends_before_its_session_and_outlives_lost_responses() {
         let timing = Timing::of(Duration::from_secs(18));
         assert_eq!(timing.lease, Duration::from_millis(13_500));
         assert!(timing.interval * 5 < timing.lease);

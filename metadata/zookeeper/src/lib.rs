@@ -5,17 +5,17 @@
 //!  ------------    -------------------------------------------------------    --------------
 //!   commit  ---->  store --> znodes::plan --> commit ----------- multi ---->  the whole tree
 //!   load    <----  store <-- znodes::assembly <-- load <-------- reads -----  the whole tree
-//!   leadership <-  standing <-- election <---------------------- watch -----  /controller
-//!   live       <-  standing <-- election <---------------------- watch -----  /brokers/ids
+//!   leadership <-  state <----- election <---------------------- watch -----  /controller
+//!   live       <-  state <----- election <---------------------- watch -----  /brokers/ids
 //! ```
 //!
-//! Read `znodes` first, which is pure and says what stands in the ensemble; then `store`, `commit`
-//! and `load`; then `session`, `leadership`, `lease` and `election` for the life of a
-//! controller that contends for leadership. `broker_lease` is the one thing here that a broker uses.
-//! `inspection`, `capabilities` and `unsupported` examine an ensemble before anything is written to it.
+//! Start with `znodes`, which is pure and defines the layout of the tree. Then read `store`,
+//! `commit` and `load`. `session`, `leadership`, `lease` and `election` implement controller
+//! election. `broker_lease` is the only module that a broker uses. `inspection`, `capabilities` and
+//! `unsupported` examine an ensemble before anything is written to it.
 //!
-//! What this does not do: decide anything, and tell brokers by znode what has changed. Brokers learn
-//! everything from the active controller's stream, so no notification znodes are written.
+//! This crate makes no metadata decisions and writes no notification znodes. Brokers receive all
+//! changes from the active controller's metadata stream.
 
 mod access;
 mod broker_lease;

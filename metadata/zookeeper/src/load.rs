@@ -1,4 +1,4 @@
-//! The whole tree, read once: a few rounds of pipelined requests, however large the cluster is.
+//! Reads the whole tree in a few rounds of pipelined requests, regardless of the cluster's size.
 
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -12,13 +12,13 @@ use crate::znodes::assembly::{Assembled, Assembly};
 use crate::znodes::json::{ReadError, format_at};
 use crate::znodes::{DIRECTORIES, OFFSET, SINGLE, Znode, access};
 
-/// Znodes that one request reads. Topics can be large, states are small.
+/// Znodes per multi-read request. Topic znodes can be large; partition states are small.
 const TOPICS_AT_ONCE: usize = 32;
 const STATES_AT_ONCE: usize = 512;
-/// Requests that are under way at once.
+/// Maximum number of concurrent requests.
 const READS_IN_FLIGHT: usize = 8;
 const LISTS_IN_FLIGHT: usize = 256;
-/// How often a tree that somebody else writes to is read again.
+/// Maximum number of attempts to read a tree that another controller is writing to.
 const TRIES_MAX: usize = 5;
 
 /// The tree at one offset.
@@ -27,7 +27,8 @@ pub(crate) struct Loaded {
     pub(crate) tree: Assembled,
 }
 
-/// Reads until nobody has committed meanwhile. Nobody does while the caller leads.
+/// Reads the tree, and retries if a commit or an election happened during the read. Neither happens
+/// while the caller is the leader.
 pub(crate) async fn load(client: &Client) -> Result<Loaded, WriteError> {
     for _ in 0..TRIES_MAX {
         let before = read_fences(client).await?;
@@ -72,7 +73,7 @@ pub(crate) async fn read_tree(client: &Client) -> Result<Assembled, WriteError> 
     Ok(tree)
 }
 
-/// Only the ACLs, credentials and quotas in a tree, whatever its feature level.
+/// Reads only the ACLs, credentials and quotas of a tree, regardless of its feature level.
 pub(crate) async fn read_access(client: &Client) -> Result<ClusterImage, WriteError> {
     let mut assembly = Assembly::default();
     for (znode, data, _) in read_access_znodes(client).await? {
@@ -101,7 +102,7 @@ async fn list_entities(client: Client, directory: String) -> Result<Vec<Znode>, 
     paths.map(|path| access::znode(&path).ok_or_else(|| invalid(&path))).collect()
 }
 
-/// What there is to read, without the states of partitions.
+/// Lists the znodes to read, except for partition states.
 async fn list(client: &Client, assembly: &mut Assembly) -> Result<Vec<Znode>, Error> {
     let lists = retried(|| async {
         let lists: Vec<_> =
@@ -124,7 +125,7 @@ async fn list(client: &Client, assembly: &mut Assembly) -> Result<Vec<Znode>, Er
     Ok(znodes)
 }
 
-/// The znodes that are there, in order.
+/// Reads the znodes in order, and skips those that do not exist.
 async fn read(
     client: &Client,
     znodes: Vec<Znode>,
@@ -157,7 +158,7 @@ async fn read_batch(
     for (znode, result) in batch.into_iter().zip(results) {
         match result {
             MultiReadResult::Data { data, stat } => found.push((znode, data, stat)),
-            // Never written, or just deleted.
+            // The znode was never written, or was just deleted.
             MultiReadResult::Error { err: Error::NoNode } => {}
             MultiReadResult::Error { err } => return Err(err.into()),
             _ => return Err(ReadError::malformed(&znode.path(), "no value").into()),

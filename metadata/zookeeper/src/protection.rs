@@ -1,4 +1,5 @@
-//! Applies `zookeeper.set.acl` to znodes that were created without it. ZooKeeper's ACLs are not inherited.
+//! Applies `zookeeper.set.acl` to znodes that were created without it. ZooKeeper's ACLs are not
+//! inherited.
 
 use futures::{StreamExt, TryStreamExt, stream};
 use zookeeper_client::{Client, Error};
@@ -10,7 +11,8 @@ use crate::session::{children, retried};
 use crate::znodes::{BASE, CONTROLLER, CONTROLLER_EPOCH, PRODUCER_IDS};
 
 const REQUESTS_IN_FLIGHT: usize = 256;
-/// Top-level znodes of Kafka and Janus besides [`BASE`]. Without a chroot, others may belong to other applications.
+/// Top-level znodes of Kafka and Janus besides [`BASE`]. Without a chroot, any other top-level
+/// znode may belong to another application.
 const OTHER_ROOTS: [&str; 6] = [
     CONTROLLER,
     CONTROLLER_EPOCH,
@@ -20,8 +22,8 @@ const OTHER_ROOTS: [&str; 6] = [
     "/kafka-acl-extended",
 ];
 
-/// Every controller does this at startup, so the last one of a rolling restart finds what the others
-/// created meanwhile.
+/// Restricts the ACLs of existing znodes. Every controller does this at startup, so the last one in
+/// a rolling restart covers the znodes that the others created meanwhile.
 pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result<(), Error> {
     let has_chroot = !ensemble.chroot.is_empty();
     let mut paths = Vec::from_iter(has_chroot.then(|| "/".to_owned()));
@@ -44,7 +46,7 @@ pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result
     Ok(())
 }
 
-/// Replaces only what is granted to the world, and keeps the entries of other identities.
+/// Replaces only the `world` entries of a znode's ACL, and keeps those of other identities.
 async fn protect(client: Client, path: String) -> Result<bool, Error> {
     let wanted = Access::Protected.acls(&path);
     let changed = retried(|| async {

@@ -20,15 +20,15 @@ use crate::znodes::{
 /// How often a controller that may have reached the wrong ensemble resolves the address again.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// A controller's session with the ensemble, and a second one.
+/// A controller's two ZooKeeper sessions: one for liveness and one for bulk data.
 pub(crate) struct Session {
-    /// Holds what is ephemeral, watches, and proves by answers that it is alive.
+    /// Owns the ephemeral znodes and the watches, and renews the lease.
     pub(crate) client: Client,
-    /// Reads and writes the tree. Over one connection the question whether the session is alive would wait
-    /// behind megabytes, until the answer comes too late.
+    /// Reads and writes the tree. On a shared connection, lease renewals would queue behind
+    /// megabytes of data until the lease expired.
     pub(crate) bulk: Client,
-    /// The transaction by which this controller registered. What was written under its id before is
-    /// from an earlier session.
+    /// The zxid at which this controller registered. Earlier znodes with its id belong to an
+    /// earlier session.
     pub(crate) registered: i64,
 }
 
@@ -37,8 +37,9 @@ pub(crate) struct Session {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TreeId(i64, i64);
 
-/// Starts a session, which outlives its client as it would outlive the process. `term` is the newest
-/// one seen so far. `known` is the tree of the previous session, and is set to that of this one.
+/// Starts a session, which outlives its client as it would outlive a crashed process. `term` is the
+/// highest term seen so far. `known` identifies the tree of the previous session, and is updated to
+/// that of the new one.
 pub(crate) async fn begin(
     ensemble: &Ensemble,
     config: &ZooKeeperConfig,
@@ -69,7 +70,8 @@ async fn register(
     }
     let replaced = known.is_some() && *known != found;
     check_membership(&client, config, replaced).await?;
-    // Once per tree: a znode that a tool adds later must not turn a session expiry into an outage.
+    // Check once per tree, so that a znode which a tool adds later cannot turn a session expiry
+    // into an outage.
     if known.is_none() || replaced {
         check_usable(&root, ensemble, config).await?;
     }
@@ -93,8 +95,9 @@ async fn register(
     Ok(Session { client, bulk, registered })
 }
 
-/// Returns when the address leads to a tree that is more likely this cluster's than the one that `client` reached. A
-/// connection outlives the stale DNS record that led to it.
+/// Returns when the address resolves to a tree that is more likely to be this cluster's than the
+/// one that `client` reached. This is needed because a connection outlives the stale DNS record
+/// that it was opened with.
 pub(crate) async fn until_misdirected(
     client: &Client,
     ensemble: &Ensemble,
@@ -118,7 +121,7 @@ pub(crate) async fn until_misdirected(
     }
 }
 
-/// The signs that a tree belongs to this controller's cluster, the strongest first.
+/// Evidence that a tree belongs to this controller's cluster, strongest first.
 #[derive(PartialEq, PartialOrd)]
 struct Affinity {
     /// A controller registers its directory only in a store that it accepts.
@@ -175,7 +178,8 @@ async fn check_membership(
     Ok(())
 }
 
-/// Looks first: a refused creation would be a transaction too.
+/// Creates the missing base znodes. Checks for them first, because even a rejected create costs a
+/// ZooKeeper transaction.
 async fn create_missing(client: &Client, access: Access, term: u64) -> Result<(), Error> {
     let base = BASE.into_iter().map(|path| match path {
         JANUS => (path, signs::format(json::FORMAT_VERSION)),
@@ -184,9 +188,9 @@ async fn create_missing(client: &Client, access: Access, term: u64) -> Result<()
         _ => (path, Vec::new()),
     });
     let base: Vec<_> = base.chain([(CONTROLLER_EPOCH, term.to_string().into_bytes())]).collect();
-    let looks: Vec<_> = base.iter().map(|(path, _)| client.check_stat(path)).collect();
+    let checks: Vec<_> = base.iter().map(|(path, _)| client.check_stat(path)).collect();
     let mut missing = Vec::new();
-    for (found, (path, data)) in join_all(looks).await.into_iter().zip(&base) {
+    for (found, (path, data)) in join_all(checks).await.into_iter().zip(&base) {
         if found?.is_none() {
             missing.push(client.create(path, data, &access.persistent(path)));
         }

@@ -8,18 +8,18 @@ use crate::config::{Ensemble, OpenError};
 /// Why a session cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum SessionError {
-    /// Try again.
+    /// The connection or the session failed. The caller may retry.
     #[error(transparent)]
     Lost(#[from] Error),
-    /// This will not change by itself.
+    /// The ensemble cannot be used, and retrying alone does not help.
     #[error(transparent)]
-    Refused(#[from] OpenError),
+    Rejected(#[from] OpenError),
     /// The address led to another ensemble. Close the connection and resolve the address again.
     #[error("{0}")]
     WrongEnsemble(String),
 }
 
-/// Returns when a session is over.
+/// Waits until the session has ended.
 pub(crate) async fn ended(client: &Client) -> Error {
     let mut states = client.state_watcher();
     let mut state = states.peek_state();
@@ -29,7 +29,7 @@ pub(crate) async fn ended(client: &Client) -> Error {
     Error::SessionExpired
 }
 
-/// A session that outlives its client, at the root of the ensemble.
+/// Opens a session without the chroot. The session is not closed when the client is dropped.
 pub(crate) async fn connect(ensemble: &Ensemble, security: &Security) -> Result<Client, Error> {
     let Ensemble { servers, session_timeout, .. } = ensemble;
     let connector = Client::connector().with_session_timeout(*session_timeout);
@@ -43,7 +43,7 @@ pub(crate) async fn connect(ensemble: &Ensemble, security: &Security) -> Result<
     Ok(client)
 }
 
-/// The same session below the chroot, which need not exist.
+/// Applies the chroot to a client. The chroot need not exist.
 pub(crate) fn chrooted(root: Client, ensemble: &Ensemble) -> Result<Client, OpenError> {
     let chroot = ensemble.chroot.as_str();
     if chroot.is_empty() {
@@ -53,8 +53,8 @@ pub(crate) fn chrooted(root: Client, ensemble: &Ensemble) -> Result<Client, Open
         .map_err(|_| OpenError::Config(format!("zookeeper.connect: invalid chroot {chroot}")))
 }
 
-/// Creates an ephemeral znode of this session, instead of what an earlier one left, and says by
-/// which transaction.
+/// Creates an ephemeral znode for this session, replacing one left by an earlier session. Returns
+/// the zxid of its creation.
 pub(crate) async fn claim(
     client: &Client,
     access: Access,
@@ -76,7 +76,7 @@ async fn try_claim(client: &Client, access: Access, path: &str, data: &[u8]) -> 
         }
         writer.add_create(path, data, &access.ephemeral(path))?;
         match writer.commit().await.map_err(Error::from) {
-            // It has just come, or gone: look again.
+            // The znode was just created or modified, so read it again.
             Ok(_) | Err(Error::NodeExists | Error::BadVersion) => {}
             Err(Error::NoNode) if found.is_some() => {}
             Err(error) => return Err(error),
@@ -84,13 +84,13 @@ async fn try_claim(client: &Client, access: Access, path: &str, data: &[u8]) -> 
     }
 }
 
-/// Whether a connection broke before the answer came. The library is connecting again then, and the
-/// next request waits for that. (It reports a connection that went silent by an error of its own.)
+/// Whether the connection broke before the response arrived. The client library then reconnects,
+/// and the next request waits for that. It reports a connection timeout as `Error::Custom`.
 pub(crate) fn is_lost(error: &Error) -> bool {
     matches!(error, Error::ConnectionLoss | Error::Custom(_))
 }
 
-/// Repeats what a lost connection interrupted, until the session is over.
+/// Retries an operation after each connection loss, until the session ends.
 pub(crate) async fn retried<T, F>(operation: impl Fn() -> F) -> Result<T, Error>
 where
     F: Future<Output = Result<T, Error>>,
@@ -112,7 +112,7 @@ pub(crate) async fn read(client: &Client, path: &str) -> Result<Option<Vec<u8>>,
     }
 }
 
-/// The names of a znode's children, sorted; none if it does not exist.
+/// The sorted names of a znode's children. Empty if the znode does not exist.
 pub(crate) async fn children(client: &Client, path: &str) -> Result<Vec<String>, Error> {
     let mut names = match retried(|| client.list_children(path)).await {
         Err(Error::NoNode) => Vec::new(),

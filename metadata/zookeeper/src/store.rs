@@ -1,4 +1,4 @@
-//! The store that the controller sees: [`MetadataStore`] on a ZooKeeper ensemble.
+//! The implementation of [`MetadataStore`] on a ZooKeeper ensemble.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -24,60 +24,60 @@ use crate::commit::{self, Cursor, WriteError};
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::credentials::UnprotectedCredentials;
 use crate::election::{Election, Request};
-use crate::leadership::{Standing, Term};
+use crate::leadership::{ElectionState, Term};
 use crate::load::{self, Loaded};
 use crate::znodes::Znode;
 use crate::znodes::plan::{self, CHANGES_BYTES_MAX, Change, Limits, Step, TooLarge};
 
-/// A transaction that is not known to be applied after this time is given up.
+/// A transaction whose outcome is still unknown after this time is abandoned.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
-/// What was on its way when leadership was lost has so long to be answered: the ensemble refuses it,
-/// which is a better answer than that nobody knows.
+/// How long to wait for an in-flight request after leadership is lost. A rejection from the
+/// ensemble is more useful to the caller than an unknown outcome.
 const DEPOSED_GRACE: Duration = Duration::from_millis(250);
-/// A successor that has not taken over after this time is no longer asked to.
+/// A leadership transfer is cancelled if the successor has not taken over within this time.
 const HANDOVER_TIMEOUT: Duration = Duration::from_millis(1500);
-/// What is left behind by a close that takes longer goes with the session.
+/// If closing takes longer, the ephemeral znodes remain until the session expires.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Smaller transactions are not split further: their size is not what breaks a connection.
+/// Transactions are not split below this size, which is too small to cause a disconnect.
 const TRANSACTION_BYTES_MIN: usize = 16 << 10;
-/// Requests to the election that wait for it.
-const REQUESTS: usize = 16;
-/// Findings about one tree that are logged one by one.
+/// Capacity of the request queue of the election task.
+const REQUEST_QUEUE_CAPACITY: usize = 16;
+/// Maximum number of external modifications that are logged individually per load.
 const FINDINGS_MAX: usize = 20;
 
 /// Cluster metadata in the znodes of a ZooKeeper ensemble.
 ///
-/// Every controller holds one open, whether it leads or not; it contends for leadership as long as
-/// it is open. Dropping it is like the death of its process: the ensemble notices when the session
-/// expires. Close it to let others go on at once.
+/// Every controller, active or standby, keeps a store open, and contends for leadership while it is
+/// open. Dropping the store acts like a process crash: the ensemble notices only when the session
+/// expires. Close it to let another controller take over immediately.
 pub struct ZooKeeperStore {
     config: Arc<ZooKeeperConfig>,
     ensemble: Ensemble,
-    standing: Arc<Standing>,
+    state: Arc<ElectionState>,
     requests: mpsc::Sender<Request>,
-    /// One load or commit at a time.
-    known: Mutex<Known>,
+    /// The lock serializes loads and commits.
+    cache: Mutex<Cache>,
     committed: AtomicU64,
     /// Halved whenever the ensemble keeps closing the connection on a transaction.
     transaction_bytes_max: AtomicUsize,
-    /// Ends with the store.
+    /// The election task, which is aborted when the store is dropped.
     tasks: SyncMutex<JoinSet<()>>,
 }
 
-/// What is known of the tree.
+/// The cached state of the tree.
 #[derive(Default)]
-struct Known {
-    /// The tree as this controller's term left it.
+struct Cache {
+    /// The tree after this controller's last load or commit.
     tree: Option<Tree>,
-    /// What was sent after that, if its end is not known.
+    /// A later write whose outcome is unknown.
     unsettled: Option<Unsettled>,
-    /// How often the lease had run out by then.
+    /// How many times the lease had expired at the last load.
     lapses: u64,
 }
 
 struct Unsettled {
     epoch: ControllerEpoch,
-    /// The token of a commit, and the image once it is applied.
+    /// The token of the commit, and the image that results if it is applied.
     commit: Option<(Uuid, ClusterImage)>,
 }
 
@@ -88,7 +88,7 @@ struct Tree {
 }
 
 impl Tree {
-    /// Whether the znodes hold what the last commit left.
+    /// Whether the image matches the digest of the last commit.
     fn is_intact(&self) -> bool {
         self.cursor.digest.is_none_or(|committed| committed == digest(&self.image))
     }
@@ -97,16 +97,16 @@ impl Tree {
 /// The ensemble as one store sees it.
 #[derive(Clone, Debug)]
 pub struct EnsembleView {
-    /// host:port,... and the chroot, as configured.
+    /// `host:port,...` and the chroot, as configured.
     pub connect: String,
-    /// Whether the ensemble answered within the lease.
+    /// Whether the lease is valid, which means that the ensemble has responded recently.
     pub connected: bool,
-    /// What the ensemble granted. `None`: there is no session.
+    /// The negotiated session timeout. `None` if there is no session.
     pub session_timeout: Option<Duration>,
     pub leadership: Leadership,
     /// The newest offset that this store loaded or committed.
     pub committed_offset: Offset,
-    /// The controllers that live, the active one included.
+    /// The live controllers, including the active one.
     pub candidates: Vec<Candidate>,
 }
 
@@ -118,36 +118,38 @@ pub struct Candidate {
     pub endpoint: String,
 }
 
-/// Why leadership stays where it is.
+/// Why a leadership transfer failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// Ask the active controller.
+    /// Only the active controller can transfer leadership.
     #[error("this controller is not the leader")]
     NotLeader,
-    /// Choose another one.
+    /// The requested successor is not alive.
     #[error("controller {0} has no session with ZooKeeper")]
     NoCandidate(ControllerId),
     #[error("no other controller has a session with ZooKeeper")]
     Alone,
-    /// Try again.
+    /// The transfer timed out, and may be retried.
     #[error("controller {0} did not take over within {HANDOVER_TIMEOUT:?}")]
     NotTaken(ControllerId),
 }
 
-/// Whether an ensemble can hold all of this: a znode has at most 1 MiB. Takes a second for a large cluster.
+/// Checks that an ensemble can hold the image, given the limit of 1 MiB per znode. Takes about a
+/// second for a large cluster.
 pub fn fits(image: &ClusterImage) -> Result<(), TooLarge> {
     let limits = Limits { chroot: "", bytes_max: CHANGES_BYTES_MAX };
-    plan::misfit(image, limits).map_or(Ok(()), Err)
+    plan::find_oversized(image, limits).map_or(Ok(()), Err)
 }
 
 impl ZooKeeperStore {
-    /// Begins a session and to contend for leadership, which is decided in its own time.
+    /// Starts a session and contends for leadership. The election completes asynchronously.
     ///
-    /// Returns when the ensemble has answered, or has not for a session timeout: then it is tried
-    /// for ever, and a later refusal is logged. Must be called inside a tokio runtime.
+    /// Returns when the ensemble has responded, or after a session timeout without a response. In
+    /// that case the store retries indefinitely, and logs any later rejection. Must be called
+    /// inside a tokio runtime.
     ///
-    /// The future is boxed so that the client library is compiled here, once, and not again in every
-    /// program that opens a store.
+    /// The future is boxed so that the client library is compiled here, once, and not again in
+    /// every program that opens a store.
     pub fn open(config: ZooKeeperConfig) -> BoxFuture<'static, Result<Self, OpenError>> {
         Self::join(config).boxed()
     }
@@ -156,26 +158,26 @@ impl ZooKeeperStore {
         let ensemble =
             Ensemble::new(&config.connect, &config.server_address_map, config.session_timeout_ms)?;
         let config = Arc::new(config);
-        let standing = Arc::new(Standing::new(config.generation));
-        let (requests, received) = mpsc::channel(REQUESTS);
-        let (tell, opened) = oneshot::channel();
+        let state = Arc::new(ElectionState::new(config.generation));
+        let (requests, received) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
+        let (opened_sender, opened) = oneshot::channel();
         let election = Election {
             ensemble: ensemble.clone(),
             config: config.clone(),
-            standing: standing.clone(),
+            state: state.clone(),
             requests: received,
             resigned_until: None,
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(election.run(tell));
-        // Leaves room for ACLs, which ZooKeeper expands to every identity of the session.
+        tasks.spawn(election.run(opened_sender));
+        // Reserve space for ACLs, which ZooKeeper expands to every identity of the session.
         let transaction_bytes_max = CHANGES_BYTES_MAX / if config.security.set_acl { 4 } else { 1 };
         let store = Self {
             config,
             ensemble,
-            standing,
+            state,
             requests,
-            known: Mutex::default(),
+            cache: Mutex::default(),
             committed: AtomicU64::new(0),
             transaction_bytes_max: AtomicUsize::new(transaction_bytes_max),
             tasks: SyncMutex::new(tasks),
@@ -183,177 +185,181 @@ impl ZooKeeperStore {
         opened.await.unwrap_or(Ok(())).map(|()| store)
     }
 
-    /// The brokers that hold an ephemeral znode in `/brokers/ids`. While the ensemble is away this
-    /// is what it was before.
+    /// The brokers that hold an ephemeral znode in `/brokers/ids`. The set keeps its last value
+    /// while the ensemble is unreachable.
     pub fn live(&self) -> watch::Receiver<BTreeSet<BrokerId>> {
-        self.standing.live()
+        self.state.live()
     }
 
-    /// The record that says which store serves, as far as this controller has seen it.
+    /// The last mode record that this controller has seen. It names the active store.
     pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
-        self.standing.mode()
+        self.state.mode()
     }
 
-    /// The tree as the ensemble has it now, with what other programs wrote there.
+    /// Reads the current tree from the ensemble, including changes by other clients.
     pub async fn read(&self) -> Result<(Position, ClusterImage), CommitError> {
         let no_session = || CommitError::Unavailable("there is no session with ZooKeeper".into());
-        let client = self.standing.client().ok_or_else(no_session)?;
+        let client = self.state.client().ok_or_else(no_session)?;
         let loaded = load::load(&client).await;
         let Loaded { cursor, tree } =
             loaded.map_err(|error| CommitError::Unavailable(error.to_string()))?;
-        Ok((Position { epoch: self.standing.epoch(), offset: cursor.offset }, tree.image))
+        Ok((Position { epoch: self.state.epoch(), offset: cursor.offset }, tree.image))
     }
 
-    /// What is known of the ensemble and of the controllers.
+    /// Returns this store's view of the ensemble and of the controllers.
     pub fn describe(&self) -> EnsembleView {
-        let candidates = self.standing.candidates().into_iter();
+        let candidates = self.state.candidates().into_iter();
         EnsembleView {
             connect: self.config.connect.clone(),
-            connected: self.standing.is_connected(),
-            session_timeout: self.standing.session_timeout(),
-            leadership: *self.standing.leadership().borrow(),
+            connected: self.state.is_connected(),
+            session_timeout: self.state.session_timeout(),
+            leadership: *self.state.leadership().borrow(),
             committed_offset: self.committed.load(Ordering::Relaxed),
             candidates: candidates.map(|(id, endpoint)| Candidate { id, endpoint }).collect(),
         }
     }
 
-    /// Gives leadership up, if this controller has it, and lets others go first for a second.
+    /// Gives up leadership if this controller has it, and stays out of elections for a second.
     pub async fn resign(&self) {
-        self.ask(Request::Resign).await;
+        self.send_request(Request::Resign).await;
     }
 
-    /// Hands leadership to a controller; `None`: to any other one. There is no moment without a
-    /// leader: the successor takes over what this controller keeps until then.
+    /// Transfers leadership to `to`, or to any other controller if it is `None`. There is no gap
+    /// without a leader: this controller leads until the successor takes over.
     pub async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), TransferError> {
         let me = self.config.controller_id;
-        let mut leadership = self.standing.leadership();
+        let mut leadership = self.state.leadership();
         let Leadership { epoch, leader } = *leadership.borrow_and_update();
         if leader != Some(me) {
             return Err(TransferError::NotLeader);
         }
-        let candidates = self.standing.candidates();
-        let heir = match to {
-            Some(heir) if heir == me => return Ok(()),
-            Some(heir) if candidates.contains_key(&heir) => heir,
-            Some(heir) => return Err(TransferError::NoCandidate(heir)),
+        let candidates = self.state.candidates();
+        let successor = match to {
+            Some(successor) if successor == me => return Ok(()),
+            Some(successor) if candidates.contains_key(&successor) => successor,
+            Some(successor) => return Err(TransferError::NoCandidate(successor)),
             None => {
                 let mut others = candidates.keys().filter(|id| **id != me);
                 *others.next().ok_or(TransferError::Alone)?
             }
         };
-        self.ask(|done| Request::Hand { to: Some(heir), done }).await;
+        self.send_request(|done| Request::Transfer { to: Some(successor), done }).await;
         let taken = leadership.wait_for(|now| now.epoch > epoch);
         if timeout(HANDOVER_TIMEOUT, taken).await.is_ok() {
             return Ok(());
         }
-        self.ask(|done| Request::Hand { to: None, done }).await;
-        Err(TransferError::NotTaken(heir))
+        self.send_request(|done| Request::Transfer { to: None, done }).await;
+        Err(TransferError::NotTaken(successor))
     }
 
-    /// Gives up leadership and everything else that the session holds. The store is of no use
+    /// Gives up leadership and deletes this session's ephemeral znodes. The store cannot be used
     /// afterwards.
     pub async fn close(&self) {
-        if timeout(CLOSE_TIMEOUT, self.ask(Request::Close)).await.is_err() {
+        if timeout(CLOSE_TIMEOUT, self.send_request(Request::Close)).await.is_err() {
             tracing::warn!(
                 "ZooKeeper did not respond; this controller's ephemeral znodes will be removed when its session expires"
             );
         }
         self.tasks.lock().expect("nothing panics while holding it").abort_all();
-        self.standing.end_session();
+        self.state.end_session();
     }
 
-    /// Has the election do something. It may be over, or wait for the ensemble.
-    async fn ask(&self, request: impl FnOnce(oneshot::Sender<()>) -> Request) {
-        let (done, answer) = oneshot::channel();
+    /// Sends a request to the election task and waits for its completion. Returns immediately if
+    /// the task has ended, and may block while the ensemble is unreachable.
+    async fn send_request(&self, request: impl FnOnce(oneshot::Sender<()>) -> Request) {
+        let (done, response) = oneshot::channel();
         if self.requests.send(request(done)).await.is_ok() {
-            answer.await.ok();
+            response.await.ok();
         }
     }
 
     async fn load_in_term(
         &self,
         term: &Term,
-        known: &mut Known,
+        cache: &mut Cache,
     ) -> Result<(Offset, ClusterImage), CommitError> {
-        let lapses = self.standing.lapses();
-        let is_intact = known.tree.as_ref().is_some_and(Tree::is_intact);
-        if known.lapses == lapses || !is_intact || !self.recall(term, known).await? {
-            self.read_in_term(term, known).await?;
-            self.adopt_from_kafka(term, known).await?;
+        let lapses = self.state.lapses();
+        let is_intact = cache.tree.as_ref().is_some_and(Tree::is_intact);
+        if cache.lapses == lapses || !is_intact || !self.recall(term, cache).await? {
+            self.read_in_term(term, cache).await?;
+            self.adopt_from_kafka(term, cache).await?;
         }
-        known.lapses = lapses;
-        let tree = known.tree.as_ref().expect("it has just been read or recalled");
+        cache.lapses = lapses;
+        let tree = cache.tree.as_ref().expect("it has just been read or recalled");
         let edited = || ConflictKind::Edited.because("another client changed or deleted znodes");
-        self.standing.set_conflict((!tree.is_intact()).then(edited));
+        self.state.set_conflict((!tree.is_intact()).then(edited));
         self.committed.store(tree.cursor.offset, Ordering::Relaxed);
         Ok((tree.cursor.offset, tree.image.clone()))
     }
 
-    /// Whether this controller still knows the tree after its lease had run out. Where it is elected again in its
-    /// own term nobody else has written, and to read a large tree again may take longer than the next lease.
-    async fn recall(&self, term: &Term, known: &mut Known) -> Result<bool, CommitError> {
-        let Some(tree) = known.tree.as_ref().filter(|tree| tree.epoch == term.epoch) else {
+    /// Tries to reuse the cached tree after a lease expiry, and returns whether it could. No other
+    /// controller can have written within the same term, and reading a large tree again may take
+    /// longer than the next lease.
+    async fn recall(&self, term: &Term, cache: &mut Cache) -> Result<bool, CommitError> {
+        let Some(tree) = cache.tree.as_ref().filter(|tree| tree.epoch == term.epoch) else {
             return Ok(false);
         };
         let (cursor, last) = self.while_leading(term, commit::settle(term)).await?;
-        let image = match known.unsettled.take().and_then(|it| it.commit) {
+        let image = match cache.unsettled.take().and_then(|it| it.commit) {
             _ if cursor.offset == tree.cursor.offset => tree.image.clone(),
             Some((token, image)) if token == last && cursor.offset == tree.cursor.offset + 1 => {
                 image
             }
             _ => return Ok(false),
         };
-        known.tree = Some(Tree { epoch: term.epoch, cursor, image });
+        cache.tree = Some(Tree { epoch: term.epoch, cursor, image });
         Ok(true)
     }
 
-    async fn read_in_term(&self, term: &Term, known: &mut Known) -> Result<(), CommitError> {
-        known.tree = None;
-        if known.unsettled.as_ref().is_some_and(|it| it.epoch == term.epoch) {
+    async fn read_in_term(&self, term: &Term, cache: &mut Cache) -> Result<(), CommitError> {
+        cache.tree = None;
+        if cache.unsettled.as_ref().is_some_and(|it| it.epoch == term.epoch) {
             self.while_leading(term, commit::settle(term)).await?;
         }
         let Loaded { mut cursor, tree } =
             self.while_leading(term, load::load(&term.client)).await?;
-        known.unsettled = None;
+        cache.unsettled = None;
         report(&tree.findings);
         for name in &tree.leftovers {
-            cursor = self.sweep(term, cursor, name, known).await?;
+            cursor = self.delete_leftovers(term, cursor, name, cache).await?;
         }
-        known.tree = Some(Tree { epoch: term.epoch, cursor, image: tree.image });
+        cache.tree = Some(Tree { epoch: term.epoch, cursor, image: tree.image });
         Ok(())
     }
 
-    /// Raises the level of a tree that only Kafka has used, for its transactions, ACLs, credentials and quotas. This
-    /// happens before the tree is served, so no broker ever runs without them.
-    async fn adopt_from_kafka(&self, term: &Term, known: &mut Known) -> Result<(), CommitError> {
+    /// Raises the feature level of a tree that only Kafka has used, to keep its transactions, ACLs,
+    /// credentials and quotas. This happens before the tree is served, so no broker ever runs
+    /// without them.
+    async fn adopt_from_kafka(&self, term: &Term, cache: &mut Cache) -> Result<(), CommitError> {
         let is_unused =
             |it: &Tree| it.image.feature_levels.is_none() && it.image.controllers.is_empty();
-        if !self.config.may_adopt() || !known.tree.as_ref().is_some_and(is_unused) {
+        if !self.config.may_adopt() || !cache.tree.as_ref().is_some_and(is_unused) {
             return Ok(());
         }
-        let tree = known.tree.take();
+        let tree = cache.tree.take();
         let inherited = self.while_leading(term, load::read_access(&term.client)).await?.records();
         let has_topics = tree.as_ref().is_some_and(|it| !it.image.topics.is_empty());
-        known.tree = tree;
+        cache.tree = tree;
         if has_topics || !inherited.is_empty() {
             let levels =
                 FeatureLevels { epoch: 1, levels: [(JANUS_VERSION.to_owned(), SECURITY)].into() };
-            // A failure must lead to another attempt, and not to serving the tree as it was.
+            // Drop the cache on failure, so that the next load retries the adoption instead of
+            // serving the tree at its old level.
             let written =
-                self.write(term, &[Record::FeatureLevels(levels)], &inherited, known).await;
-            written.inspect_err(|_| known.tree = None)?;
+                self.write(term, &[Record::FeatureLevels(levels)], &inherited, cache).await;
+            written.inspect_err(|_| cache.tree = None)?;
             tracing::info!("Adopted Kafka's metadata at {JANUS_VERSION} {SECURITY}");
         }
         Ok(())
     }
 
-    /// Removes what an interrupted removal of a topic left.
-    async fn sweep(
+    /// Deletes the znodes left by an interrupted topic deletion.
+    async fn delete_leftovers(
         &self,
         term: &Term,
         mut cursor: Cursor,
         name: &Arc<str>,
-        known: &mut Known,
+        cache: &mut Cache,
     ) -> Result<Cursor, CommitError> {
         let path = Znode::Topic(name.clone()).path();
         tracing::info!("Removing the remaining znodes of deleted topic {name}");
@@ -361,12 +367,12 @@ impl ZooKeeperStore {
         let below = commit::descendants(&term.client, &path).await;
         paths.extend(below.map_err(|error| CommitError::Unavailable(error.to_string()))?);
         let changes = paths.into_iter().rev().map(|path| Change::Delete { path }).collect();
-        known.unsettled = Some(Unsettled { epoch: term.epoch, commit: None });
+        cache.unsettled = Some(Unsettled { epoch: term.epoch, commit: None });
         for changes in plan::chunks(changes, self.limits()) {
             let write = commit::write(term, cursor, Uuid::new_v4(), changes);
             cursor = self.while_leading(term, write).await?;
         }
-        known.unsettled = None;
+        cache.unsettled = None;
         Ok(cursor)
     }
 
@@ -374,13 +380,13 @@ impl ZooKeeperStore {
         &self,
         term: &Term,
         records: &[Record],
-        known: &mut Known,
+        cache: &mut Cache,
     ) -> Result<Offset, CommitError> {
-        let current = known.tree.as_ref().is_some_and(|tree| tree.epoch == term.epoch);
-        if !current || known.unsettled.is_some() {
-            self.load_in_term(term, known).await?;
+        let current = cache.tree.as_ref().is_some_and(|tree| tree.epoch == term.epoch);
+        if !current || cache.unsettled.is_some() {
+            self.load_in_term(term, cache).await?;
         }
-        let tree = known.tree.as_ref().expect("it has just been loaded");
+        let tree = cache.tree.as_ref().expect("it has just been loaded");
         switch::check(tree.image.mode.as_deref(), term.epoch, records)?;
         let is_credential =
             |it: &Record| matches!(it, Record::UserCredential(it) if it.credential.is_some());
@@ -397,25 +403,27 @@ impl ZooKeeperStore {
                 Err(error) => return Err(CommitError::Unavailable(error.to_string())),
             };
             if !inherited.is_empty() {
-                // The level makes these znodes part of the metadata all at once, so the caller must load it again.
-                self.write(term, &records[..=last], &inherited, known).await?;
+                // Raising the level adds these znodes to the metadata, so the caller must reload
+                // it.
+                self.write(term, &records[..=last], &inherited, cache).await?;
                 return Err(CommitError::Unavailable(
                     "reloading with Kafka's ACLs, credentials and quotas".into(),
                 ));
             }
         }
-        self.write(term, records, &[], known).await
+        self.write(term, records, &[], cache).await
     }
 
-    /// `inherited` is already in the znodes, and becomes visible with the last of `records`.
+    /// Writes `records`. The `inherited` records are already in the znodes, and become visible with
+    /// the last of `records`.
     async fn write(
         &self,
         term: &Term,
         records: &[Record],
         inherited: &[Record],
-        known: &mut Known,
+        cache: &mut Cache,
     ) -> Result<Offset, CommitError> {
-        let tree = known.tree.as_ref().expect("the caller has loaded it");
+        let tree = cache.tree.as_ref().expect("the caller has loaded it");
         let mut cursor = tree.cursor;
         // A reduced limit is a guess, so it never causes a record to be rejected.
         let within = |bytes_max| {
@@ -430,33 +438,34 @@ impl ZooKeeperStore {
         for (done, Step { changes, mut image }) in steps.into_iter().enumerate() {
             inherited.iter().filter(|_| done + 1 == count).for_each(|record| image.apply(record));
             let (epoch, token) = (term.epoch, Uuid::new_v4());
-            known.unsettled = Some(Unsettled { epoch, commit: Some((token, image.clone())) });
+            cache.unsettled = Some(Unsettled { epoch, commit: Some((token, image.clone())) });
             cursor.digest = (image.level() >= DATA_SAFETY).then(|| digest(&image));
             let write = timed(commit::write(term, cursor, token, changes));
             cursor = match self.while_leading(term, write).await {
                 Ok(cursor) => cursor,
-                // Part of it is there, which is not nothing.
+                // Earlier transactions were applied, so the error must not claim that nothing
+                // changed.
                 Err(error) if done > 0 => {
                     let reason = format!("after {done} of {count} transactions: {error}");
                     return Err(CommitError::Unavailable(reason));
                 }
                 Err(error) => {
                     if matches!(error, CommitError::Fenced { .. }) {
-                        known.unsettled = None;
+                        cache.unsettled = None;
                     }
                     return Err(error);
                 }
             };
-            known.tree = Some(Tree { epoch, cursor, image });
-            known.unsettled = None;
+            cache.tree = Some(Tree { epoch, cursor, image });
+            cache.unsettled = None;
         }
         // A mode switch may overwrite an edited tree.
-        self.standing.set_conflict(None);
+        self.state.set_conflict(None);
         self.committed.store(cursor.offset, Ordering::Relaxed);
         Ok(cursor.offset)
     }
 
-    /// Goes on only as long as this controller is believed to lead.
+    /// Runs `work`, and abandons it shortly after this controller loses leadership.
     async fn while_leading<T>(
         &self,
         term: &Term,
@@ -466,7 +475,7 @@ impl ZooKeeperStore {
         let done = tokio::select! {
             biased;
             done = &mut work => done,
-            () = self.standing.deposed(self.config.controller_id, term.epoch) => {
+            () = self.state.deposed(self.config.controller_id, term.epoch) => {
                 let lost = || WriteError::Unknown("leadership was lost".into());
                 timeout(DEPOSED_GRACE, work).await.unwrap_or_else(|_| Err(lost()))
             }
@@ -474,8 +483,8 @@ impl ZooKeeperStore {
         match done {
             Ok(done) => Ok(done),
             Err(error) => {
-                // Whatever it was, the election should see for itself.
-                self.requests.try_send(Request::LookAgain).ok();
+                // Any write error may mean lost leadership, so make the election task recheck.
+                self.requests.try_send(Request::Recheck).ok();
                 Err(match error {
                     WriteError::Fenced { current } => {
                         CommitError::Fenced { ours: term.epoch, current }
@@ -488,7 +497,7 @@ impl ZooKeeperStore {
                     }
                     WriteError::Unknown(reason) => CommitError::Unavailable(reason),
                     WriteError::Edited(reason) => {
-                        self.standing.set_conflict(Some(ConflictKind::Edited.because(&reason)));
+                        self.state.set_conflict(Some(ConflictKind::Edited.because(&reason)));
                         CommitError::Unavailable(reason)
                     }
                 })
@@ -496,17 +505,17 @@ impl ZooKeeperStore {
         }
     }
 
-    /// The error for a commit under an epoch in which this controller does not lead. Another one may
-    /// have been elected without that this one has heard of it.
-    async fn refused(&self, ours: ControllerEpoch) -> CommitError {
+    /// The error for a commit in an epoch in which this controller is not the leader. Reads the
+    /// epoch from the ensemble, because this controller may have missed an election.
+    async fn not_leader_error(&self, ours: ControllerEpoch) -> CommitError {
         let unavailable = |reason: String| CommitError::Unavailable(reason);
-        let Some(client) = self.standing.client() else {
+        let Some(client) = self.state.client() else {
             return unavailable("there is no session with ZooKeeper".into());
         };
         match timed(commit::read_fences(&client)).await {
             Ok((term, ..)) => {
                 let current = ControllerEpoch { generation: self.config.generation, term };
-                let current = current.max(self.standing.epoch());
+                let current = current.max(self.state.epoch());
                 if current > ours {
                     CommitError::Fenced { ours, current }
                 } else {
@@ -526,31 +535,31 @@ impl ZooKeeperStore {
 #[async_trait]
 impl MetadataStore for ZooKeeperStore {
     fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.standing.leadership()
+        self.state.leadership()
     }
 
     fn conflict(&self) -> Option<Conflict> {
-        self.standing.conflict()
+        self.state.conflict()
     }
 
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
-        let mut known = self.known.lock().await;
-        if let Some(term) = self.standing.term() {
-            return self.load_in_term(&term, &mut known).await;
+        let mut cache = self.cache.lock().await;
+        if let Some(term) = self.state.term() {
+            return self.load_in_term(&term, &mut cache).await;
         }
         let (Position { offset, .. }, image) = self.read().await?;
         self.committed.store(offset, Ordering::Relaxed);
         Ok((offset, image))
     }
 
-    /// A batch whose JSON is larger than a transaction of the ensemble is applied as an ordered
-    /// series of them, each a valid state; when it fails in between, it is `Unavailable`.
+    /// A batch whose JSON exceeds one ZooKeeper transaction is applied as an ordered series of
+    /// transactions, each of which leaves a valid state. A failure partway is `Unavailable`.
     async fn commit(
         &self,
         epoch: ControllerEpoch,
         records: &[Record],
     ) -> Result<Offset, CommitError> {
-        let current = self.standing.epoch();
+        let current = self.state.epoch();
         if epoch < current {
             return Err(CommitError::Fenced { ours: epoch, current });
         }
@@ -558,10 +567,10 @@ impl MetadataStore for ZooKeeperStore {
         if bytes > BATCH_BYTES_MAX {
             return Err(CommitError::Refused(format!("a batch of {bytes} bytes is too large")));
         }
-        let mut known = self.known.lock().await;
-        match self.standing.term().filter(|term| term.epoch == epoch) {
-            Some(term) => self.commit_in_term(&term, records, &mut known).await,
-            None => Err(self.refused(epoch).await),
+        let mut cache = self.cache.lock().await;
+        match self.state.term().filter(|term| term.epoch == epoch) {
+            Some(term) => self.commit_in_term(&term, records, &mut cache).await,
+            None => Err(self.not_leader_error(epoch).await),
         }
     }
 }
@@ -572,7 +581,7 @@ async fn timed<T>(work: impl Future<Output = Result<T, WriteError>>) -> Result<T
     timeout(WRITE_TIMEOUT, work).await.unwrap_or_else(|_| Err(late()))
 }
 
-/// Says what somebody else did to the tree.
+/// Logs the modifications that other clients made to the tree.
 fn report(findings: &[String]) {
     for finding in findings.iter().take(FINDINGS_MAX) {
         tracing::warn!("External modification in ZooKeeper: {finding}");

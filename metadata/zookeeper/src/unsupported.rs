@@ -1,4 +1,5 @@
-//! Finds what Apache Kafka keeps in an ensemble and Janus would silently ignore, and Kafka itself.
+//! Detects a running Apache Kafka in an ensemble, and Kafka metadata that Janus would otherwise
+//! silently ignore.
 
 use std::collections::BTreeMap;
 
@@ -27,8 +28,8 @@ const TIERED: Kind = ("tiered-storage", "topics with tiered storage");
 /// The kinds that `janus.version` 3 supports.
 pub(crate) const ACCESS: [Kind; 3] = [ACLS, CREDENTIALS, QUOTAS];
 
-/// Where entries are, and how many slashes their paths have. Kafka creates the levels above them
-/// even when it has no entry.
+/// The root of each kind's entries, and the number of slashes in an entry's path. Kafka creates the
+/// parent znodes even when there are no entries.
 const ENTRIES: [(Kind, &str, usize); 4] = [
     (ACLS, "/kafka-acl", 3),
     (ACLS, "/kafka-acl-extended", 4),
@@ -44,7 +45,8 @@ pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(
         return Err(OpenError::KafkaRunning { connect: config.connect.clone(), path }.into());
     }
     let (mut names, mut findings) = (Vec::new(), Vec::new());
-    // Read before the level, which a controller raises before it registers.
+    // Read the registrations before the feature level, because a controller raises the level before
+    // it registers.
     let adopts = config.may_adopt() && children(client, CONTROLLERS).await?.is_empty();
     let mut advice = "";
     for (kind @ (name, description), path) in find(client).await? {

@@ -1,7 +1,8 @@
 //! Kafka's znodes for ACLs, SCRAM credentials and client quotas.
 //!
-//! Resource names of ACLs are not encoded, so those that ZooKeeper cannot store are kept below `/janus/acls`. The
-//! credentials and quotas of a user share one znode, which is also the parent of its quotas per client id.
+//! Resource names of ACLs are not encoded, so those that ZooKeeper cannot store are kept below
+//! `/janus/acls`. The credentials and quotas of a user share one znode, which is also the parent of
+//! its quotas per client id.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,12 +32,12 @@ fn acl_directories() -> impl Iterator<Item = String> {
     by_type(LITERAL).chain(by_type(PREFIXED)).chain([ENCODED.to_owned()])
 }
 
-/// The znodes whose children are entities, apart from each [`subdirectory`].
+/// The znodes whose children are entities, not including each [`subdirectory`].
 pub(crate) fn directories() -> Vec<String> {
     acl_directories().chain([USERS, CLIENTS, IPS].map(str::to_owned)).collect()
 }
 
-/// The parent of further entities below a znode.
+/// For a user's znode, returns the parent of its quotas per client id.
 pub(crate) fn subdirectory(znode: &Znode) -> Option<String> {
     matches!(znode, Znode::Entity(QuotaEntity::User(_)))
         .then(|| format!("{}/clients", znode.path()))
@@ -120,7 +121,7 @@ fn acls_value(image: &ClusterImage, pattern: &ResourcePattern) -> Option<Vec<u8>
     (!acls.is_empty()).then(|| json::render(&AclsJson { version: 1, acls }))
 }
 
-/// No entry is ever skipped, because it might be a denial.
+/// Fails instead of skipping an invalid entry, because the entry might be a deny rule.
 pub(super) fn parse_acls(
     path: &str,
     data: &[u8],
@@ -202,7 +203,8 @@ pub(super) fn parse_entity(
     Ok(records)
 }
 
-/// The difference between the znodes of two images. Parents are created before their children, and deleted after them.
+/// The changes that turn the znodes of one image into those of another. Parents are created before
+/// their children, and deleted after them.
 pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage) -> Vec<Change> {
     let mut values: BTreeMap<String, [Option<Vec<u8>>; 2]> = BTreeMap::new();
     if before.level() < SECURITY && after.level() >= SECURITY {

@@ -1,4 +1,4 @@
-//! The image, out of what was read from the tree.
+//! Builds the metadata image from the znodes that were read.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use metadata::{
 use super::json::{self, Assignment, ReadError, TopicValue};
 use super::{Directory, Znode, access};
 
-/// Collects znodes in any order, topics before the states of their partitions.
+/// Collects znodes in any order, except that a topic must precede its partition states.
 #[derive(Debug, Default)]
 pub(crate) struct Assembly {
     image: ClusterImage,
@@ -22,18 +22,18 @@ pub(crate) struct Assembly {
     leftovers: Vec<Arc<str>>,
 }
 
-/// What the tree says.
+/// The result of reading a tree.
 #[derive(Debug)]
 pub(crate) struct Assembled {
     pub(crate) image: ClusterImage,
-    /// What somebody else must have done to the tree.
+    /// Anomalies that another ZooKeeper client must have caused.
     pub(crate) findings: Vec<String>,
-    /// Topics that are gone, but whose znodes have not all been removed yet.
+    /// Deleted topics whose znodes have not all been removed yet.
     pub(crate) leftovers: Vec<Arc<str>>,
 }
 
 impl Assembly {
-    /// Says which child of a directory holds something.
+    /// Maps a child of a directory to its znode. An invalid name is recorded as a finding.
     pub(crate) fn child(&mut self, (path, znode): Directory, name: &str) -> Option<Znode> {
         let znode = znode(name);
         if znode.is_none() {
@@ -54,7 +54,7 @@ impl Assembly {
             Znode::ClusterId => {
                 Record::Cluster(Cluster { id: json::parse_cluster_id(path, data)? })
             }
-            // They are there before anything is written to them.
+            // These znodes exist, empty, before their first write.
             Znode::ProducerIds | Znode::Features if data.is_empty() => return Ok(()),
             Znode::ProducerIds => Record::ProducerIds(json::parse_producer_ids(path, data)?),
             Znode::Features => {
@@ -120,14 +120,15 @@ impl Assembly {
         self.image.level()
     }
 
-    /// The states that must be added.
+    /// The partition state znodes that still have to be added.
     pub(crate) fn states(&self) -> impl Iterator<Item = Znode> {
         self.assignments.keys().cloned().map(Znode::State)
     }
 
     /// All errors are logged; the first one is returned.
     pub(crate) fn finish(mut self) -> Result<Assembled, ReadError> {
-        // Kafka's tools may create a topic by its assignment alone; the controller does the rest.
+        // Kafka's tools may write only a topic's assignment, and leave the states to the
+        // controller.
         for (id, assignment) in std::mem::take(&mut self.assignments) {
             if self.image.topics.contains_key(&id.topic) {
                 let path = Znode::State(id.clone()).path();
@@ -150,7 +151,7 @@ impl Assembly {
     }
 }
 
-/// A partition that nobody has led yet. Every replica holds all there is, which is nothing.
+/// A partition that has never had a leader. Its log is empty, so every replica is in sync.
 fn new_partition(id: TopicPartition, assignment: Assignment) -> Partition {
     Partition {
         id,

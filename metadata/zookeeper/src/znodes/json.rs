@@ -1,7 +1,7 @@
-//! The value of every znode that holds an entity.
+//! The JSON format of every znode that holds an entity.
 //!
-//! Readers take what Kafka 3.9 writes, where our own members are missing; writers add theirs. Each
-//! member or znode of ours carries a format version, and a newer one is refused.
+//! Readers accept what Kafka 3.9 writes, which lacks the Janus members; writers add them. Each
+//! Janus member or znode has a format version, and a newer version is rejected.
 
 use std::collections::BTreeMap;
 
@@ -45,7 +45,7 @@ impl ReadError {
 }
 
 pub(crate) fn parse<T: DeserializeOwned>(path: &str, data: &[u8]) -> Result<T, ReadError> {
-    // The format first: what a newer program wrote may look different.
+    // Check the format version first, because a newer release may use a different structure.
     match format_of(path, data) {
         Some(found) if found > FORMAT_VERSION_MAX => {
             Err(ReadError::NewerFormat { path: path.into(), found })
@@ -54,7 +54,8 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &str, data: &[u8]) -> Result<T, R
     }
 }
 
-/// The version of what is ours in a znode: all of it below `/janus`, one member elsewhere.
+/// The Janus format version of a znode: the top-level `version` below `/janus`, and that of the
+/// `janus` member elsewhere.
 fn format_of(path: &str, data: &[u8]) -> Option<u32> {
     #[derive(Deserialize)]
     struct Ours {
@@ -135,7 +136,7 @@ struct ProducerIdsExtra {
     broker_epoch: i64,
 }
 
-/// Kafka's block of producer ids.
+/// The size of a producer id block, as in Kafka.
 const PRODUCER_ID_BLOCK: i64 = 1000;
 
 pub(crate) fn producer_ids(ids: &ProducerIds) -> Vec<u8> {
@@ -162,7 +163,7 @@ pub(crate) fn parse_producer_ids(path: &str, data: &[u8]) -> Result<ProducerIds,
 #[derive(Serialize, Deserialize)]
 struct FeaturesJson {
     version: u32,
-    /// 1: enabled.
+    /// 1 means enabled.
     status: u32,
     features: BTreeMap<String, FeatureJson>,
 }
@@ -222,12 +223,13 @@ struct TopicJson {
     janus: Option<TopicExtra>,
 }
 
-/// Only where the topic does not count exactly the partitions that are listed.
+/// Present only if the topic is incomplete, or its partition count differs from the number of
+/// listed partitions.
 #[derive(Serialize, Deserialize)]
 struct TopicExtra {
     version: u32,
-    /// How many partitions the topic counts. Nothing where there is no topic id: then the
-    /// partitions belong to a topic that is being created.
+    /// The topic's partition count. It is 0 if there is no topic id: the listed partitions then
+    /// belong to a topic that is being created.
     partitions: i32,
 }
 
@@ -239,7 +241,8 @@ pub(crate) struct Assignment {
     pub(crate) removing: Vec<BrokerId>,
 }
 
-/// A topic's znode: id and count, unless the topic is not complete, and all assignments.
+/// The contents of a topic's znode: the id and partition count, unless the topic is incomplete, and
+/// all assignments.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct TopicValue {
     pub(crate) topic: Option<(Uuid, i32)>,
@@ -303,12 +306,12 @@ pub(crate) fn parse_topic(path: &str, data: &[u8]) -> Result<TopicValue, ReadErr
 #[derive(Serialize, Deserialize)]
 struct StateJson {
     version: u32,
-    /// -1: none.
+    /// -1 if there is no leader.
     leader: BrokerId,
     leader_epoch: i32,
     controller_epoch: u64,
     isr: Vec<BrokerId>,
-    /// 1: recovering.
+    /// 1 while the leader is recovering.
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_recovery_state: Option<u8>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -323,7 +326,7 @@ struct StateExtra {
     elr: Vec<BrokerId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_known_leader: Option<BrokerId>,
-    /// Nobody is in sync, whatever `isr` says to Kafka.
+    /// The real ISR is empty, and `isr` is filled only for Kafka.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     isr_is_empty: bool,
 }
@@ -332,8 +335,8 @@ const RECOVERING: u8 = 1;
 
 /// `term` is the controller epoch under which this is written.
 ///
-/// Kafka's controller elects out of the ISR alone, and never leaves it empty. So where no replica is in sync, those
-/// that may lead all the same stand there.
+/// Kafka's controller elects only from the ISR, and never leaves it empty. An empty ISR is
+/// therefore written as the ELR or, if that is empty too, as the last known leader.
 pub(crate) fn state(partition: &Partition, term: u64) -> Vec<u8> {
     let isr_is_empty = partition.isr.is_empty();
     let eligible = match partition.elr.is_empty() {

@@ -1,12 +1,13 @@
-//! What stands where in the ensemble: the one mapping between records and znodes.
+//! The layout of the tree: the single mapping between records and znodes.
 //!
-//! Paths and JSON are Kafka's, those of its ZooKeeper mode at version 3.9. What Kafka has no place
-//! for stands in a member `janus` of its JSON, or below `/janus`. Everything here is pure:
+//! Paths and JSON are those of Kafka 3.9 in ZooKeeper mode. Data that Kafka has no place for is
+//! stored in a `janus` member of its JSON, or below `/janus`. All of this module is pure:
 //!
-//! - `json`: the value of every znode that holds an entity, `signs` of every other one.
+//! - `json`: the format of every znode that holds an entity.
+//! - `signs`: the format of the other znodes (liveness, election, commit offset).
 //! - `access`: ACLs, credentials and quotas, which are read from `janus.version` 3 on.
-//! - `plan`: what to write so that one image becomes another.
-//! - `assembly`: the image, out of what was read.
+//! - `plan`: the writes that turn one image into another.
+//! - `assembly`: builds the image from the znodes that were read.
 
 pub(crate) mod access;
 pub(crate) mod assembly;
@@ -27,18 +28,20 @@ pub(crate) const CLUSTER_ID: &str = "/cluster/id";
 pub(crate) const BROKER_IDS: &str = "/brokers/ids";
 pub(crate) const PRODUCER_IDS: &str = "/latest_producer_id_block";
 pub(crate) const FEATURE: &str = "/feature";
-/// Holds the finalized `janus.version` as its format version, which keeps older controllers from starting.
+/// Holds the finalized `janus.version` as its format version, which keeps older controllers from
+/// starting.
 pub(crate) const JANUS: &str = "/janus";
-/// Counts commits; written with each of them.
+/// The offset of the last commit. Every commit updates it.
 pub(crate) const OFFSET: &str = "/janus/offset";
 pub(crate) const MODE: &str = "/janus/mode";
 pub(crate) const LAST_BROKER_EPOCH: &str = "/janus/last_broker_epoch";
 pub(crate) const COPIED: &str = "/janus/copied";
-/// Separate from `/feature`, because Kafka exits when it finds a feature there that it does not support.
+/// Separate from `/feature`, because Kafka exits when it finds a feature there that it does not
+/// support.
 const FEATURE_LEVELS: &str = "/janus/features";
 const LINEAGE: &str = "/janus/lineage";
 const DELETION_PROOFS: &str = "/janus/tombstones";
-/// Ephemeral: the controllers that live.
+/// The parent of the ephemeral znodes of live controllers.
 pub(crate) const CANDIDATES: &str = "/janus/candidates";
 
 const TOPICS: &str = "/brokers/topics";
@@ -49,11 +52,11 @@ const CLIENT_METRICS: &str = "/config/client-metrics";
 const BROKERS: &str = "/janus/brokers";
 pub(crate) const CONTROLLERS: &str = "/janus/controllers";
 
-/// The name of the default of all brokers, as Kafka writes it.
+/// The entity name that Kafka uses for a default, such as the cluster-wide broker config.
 const DEFAULT: &str = "<default>";
 
-/// What must be there before anything else, parents first. The first part is what Kafka creates when a
-/// broker starts, whether we use it or not: people and tools expect it.
+/// The znodes that are created at startup, parents first. The first ones are those that a Kafka
+/// broker creates. Janus does not use all of them, but operators and tools expect them.
 pub(crate) const BASE: [&str; 26] = [
     "/consumers",
     "/brokers",
@@ -101,16 +104,16 @@ pub(crate) enum Znode {
     Broker(BrokerId),
     Controller(ControllerId),
     Config(ConfigResource),
-    /// The id of a topic, and which brokers hold its partitions.
+    /// The id and the replica assignment of a topic.
     Topic(Arc<str>),
-    /// Leadership and membership of one partition.
+    /// The leader and ISR of one partition.
     State(TopicPartition),
     Acls(ResourcePattern),
     /// The quotas of an entity and, for a user, its credentials.
     Entity(QuotaEntity),
 }
 
-/// Those that are always at the same place.
+/// The znodes that have a fixed path.
 pub(crate) const SINGLE: [Znode; 8] = [
     Znode::Lineage,
     Znode::FeatureLevels,
@@ -122,7 +125,7 @@ pub(crate) const SINGLE: [Znode; 8] = [
     Znode::Copied,
 ];
 
-/// A znode whose children hold entities, and what a child of some name is.
+/// The path of a znode whose children hold entities, and the parser of a child's name.
 pub(crate) type Directory = (&'static str, fn(&str) -> Option<Znode>);
 
 pub(crate) const DIRECTORIES: [Directory; 8] = [
@@ -185,8 +188,8 @@ pub(crate) fn candidate_path(id: ControllerId) -> String {
     format!("{CANDIDATES}/{id}")
 }
 
-/// A name as a znode's name, as Kafka sanitizes names: percent-encoded as in a URL. Names of topics
-/// stay as they are.
+/// Percent-encodes a name for use in a znode path, as Kafka sanitizes names. Valid topic names are
+/// unchanged.
 fn encode_name(name: &str) -> String {
     match name {
         "" => return "%".into(),
@@ -206,7 +209,7 @@ fn encode_name(name: &str) -> String {
     encoded
 }
 
-/// `None`: nobody encodes a name like that.
+/// Returns `None` unless `encoded` is exactly what `encode_name` produces.
 fn decode_name(encoded: &str) -> Option<Arc<str>> {
     if encoded == "%" {
         return Some("".into());

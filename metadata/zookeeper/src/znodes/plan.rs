@@ -1,9 +1,10 @@
-//! What to write so that one image becomes another, cut into transactions that the ensemble takes.
+//! Plans the writes that turn one image into another, split into transactions that fit the
+//! ensemble's size limit.
 //!
-//! Nearly always that is one transaction. JSON is larger than our own encoding, so a large batch can
-//! exceed what one transaction holds; then it becomes an ordered series of them, each of which leaves
-//! the tree as some prefix of the records would. The removal of a large topic makes it invisible
-//! with the first transaction; the rest only cleans up.
+//! One transaction is nearly always enough. JSON is larger than the binary record encoding, so a
+//! large batch can exceed the limit. It then becomes an ordered series of transactions, each of
+//! which leaves the tree as some prefix of the records would. When a large topic is deleted, the
+//! first transaction hides it, and the others only clean up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,14 +16,14 @@ use metadata::{ClusterImage, ConfigResource, Partition, Record};
 
 use super::{DELETION_PROOFS, JANUS, Znode, json, partition_path, partitions_path, signs};
 
-/// The longest packet that a server takes by default (`jute.maxbuffer`).
+/// The largest packet that a server accepts by default (`jute.maxbuffer`).
 const PACKET_BYTES_MAX: usize = 0xf_ffff;
-/// What a transaction has beyond its changes: headers, the fence and the offset.
+/// The size of a transaction besides its changes: headers, the epoch check and the offset update.
 const OVERHEAD_BYTES: usize = 1024;
-/// Room for the changes of one transaction.
+/// Maximum size of the changes of one transaction.
 pub(crate) const CHANGES_BYTES_MAX: usize = PACKET_BYTES_MAX - OVERHEAD_BYTES;
 
-/// What happens to one znode.
+/// An operation on one znode.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Create { path: String, data: Vec<u8> },
@@ -37,10 +38,10 @@ impl Change {
         }
     }
 
-    /// Bytes that this takes in a transaction, as jute encodes it.
+    /// The size of this change in a transaction, in ZooKeeper's jute encoding.
     pub(crate) fn encoded_len(&self, chroot: &str) -> usize {
-        // Kind, end mark and error code; the lengths of path and value; then what is the kind's
-        // own: everybody's access and flags, or a version.
+        // Each operation has a header (type, done flag, error code) and a length-prefixed path and
+        // value. A create adds the open ACL and flags; the other types add a version.
         const HEADER: usize = 4 + 1 + 4;
         const ACCESS: usize = 4 + (4 + 4 + "world".len() + 4 + "anyone".len());
         let path = 4 + chroot.len() + self.path().len();
@@ -54,28 +55,28 @@ impl Change {
     }
 }
 
-/// One transaction, and the image that the tree shows after it.
+/// One transaction, and the image that the tree holds after it.
 #[derive(Debug)]
 pub(crate) struct Step {
     pub(crate) changes: Vec<Change>,
     pub(crate) image: ClusterImage,
 }
 
-/// One entity needs more than a transaction holds.
+/// A single entity does not fit into a transaction.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{path} would take {bytes} bytes, more than the {room} that fit into a transaction")]
+#[error("{path} would take {bytes} bytes, more than the {capacity} that fit into a transaction")]
 pub struct TooLarge {
     path: String,
     bytes: usize,
-    room: usize,
+    capacity: usize,
 }
 
-/// The bounds of a transaction.
+/// The size limit of a transaction.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits<'a> {
-    /// Stands before every path.
+    /// Prefixes every path, so it counts toward the size.
     pub(crate) chroot: &'a str,
-    /// For the changes of one transaction.
+    /// Maximum size of the changes of one transaction.
     pub(crate) bytes_max: usize,
 }
 
@@ -105,7 +106,7 @@ pub(crate) fn plan(
         [] | [_] => {
             let largest = changes.iter().max_by_key(|change| change.encoded_len(""));
             let path = largest.map_or_else(String::new, |change| change.path().to_owned());
-            Err(TooLarge { path, bytes, room: limits.bytes_max })
+            Err(TooLarge { path, bytes, capacity: limits.bytes_max })
         }
         _ => {
             let pieces = bytes.div_ceil(limits.bytes_max).clamp(2, records.len());
@@ -120,7 +121,7 @@ pub(crate) fn plan(
     }
 }
 
-/// Makes a topic an empty one that is not complete, then removes what nobody sees any more.
+/// Hides a topic by rewriting it as an empty, incomplete one, then deletes its znodes.
 fn remove_in_steps(
     name: &Arc<str>,
     changes: Vec<Change>,
@@ -140,7 +141,7 @@ fn remove_in_steps(
     Ok(steps)
 }
 
-/// Cuts changes that may be made one after the other.
+/// Splits changes that need not be atomic into transactions, in order.
 pub(crate) fn chunks(changes: Vec<Change>, limits: Limits<'_>) -> Vec<Vec<Change>> {
     let mut chunks = Vec::new();
     let (mut chunk, mut bytes) = (Vec::new(), 0);
@@ -159,27 +160,27 @@ pub(crate) fn chunks(changes: Vec<Change>, limits: Limits<'_>) -> Vec<Vec<Change
     chunks
 }
 
-/// An entity that would need more than a transaction holds; `None`: an ensemble can hold all of the image.
-pub(crate) fn misfit(image: &ClusterImage, limits: Limits<'_>) -> Option<TooLarge> {
-    // Beside the largest znode a transaction has the states of some partitions.
+/// Returns the largest znode of the image if it does not fit into a transaction.
+pub(crate) fn find_oversized(image: &ClusterImage, limits: Limits<'_>) -> Option<TooLarge> {
+    // A transaction may hold some partition states in addition to the largest znode.
     const SPARE_BYTES: usize = 4 << 10;
-    let room = limits.bytes_max.saturating_sub(SPARE_BYTES);
+    let capacity = limits.bytes_max.saturating_sub(SPARE_BYTES);
     let changes = changes(&ClusterImage::default(), image, 0);
     let sizes = changes.iter().map(|change| (change.encoded_len(limits.chroot), change.path()));
     let (bytes, path) = sizes.max()?;
-    (bytes > room).then(|| TooLarge { path: path.to_owned(), bytes, room })
+    (bytes > capacity).then(|| TooLarge { path: path.to_owned(), bytes, capacity })
 }
 
-/// The difference between the trees of two images, in an order in which it can be made: parents
-/// appear before their children and go after them. The cost follows what changed.
+/// The changes that turn the tree of one image into that of another. Parents are created before
+/// their children and deleted after them. The cost is proportional to the changes.
 pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) -> Vec<Change> {
     let mut changes = Vec::new();
     singles(before, after, &mut changes);
     changes.extend(super::access::changes(before, after));
-    differences(&before.brokers, &after.brokers, &mut changes, |id, value| {
+    diff_map(&before.brokers, &after.brokers, &mut changes, |id, value| {
         (Znode::Broker(*id), value.map(|it| json::broker(it)))
     });
-    differences(&before.controllers, &after.controllers, &mut changes, |id, value| {
+    diff_map(&before.controllers, &after.controllers, &mut changes, |id, value| {
         (Znode::Controller(*id), value.map(|it| json::controller(it)))
     });
     configs(before, after, &mut changes);
@@ -225,7 +226,7 @@ fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     if let Some(ids) = &after.producer_ids
         && before.producer_ids != after.producer_ids
     {
-        // Always there, as in Kafka.
+        // This znode always exists, as in Kafka.
         changes.push(put(true, &Znode::ProducerIds, json::producer_ids(ids)));
     }
     if let Some(mode) = &after.mode
@@ -249,13 +250,14 @@ fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     }
 }
 
-/// Their parent exists only while there are any, so a tree at the initial level does not have it.
+/// The parent znode exists only while there are deletion proofs, so a tree at the initial level
+/// does not have it.
 fn deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
     let (had, has) = (!before.deletion_proofs.is_empty(), !after.deletion_proofs.is_empty());
     if has && !had {
         changes.push(Change::Create { path: DELETION_PROOFS.into(), data: Vec::new() });
     }
-    differences(&before.deletion_proofs, &after.deletion_proofs, changes, |sequence, value| {
+    diff_map(&before.deletion_proofs, &after.deletion_proofs, changes, |sequence, value| {
         let data = value.map(|it| json::versioned(Record::DeletionProof(**it).level(), it));
         (Znode::DeletionProof(*sequence), data)
     });
@@ -264,7 +266,7 @@ fn deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Ve
     }
 }
 
-/// Topics have a znode for their configuration even when there is none, as in Kafka.
+/// As in Kafka, every topic has a config znode, even if its config is empty.
 fn configs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
     let mut touched = BTreeSet::new();
     for item in before.configs.diff(&after.configs) {
@@ -289,7 +291,7 @@ fn configs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     }
 }
 
-/// Whether the tree of an image has a znode for this.
+/// Whether the tree of an image has a config znode for the resource.
 fn has_config(image: &ClusterImage, resource: &ConfigResource) -> bool {
     let is_topic = match resource {
         ConfigResource::Topic(name) => image.topics.contains_key(name),
@@ -298,8 +300,8 @@ fn has_config(image: &ClusterImage, resource: &ConfigResource) -> bool {
     is_topic || image.configs.contains_key(resource)
 }
 
-/// One znode for every entry of a map.
-fn differences<K: Ord, V: PartialEq>(
+/// Adds the changes for a map that is stored as one znode per entry.
+fn diff_map<K: Ord, V: PartialEq>(
     before: &OrdMap<K, V>,
     after: &OrdMap<K, V>,
     changes: &mut Vec<Change>,
@@ -318,18 +320,18 @@ fn differences<K: Ord, V: PartialEq>(
     }
 }
 
-/// What happened to one topic and its partitions.
+/// The changes to one topic and its partitions.
 #[derive(Default)]
-struct TopicDifference<'a> {
-    /// The topic's own znode has another value.
+struct TopicDelta<'a> {
+    /// The topic's own znode must be written.
     assignments_changed: bool,
-    /// Partitions whose state must be written, and whether they are there already.
+    /// Partitions whose state must be written, each with whether its znode already exists.
     written: Vec<(bool, &'a Partition)>,
     removed: Vec<&'a Partition>,
 }
 
 fn topics(before: &ClusterImage, after: &ClusterImage, term: u64, changes: &mut Vec<Change>) {
-    let mut touched: BTreeMap<&Arc<str>, TopicDifference<'_>> = BTreeMap::new();
+    let mut touched: BTreeMap<&Arc<str>, TopicDelta<'_>> = BTreeMap::new();
     for item in before.topics.diff(&after.topics) {
         let (DiffItem::Add(name, _)
         | DiffItem::Remove(name, _)
@@ -358,8 +360,8 @@ fn topics(before: &ClusterImage, after: &ClusterImage, term: u64, changes: &mut 
             }
         }
     }
-    for (name, difference) in touched {
-        topic(before, after, name, difference, term, changes);
+    for (name, delta) in touched {
+        topic(before, after, name, delta, term, changes);
     }
 }
 
@@ -367,7 +369,7 @@ fn topic(
     before: &ClusterImage,
     after: &ClusterImage,
     name: &Arc<str>,
-    difference: TopicDifference<'_>,
+    delta: TopicDelta<'_>,
     term: u64,
     changes: &mut Vec<Change>,
 ) {
@@ -376,7 +378,7 @@ fn topic(
     };
     let (was, is) = (exists(before), exists(after));
     let znode = Znode::Topic(name.clone());
-    for partition in difference.removed {
+    for partition in delta.removed {
         changes.push(Change::Delete { path: Znode::State(partition.id.clone()).path() });
         changes.push(Change::Delete { path: partition_path(name, partition.id.partition) });
     }
@@ -385,7 +387,7 @@ fn topic(
         changes.push(Change::Delete { path: znode.path() });
         return;
     }
-    if difference.assignments_changed {
+    if delta.assignments_changed {
         let partitions = after.partitions_of(name).map(|it| &**it);
         let topic = after.topics.get(name).map(|it| &**it);
         changes.push(put(was, &znode, json::topic(topic, partitions)));
@@ -393,7 +395,7 @@ fn topic(
     if !was {
         changes.push(Change::Create { path: partitions_path(name), data: Vec::new() });
     }
-    for (exists, partition) in difference.written {
+    for (exists, partition) in delta.written {
         if !exists {
             let path = partition_path(name, partition.id.partition);
             changes.push(Change::Create { path, data: Vec::new() });
@@ -419,7 +421,7 @@ fn same_state(old: &Partition, new: &Partition) -> bool {
     *new == Partition { replicas, adding_replicas, removing_replicas, ..old.clone() }
 }
 
-/// Where the changes' znodes must hang, from the top down, without those that they create.
+/// The ancestors that the changes require but do not create, parents first.
 pub(crate) fn missing_parents(changes: &[Change]) -> BTreeSet<&str> {
     let created: BTreeSet<&str> = changes
         .iter()
@@ -431,7 +433,7 @@ pub(crate) fn missing_parents(changes: &[Change]) -> BTreeSet<&str> {
     parents.filter(|path| !created.contains(path)).collect()
 }
 
-/// The znodes above a path, without the root.
+/// The ancestors of a path, excluding the root.
 fn ancestors(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').skip(1).map(|(at, _)| &path[..at])
 }

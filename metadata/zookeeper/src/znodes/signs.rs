@@ -1,4 +1,4 @@
-//! The value of every znode that holds no entity: signs of life, the election, the count of commits.
+//! The format of the znodes that hold no entity: liveness, the election and the commit offset.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,8 @@ use super::json::{FORMAT_VERSION, ReadError, parse, render};
 #[derive(Serialize)]
 struct BrokerIdJson<'a> {
     version: u32,
-    /// Of the first plaintext listener, for the oldest of clients; none: null and -1.
+    /// `host` and `port` are those of the first plaintext listener, for very old clients. Without
+    /// one they are null and -1.
     host: Option<&'a str>,
     port: i32,
     jmx_port: i32,
@@ -24,7 +25,8 @@ struct BrokerIdJson<'a> {
     features: BTreeMap<String, i16>,
 }
 
-/// Only a sign of life. `now` is in milliseconds since 1970.
+/// The value of a broker's ephemeral znode, which Janus uses only for liveness. `now` is in
+/// milliseconds since 1970.
 pub(crate) fn broker_id(listeners: &[Listener], rack: Option<&str>, now: u128) -> Vec<u8> {
     let plaintext = listeners.iter().find(|it| it.security_protocol == "PLAINTEXT");
     let endpoint = |it: &Listener| {
@@ -69,15 +71,17 @@ pub(crate) fn parse_candidate(path: &str, data: &[u8]) -> Result<String, ReadErr
 
 // `/janus/offset`
 
-/// How many commits there were, and which was the last one.
+/// The offset and the token of the last commit.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct OffsetJson {
-    /// The finalized `janus.version`, which keeps an older standby that is still running from committing.
+    /// The finalized `janus.version`, which keeps an older standby that is still running from
+    /// committing.
     pub(crate) version: u32,
     pub(crate) offset: Offset,
-    /// Tells a commit whose answer was lost from everybody else's.
+    /// A unique token, by which a controller recognizes its own commit after a lost response.
     pub(crate) commit: Uuid,
-    /// Of the metadata after that commit, from `janus.version` 2 on. Reveals changes by other clients.
+    /// The digest of the metadata after that commit, from `janus.version` 2 on. It reveals changes
+    /// by other clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) digest: Option<u64>,
 }
@@ -135,18 +139,18 @@ fn no_epoch() -> i64 {
     -1
 }
 
-/// What the active controller says of itself in `/controller`.
+/// The contents of `/controller`, which describe the active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lock {
     pub(crate) controller: ControllerId,
-    /// Milliseconds since 1970 at which it was elected.
+    /// The time of the election, in milliseconds since 1970.
     pub(crate) timestamp: String,
-    /// Under which it leads. `None`: Kafka or a human wrote it.
+    /// The term of the election. `None` if Kafka or an operator wrote the znode.
     pub(crate) term: Option<u64>,
     pub(crate) endpoint: Option<String>,
     /// The controller that is asked to take over.
     pub(crate) successor: Option<ControllerId>,
-    /// Nobody leads here: the cluster has moved on, to a store of this generation.
+    /// If set, there is no leader: the cluster has switched to a store of this generation.
     pub(crate) left: Option<u32>,
 }
 
@@ -156,7 +160,7 @@ pub(crate) fn lock(lock: &Lock) -> Vec<u8> {
         version: 2,
         brokerid: lock.controller,
         timestamp: lock.timestamp.clone(),
-        // Where it is set, Kafka's brokers leave the lock to a quorum of controllers.
+        // If this is set, Kafka's brokers treat `/controller` as owned by a KRaft quorum.
         kraft_controller_epoch: lock.left.map_or(no_epoch(), i64::from),
         janus: extra.map(|(controller_epoch, endpoint)| LockExtra {
             version: FORMAT_VERSION,

@@ -1,4 +1,4 @@
-//! The mapping, against a tree in memory that is as strict as ZooKeeper.
+//! Tests the mapping between records and znodes on an in-memory tree with ZooKeeper's rules.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 
 use super::assembly::{Assembled, Assembly};
 use super::json::ReadError;
-use super::plan::{CHANGES_BYTES_MAX, Change, Limits, misfit, plan};
+use super::plan::{CHANGES_BYTES_MAX, Change, Limits, find_oversized, plan};
 use super::signs::{self, Lock};
 use super::{BASE, CONTROLLER, DIRECTORIES, SINGLE, Znode, access, decode_name, encode_name};
 
@@ -26,7 +26,7 @@ mod records;
 mod access_records;
 
 const WIDE: Limits<'static> = Limits { chroot: "", bytes_max: CHANGES_BYTES_MAX };
-/// So little that batches are cut, and enough for every single entity.
+/// Small enough to split batches, and large enough for any single entity.
 const NARROW: Limits<'static> = Limits { chroot: "/chroot", bytes_max: 3000 };
 const TERM: u64 = 4;
 
@@ -47,7 +47,7 @@ impl Tree {
         below.filter(|name| !name.contains('/')).map(str::to_owned).collect()
     }
 
-    /// One transaction.
+    /// Applies one transaction.
     fn write(&mut self, changes: &[Change]) {
         for change in changes {
             match change {
@@ -109,7 +109,7 @@ fn bytes(changes: &[Change], limits: Limits<'_>) -> usize {
     changes.iter().map(|change| change.encoded_len(limits.chroot)).sum()
 }
 
-/// Kafka's sign of no leader is not a broker's id, and no two topics have one id.
+/// Generates records in which no leader is -1 (Kafka's "no leader") and topic ids are unique.
 fn record() -> impl Strategy<Value = Record> {
     records::record().prop_map(|record| match record {
         Record::Partition(it) => {
@@ -142,7 +142,7 @@ proptest! {
     }
 
     #[test]
-    fn what_is_written_is_read(batches in vec(vec(record(), 0..12), 0..8)) {
+    fn records_round_trip_through_znodes(batches in vec(vec(record(), 0..12), 0..8)) {
         let (mut tree, mut image) = (Tree::new(), ClusterImage::default());
         for batch in batches {
             let steps = plan(&image, &batch, TERM, WIDE).unwrap();
@@ -213,7 +213,7 @@ fn names_that_kafka_uses_stay_as_they_are() {
     }
 }
 
-/// Every kind of znode, literally: Kafka's tools read this, and later versions of this program.
+/// Pins the exact value of every kind of znode, which Kafka's tools and later releases read.
 #[test]
 fn golden() {
     let topic_id = Uuid::from_u128(0x1234_5678_9abc_def0_1122_3344_5566_7788);
@@ -308,8 +308,8 @@ fn golden() {
     tree.0.insert("/janus".into(), signs::format(1));
     tree.0.insert("/janus/offset".into(), signs::offset(1, 17, Uuid::nil(), None));
     tree.0.insert("/janus/candidates/101".into(), signs::candidate("controller1:9093"));
-    let sign_of_life = signs::broker_id(&listeners, Some("dc1"), 1_795_505_725_024);
-    tree.0.insert("/brokers/ids/1".into(), sign_of_life);
+    let liveness = signs::broker_id(&listeners, Some("dc1"), 1_795_505_725_024);
+    tree.0.insert("/brokers/ids/1".into(), liveness);
     let text: String = tree
         .0
         .iter()
@@ -394,7 +394,7 @@ fn kafkas_own_tree_is_read() {
     let lock = signs::parse_lock(CONTROLLER, &tree.0[CONTROLLER]).unwrap();
     assert_eq!((lock.controller, lock.term, lock.endpoint), (1, None, None));
 
-    // What we write on top of it is read as well.
+    // Changes that Janus writes on top of Kafka's tree can be read back too.
     let shrunk = Record::from(Partition { partition_epoch: 1, leader: None, ..expected });
     for step in plan(&image, std::slice::from_ref(&shrunk), TERM, WIDE).unwrap() {
         tree.write(&step.changes);
@@ -405,7 +405,7 @@ fn kafkas_own_tree_is_read() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named() {
+fn a_read_error_names_the_znode() {
     let read = |path: &str, data: &str| {
         let mut tree = Tree::new();
         tree.0.insert(path.into(), data.into());
@@ -437,7 +437,7 @@ fn a_topic_of_kafkas_tools_starts_without_states() {
     assert_eq!(findings.len(), 2);
 }
 
-/// As in Kafka.
+/// Kafka also keeps an empty config znode for every topic.
 #[test]
 fn a_topic_has_a_configuration_even_if_it_is_empty() {
     let path = "/config/topics/orders";
@@ -491,7 +491,7 @@ fn the_removal_of_a_large_topic_takes_effect_at_once() {
 }
 
 #[test]
-fn an_entity_that_fits_into_no_transaction_is_refused() {
+fn an_entity_that_fits_into_no_transaction_is_rejected() {
     let values = BTreeMap::from([("key".to_owned(), "x".repeat(2000))]);
     let record = Record::Config(Config { resource: ConfigResource::BrokerDefault, values });
     let narrow = Limits { chroot: "", bytes_max: 1000 };
@@ -500,18 +500,18 @@ fn an_entity_that_fits_into_no_transaction_is_refused() {
 }
 
 #[test]
-fn what_an_ensemble_cannot_hold_is_found_before_a_cluster_moves_there() {
+fn an_oversized_znode_is_detected_before_a_mode_switch() {
     let value = |bytes| {
         let values = BTreeMap::from([("key".to_owned(), "x".repeat(bytes))]);
         Record::Config(Config { resource: ConfigResource::BrokerDefault, values })
     };
-    let misfit = |bytes| misfit(&ClusterImage::from_records(&[value(bytes)]), WIDE);
-    assert_eq!(misfit(1_000_000), None);
-    let error = misfit(1_048_000).unwrap().to_string();
+    let find_oversized = |bytes| find_oversized(&ClusterImage::from_records(&[value(bytes)]), WIDE);
+    assert_eq!(find_oversized(1_000_000), None);
+    let error = find_oversized(1_048_000).unwrap().to_string();
     assert!(error.contains("/config/brokers/<default> would take 1048"), "{error}");
 }
 
-/// Plans what the controller decides on, if it does.
+/// Returns whether the controller accepts the command, and asserts that its records then fit.
 fn accepted(image: &ClusterImage, command: &Command) -> bool {
     let Ok(records) = decide(&Defaults::default(), image, command) else { return false };
     plan(image, &records, TERM, WIDE).expect("the controller refuses what does not fit");
@@ -535,7 +535,8 @@ fn a_configuration_that_the_controller_accepts_fits_into_a_transaction() {
     assert!(!accepted(180_000));
 }
 
-/// While a partition moves, its topic's znode names old and new replicas, and both apart.
+/// During a reassignment, the topic's znode lists the old and new replicas twice: in the
+/// assignment, and in `adding_replicas` or `removing_replicas`.
 #[test]
 fn a_reassignment_that_the_controller_accepts_fits_into_a_transaction() {
     const PARTITIONS: i32 = 14_000;

@@ -1,4 +1,4 @@
-//! Brokers live while they hold their znode, and know it.
+//! Broker leases: a broker is alive while it holds its znode, and notices when it loses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use zookeeper_client::Client;
 
 use crate::controllers::{Controller, config, connect, eventually};
-use crate::server::{Cable, Server};
+use crate::server::{Proxy, Server};
 
 fn lease(connect: &str, broker_id: BrokerId) -> BrokerLeaseConfig {
     let listener = Listener {
@@ -32,7 +32,7 @@ fn hold(connect: &str, broker_id: BrokerId) -> BrokerLease {
     BrokerLease::hold(lease(connect, broker_id)).unwrap()
 }
 
-/// A controller, whose live set this is.
+/// Starts an active controller, and returns it with its set of live brokers.
 async fn controller(connect: &str) -> (Controller, watch::Receiver<BTreeSet<BrokerId>>) {
     let controller = Controller::start(config(connect, 101)).await;
     controller.leads(ControllerEpoch::default()).await;
@@ -63,14 +63,14 @@ async fn a_broker_lives_until_it_releases_its_znode() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_broker_that_is_cut_off_knows_before_it_is_dead_to_others() {
+async fn a_partitioned_broker_loses_its_lease_before_its_session_expires() {
     let server = Server::shared();
-    let cable = Cable::to(server.port).await;
+    let proxy = Proxy::to(server.port).await;
     let connect = connect(server);
     let (_controller, mut live) = controller(&connect).await;
     let config = BrokerLeaseConfig {
         session_timeout_ms: 2000,
-        server_address_map: [(server.address(), format!("127.0.0.1:{}", cable.port))].into(),
+        server_address_map: [(server.address(), format!("127.0.0.1:{}", proxy.port))].into(),
         ..lease(&connect, 7)
     };
     let broker = BrokerLease::hold(config).unwrap();
@@ -78,16 +78,16 @@ async fn a_broker_that_is_cut_off_knows_before_it_is_dead_to_others() {
     eventually(renewals.wait_for(Option::is_some)).await.unwrap();
     are_live(&mut live, &[7]).await;
 
-    cable.cut();
+    proxy.pause();
     eventually(renewals.wait_for(Option::is_none)).await.unwrap();
     are_live(&mut live, &[]).await;
-    cable.mend();
+    proxy.resume();
     eventually(renewals.wait_for(Option::is_some)).await.unwrap();
     are_live(&mut live, &[7]).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_broker_takes_its_own_place_and_a_replaced_one_leaves_it() {
+async fn a_newer_lease_replaces_the_znode_and_the_older_one_waits() {
     let connect = connect(Server::shared());
     let (_controller, mut live) = controller(&connect).await;
     let older = hold(&connect, 7);
@@ -106,17 +106,18 @@ async fn a_restarted_broker_takes_its_own_place_and_a_replaced_one_leaves_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_znode_that_somebody_deletes_comes_back() {
+async fn an_externally_deleted_znode_is_recreated() {
     let connect = connect(Server::shared());
     let (_controller, mut live) = controller(&connect).await;
     let _broker = hold(&connect, 7);
     are_live(&mut live, &[7]).await;
-    let stranger = Client::connect(&connect).await.unwrap();
-    let (_, created, _) = stranger.get_and_watch_data("/brokers/ids/7").await.unwrap();
-    stranger.delete("/brokers/ids/7", None).await.unwrap();
+    let other_client = Client::connect(&connect).await.unwrap();
+    let (_, created, _) = other_client.get_and_watch_data("/brokers/ids/7").await.unwrap();
+    other_client.delete("/brokers/ids/7", None).await.unwrap();
     eventually(async {
         loop {
-            let (stat, changed) = stranger.check_and_watch_stat("/brokers/ids/7").await.unwrap();
+            let (stat, changed) =
+                other_client.check_and_watch_stat("/brokers/ids/7").await.unwrap();
             if stat.is_some_and(|stat| stat.czxid > created.czxid) {
                 break;
             }
@@ -128,7 +129,7 @@ async fn a_znode_that_somebody_deletes_comes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bad_connect_string_is_refused() {
-    let refused = BrokerLease::hold(lease("zk1", 7)).map(drop);
-    assert!(matches!(refused, Err(OpenError::Config(_))), "{refused:?}");
+async fn an_invalid_connect_string_is_rejected() {
+    let rejected = BrokerLease::hold(lease("zk1", 7)).map(drop);
+    assert!(matches!(rejected, Err(OpenError::Config(_))), "{rejected:?}");
 }

@@ -1,4 +1,4 @@
-//! Commits: applied once, whatever happens to answers, and whoever else writes to the tree.
+//! Commits are applied exactly once, despite lost responses and writes by other clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,18 +10,18 @@ use metadata::{
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
 use crate::controllers::{Controller, config, connect, eventually, record};
-use crate::server::{Cable, Server};
+use crate::server::{Proxy, Server};
 
 const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
 const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
 
-/// A leader that has loaded, and a client of somebody else.
+/// Returns a leader that has loaded the tree, its epoch, and an external ZooKeeper client.
 async fn leader() -> (Controller, ControllerEpoch, Client) {
     let leader = Controller::start(config(&connect(Server::shared()), 1)).await;
     let epoch = leader.leads(ANY).await;
     leader.store.load().await.unwrap();
-    let stranger = leader.stranger().await;
-    (leader, epoch, stranger)
+    let other_client = leader.other_client().await;
+    (leader, epoch, other_client)
 }
 
 fn partition(topic: &str, number: i32) -> Record {
@@ -35,24 +35,24 @@ fn topic(name: &str, partitions: i32) -> Vec<Record> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_whose_answer_is_lost_is_applied_once() {
+async fn a_commit_whose_response_is_lost_is_applied_once() {
     let server = Server::shared();
-    let cable = Cable::to(server.port).await;
+    let proxy = Proxy::to(server.port).await;
     let direct = connect(server);
     let mut config = config(&direct, 1);
-    config.connect = direct.replace(&server.port.to_string(), &cable.port.to_string());
+    config.connect = direct.replace(&server.port.to_string(), &proxy.port.to_string());
     let leader = Controller::start(config).await;
     let epoch = leader.leads(ANY).await;
     let before = leader.store.commit(epoch, &[record("a", 1)]).await.unwrap();
-    let stranger = Client::connect(&direct).await.unwrap();
-    let (_, _, changed) = stranger.get_and_watch_data("/config/groups/a").await.unwrap();
+    let other_client = Client::connect(&direct).await.unwrap();
+    let (_, _, changed) = other_client.get_and_watch_data("/config/groups/a").await.unwrap();
 
-    cable.cut_answers();
+    proxy.pause_responses();
     let store = leader.store.clone();
     let committing = tokio::spawn(async move { store.commit(epoch, &[record("a", 2)]).await });
     eventually(changed.changed()).await;
     assert!(!committing.is_finished(), "there is no answer");
-    cable.replace();
+    proxy.drop_connections();
     let offset = eventually(committing).await.unwrap().unwrap();
     assert_eq!(offset, before + 1, "once");
     let (loaded, image) = leader.store.load().await.unwrap();
@@ -62,37 +62,37 @@ async fn a_commit_whose_answer_is_lost_is_applied_once() {
 
 /// An older controller reads `/janus` when it starts, and `/janus/offset` when it is elected.
 #[tokio::test(flavor = "multi_thread")]
-async fn finalizing_raises_the_format_of_the_tree_for_good() {
-    let (leader, epoch, stranger) = leader().await;
+async fn finalizing_raises_the_format_of_the_tree_permanently() {
+    let (leader, epoch, other_client) = leader().await;
     let finalize = Record::FeatureLevels(FeatureLevels::at(2));
     for (record, format) in [(record("a", 1), 1), (finalize, 2), (record("a", 2), 2)] {
         leader.store.commit(epoch, &[record]).await.unwrap();
         for path in ["/janus", "/janus/offset"] {
-            let text = String::from_utf8(stranger.get_data(path).await.unwrap().0).unwrap();
+            let text = String::from_utf8(other_client.get_data(path).await.unwrap().0).unwrap();
             assert!(text.starts_with(&format!(r#"{{"version":{format}"#)), "{path}: {text}");
         }
         leader.store.load().await.unwrap();
     }
 }
 
-/// Brokers have seen higher offsets than those of a count that begins anew.
+/// The offset must not restart from 0, because brokers have seen higher offsets.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_count_that_somebody_deleted_goes_on() {
-    let (leader, epoch, stranger) = leader().await;
+async fn the_offset_continues_after_its_znode_is_deleted() {
+    let (leader, epoch, other_client) = leader().await;
     let before = leader.store.commit(epoch, &[record("a", 1)]).await.unwrap();
-    stranger.delete("/janus/offset", None).await.unwrap();
+    other_client.delete("/janus/offset", None).await.unwrap();
     let after = leader.store.commit(epoch, &[record("a", 2)]).await.unwrap();
     assert_eq!(after, before + 1);
     assert_eq!(leader.value("a").await.as_deref(), Some("2"));
 }
 
-/// The question whether the session is alive must not wait behind what is read: the leader would resign, be
-/// elected again, and read again, for ever.
+/// Lease renewals must not queue behind the reads. Otherwise the leader would lose its lease,
+/// regain it and reload, in an endless loop.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tree_is_read_that_takes_longer_than_a_session_lasts() {
+async fn a_load_may_take_longer_than_the_session_timeout() {
     const PARTITIONS: i32 = 6_000;
     const SESSION: Duration = Duration::from_secs(2);
-    // Of its own: the tree would stay in the memory that all other tests share.
+    // Use a separate server, because the large tree would stay in the shared server's memory.
     let server = Server::start();
     let direct = connect(&server);
     let first = Controller::start(config(&direct, 1)).await;
@@ -100,11 +100,11 @@ async fn a_tree_is_read_that_takes_longer_than_a_session_lasts() {
     first.store.commit(epoch, &topic("large", PARTITIONS)).await.unwrap();
     first.kill();
 
-    let cable = Cable::to(server.port).await;
-    cable.slow_answers(400);
+    let proxy = Proxy::to(server.port).await;
+    proxy.throttle_responses(400);
     let mut slow = config(&direct, 2);
     slow.session_timeout_ms = SESSION.as_millis() as u32;
-    slow.connect = direct.replace(&server.port.to_string(), &cable.port.to_string());
+    slow.connect = direct.replace(&server.port.to_string(), &proxy.port.to_string());
     let second = Controller::start(slow).await;
     second.leads(epoch).await;
     let started = Instant::now();
@@ -114,10 +114,10 @@ async fn a_tree_is_read_that_takes_longer_than_a_session_lasts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_commit_that_was_given_up_is_settled_before_the_next_load() {
+async fn a_cancelled_commit_is_settled_before_the_next_load() {
     let (leader, epoch, _) = leader().await;
     for round in 0..20 {
-        // Its future is dropped at some point of the way.
+        // Each round cancels the commit at a different point.
         let store = leader.store.clone();
         let commit = tokio::spawn(async move { store.commit(epoch, &[record("a", round)]).await });
         for _ in 0..round {
@@ -132,16 +132,16 @@ async fn a_commit_that_was_given_up_is_settled_before_the_next_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_somebody_else_deletes_or_creates_is_written_over() {
-    let (leader, epoch, stranger) = leader().await;
+async fn externally_created_or_deleted_znodes_are_overwritten() {
+    let (leader, epoch, other_client) = leader().await;
     leader.store.commit(epoch, &[record("a", 1)]).await.unwrap();
     leader.store.commit(epoch, &topic("orders", 2)).await.unwrap();
 
-    stranger.delete("/config/groups/a", None).await.unwrap();
-    stranger.create("/config/groups/b", b"by hand", &PERSISTENT).await.unwrap();
+    other_client.delete("/config/groups/a", None).await.unwrap();
+    other_client.create("/config/groups/b", b"by hand", &PERSISTENT).await.unwrap();
     for path in ["/brokers/topics/orders/partitions/1/state", "/brokers/topics/orders/partitions/1"]
     {
-        stranger.delete(path, None).await.unwrap();
+        other_client.delete(path, None).await.unwrap();
     }
     let mut changed = topic("orders", 2);
     for record in &mut changed {
@@ -156,22 +156,22 @@ async fn what_somebody_else_deletes_or_creates_is_written_over() {
     assert_eq!(leader.value("a").await.as_deref(), Some("2"));
     assert_eq!(leader.value("b").await.as_deref(), Some("2"));
 
-    // A topic goes with what others hung below it, and without what others took away.
-    stranger.create("/brokers/topics/orders/note", b"", &PERSISTENT).await.unwrap();
-    stranger.create("/brokers/topics/orders/note/deep", b"", &PERSISTENT).await.unwrap();
-    stranger.delete("/brokers/topics/orders/partitions/0/state", None).await.unwrap();
+    // Topic deletion removes the znodes that another client added, and tolerates missing ones.
+    other_client.create("/brokers/topics/orders/note", b"", &PERSISTENT).await.unwrap();
+    other_client.create("/brokers/topics/orders/note/deep", b"", &PERSISTENT).await.unwrap();
+    other_client.delete("/brokers/topics/orders/partitions/0/state", None).await.unwrap();
     leader.store.commit(epoch, &[Record::TopicRemoved("orders".into())]).await.unwrap();
-    assert_eq!(stranger.check_stat("/brokers/topics/orders").await.unwrap(), None);
+    assert_eq!(other_client.check_stat("/brokers/topics/orders").await.unwrap(), None);
     let (_, image) = leader.store.load().await.unwrap();
     assert!(image.topics.is_empty() && image.partitions.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn somebody_elses_commit_count_makes_the_outcome_unknown_and_loading_helps() {
-    let (leader, epoch, stranger) = leader().await;
+async fn an_external_write_to_the_offset_fails_a_commit_until_the_next_load() {
+    let (leader, epoch, other_client) = leader().await;
     leader.store.commit(epoch, &[record("a", 1)]).await.unwrap();
-    let (data, _) = stranger.get_data("/janus/offset").await.unwrap();
-    stranger.set_data("/janus/offset", &data, None).await.unwrap();
+    let (data, _) = other_client.get_data("/janus/offset").await.unwrap();
+    other_client.set_data("/janus/offset", &data, None).await.unwrap();
     let unknown = leader.store.commit(epoch, &[record("a", 2)]).await.unwrap_err().to_string();
     assert!(unknown.contains("/janus/offset"), "{unknown}");
     assert_eq!(leader.value("a").await.as_deref(), Some("1"));
@@ -180,36 +180,36 @@ async fn somebody_elses_commit_count_makes_the_outcome_unknown_and_loading_helps
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_interrupted_removal_left_is_removed() {
-    let (leader, epoch, stranger) = leader().await;
+async fn an_interrupted_topic_deletion_is_completed() {
+    let (leader, epoch, other_client) = leader().await;
     leader.store.commit(epoch, &topic("large", 3)).await.unwrap();
     let invisible = br#"{"version":3,"partitions":{},"janus":{"version":1,"partitions":0}}"#;
-    stranger.set_data("/brokers/topics/large", invisible, None).await.unwrap();
+    other_client.set_data("/brokers/topics/large", invisible, None).await.unwrap();
     let (_, image) = leader.store.load().await.unwrap();
     assert!(image.topics.is_empty() && image.partitions.is_empty());
-    assert_eq!(stranger.check_stat("/brokers/topics/large").await.unwrap(), None);
+    assert_eq!(other_client.check_stat("/brokers/topics/large").await.unwrap(), None);
     leader.store.commit(epoch, &topic("large", 2)).await.unwrap();
     let (_, image) = leader.store.load().await.unwrap();
     assert_eq!(image.partitions.len(), 2);
 }
 
-/// The tree that Kafka 3.9.1 left, taken over as it is.
+/// Janus takes over an unmodified tree that Kafka 3.9.1 wrote.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tree_of_kafka_is_taken_over() {
     let mut config = config(&connect(Server::shared()), 1);
     config.cluster_id = "gcYtisckSF6L8_dUK1ZU0w".into();
     config.ignored_metadata = vec!["quotas".into()];
     let (root, chroot) = config.connect.split_once('/').unwrap();
-    let stranger = Client::connect(root).await.unwrap();
-    stranger.mkdir(&format!("/{chroot}"), &PERSISTENT).await.unwrap();
-    let stranger = stranger.chroot(format!("/{chroot}")).unwrap();
+    let other_client = Client::connect(root).await.unwrap();
+    other_client.mkdir(&format!("/{chroot}"), &PERSISTENT).await.unwrap();
+    let other_client = other_client.chroot(format!("/{chroot}")).unwrap();
     let fixture = include_str!("../fixtures/kafka-3.9.1.json");
     let znodes: BTreeMap<String, Option<String>> = serde_json::from_str(fixture).unwrap();
     for (path, data) in &znodes {
-        // Those of sessions are over.
+        // Skip the ephemeral znodes, which disappear with Kafka's sessions.
         if path != "/controller" && !path.starts_with("/brokers/ids/") {
             let data = data.as_deref().unwrap_or_default();
-            stranger.create(path, data.as_bytes(), &PERSISTENT).await.unwrap();
+            other_client.create(path, data.as_bytes(), &PERSISTENT).await.unwrap();
         }
     }
     let leader = Controller::start(config).await;

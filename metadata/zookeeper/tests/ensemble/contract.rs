@@ -1,4 +1,4 @@
-//! The contract of every store, on three controllers and one ZooKeeper server.
+//! Runs the `MetadataStore` contract test on three controllers and one ZooKeeper server.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,14 +10,14 @@ use metadata::{ControllerEpoch, ControllerId, MetadataStore};
 use crate::controllers::{Controller, config, connect};
 use crate::server::Server;
 
-/// Leaders leave by turns in every way there is.
+/// Deposes leaders in rotation by a kill, a resignation, deleting `/controller`, and a transfer.
 struct Ensemble {
     controllers: Vec<Controller>,
     deposed: usize,
 }
 
 impl Ensemble {
-    /// The place of a controller that leads according to itself.
+    /// The index of a controller that considers itself the leader.
     async fn leader(&self) -> usize {
         let leads =
             self.controllers.iter().map(|it| Box::pin(it.leads(ControllerEpoch::default())));
@@ -42,13 +42,13 @@ impl Contenders for Ensemble {
             }
             1 => self.controllers[leader].store.resign().await,
             2 => {
-                let by_hand = self.controllers[leader].stranger().await;
-                by_hand.delete("/controller", None).await.ok();
+                let other_client = self.controllers[leader].other_client().await;
+                other_client.delete("/controller", None).await.ok();
             }
             _ => {
-                let heir = self.controllers[(leader + 1) % 3].config.controller_id;
+                let successor = self.controllers[(leader + 1) % 3].config.controller_id;
                 let store = &self.controllers[leader].store;
-                if let Err(error) = store.transfer_leadership(Some(heir)).await {
+                if let Err(error) = store.transfer_leadership(Some(successor)).await {
                     println!("the leader stays: {error}");
                     store.resign().await;
                 }

@@ -1,4 +1,4 @@
-//! Controllers of a test, as far as the ensemble sees them: a store and a listening port each.
+//! Minimal controllers for tests: each consists of a store and a listening port.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener as StdListener;
@@ -17,10 +17,10 @@ use zookeeper_client::Client;
 
 use crate::server::{Server, WAIT_TIMEOUT};
 
-/// Shorter than a session: what only its end brings about does not count.
+/// Shorter than the session timeout, so that a session expiry cannot hide a mutant.
 const TIMEOUT_WITH_MUTANTS: Duration = Duration::from_secs(5);
 
-/// The one of the contract.
+/// The cluster id that the contract test uses.
 pub(crate) const CLUSTER_ID: &str = "5L6g3nShT-eMCtK--X86sw";
 
 pub(crate) struct Controller {
@@ -29,7 +29,7 @@ pub(crate) struct Controller {
     runtime: Option<Runtime>,
 }
 
-/// host:port,.../chroot that no other test uses.
+/// Returns a connect string with a chroot that no other test uses.
 pub(crate) fn connect(server: &Server) -> String {
     static TESTS: AtomicUsize = AtomicUsize::new(0);
     format!("{}/test/{}", server.address(), TESTS.fetch_add(1, Ordering::Relaxed))
@@ -39,7 +39,7 @@ pub(crate) fn config(connect: &str, id: i32) -> ZooKeeperConfig {
     init_tracing();
     ZooKeeperConfig {
         connect: connect.into(),
-        // The longest that a tick of 500 ms allows: nobody is deposed because the machine is slow.
+        // The maximum for a tick of 500 ms, so that a slow machine does not depose a leader.
         session_timeout_ms: 10_000,
         controller_id: id,
         endpoint: String::new(),
@@ -91,8 +91,8 @@ impl Controller {
         }
     }
 
-    /// Ends without any farewell, as the end of its process would, whoever still holds its store:
-    /// sockets close, the session stays until it expires.
+    /// Simulates a process crash, even if the store is still referenced: the sockets close, and the
+    /// session remains until it expires.
     pub(crate) fn kill(mut self) -> ZooKeeperConfig {
         self.end();
         self.config.clone()
@@ -104,19 +104,19 @@ impl Controller {
         }
     }
 
-    /// The epoch in which this one leads, newer than `after`.
+    /// Waits until this controller leads in an epoch newer than `after`, and returns that epoch.
     pub(crate) async fn leads(&self, after: ControllerEpoch) -> ControllerEpoch {
         let me = self.config.controller_id;
         self.sees(|now| now.leader == Some(me) && now.epoch > after).await.epoch
     }
 
-    /// Waits until the store says so.
-    pub(crate) async fn sees(&self, mut so: impl FnMut(&Leadership) -> bool) -> Leadership {
+    /// Waits until the store's leadership satisfies the condition.
+    pub(crate) async fn sees(&self, mut condition: impl FnMut(&Leadership) -> bool) -> Leadership {
         let mut leadership = self.store.leadership();
-        *eventually(leadership.wait_for(|now| so(now))).await.expect("the store is open")
+        *eventually(leadership.wait_for(|now| condition(now))).await.expect("the store is open")
     }
 
-    /// What the leader reads, as soon as it can.
+    /// Loads the image. After a failure, waits for leadership and retries.
     pub(crate) async fn load(&self) -> ClusterImage {
         eventually(async {
             loop {
@@ -129,15 +129,15 @@ impl Controller {
         .await
     }
 
-    /// The value that the leader reads under this name.
+    /// Loads the value that [`record`] stored under this name.
     pub(crate) async fn value(&self, name: &str) -> Option<String> {
         let image = self.load().await;
         let values = image.configs.get(&ConfigResource::Group(name.into()))?;
         values.get("key").cloned()
     }
 
-    /// A client of another program, on the same chroot.
-    pub(crate) async fn stranger(&self) -> Client {
+    /// Connects an external ZooKeeper client to the same chroot.
+    pub(crate) async fn other_client(&self) -> Client {
         Client::connector().connect(&self.config.connect).await.unwrap()
     }
 }
@@ -148,7 +148,7 @@ impl Drop for Controller {
     }
 }
 
-/// The sockets of a killed controller close a moment later.
+/// Retries the bind, because the sockets of a killed controller close asynchronously.
 async fn listen(endpoint: &str) -> StdListener {
     let address = if endpoint.is_empty() { "127.0.0.1:0" } else { endpoint };
     eventually(async {
@@ -165,16 +165,16 @@ async fn listen(endpoint: &str) -> StdListener {
     .await
 }
 
-/// A record that can be told apart.
+/// A config record with the given name and value.
 pub(crate) fn record(name: &str, value: impl ToString) -> Record {
     let values = BTreeMap::from([("key".to_owned(), value.to_string())]);
     Record::Config(Config { resource: ConfigResource::Group(name.into()), values })
 }
 
-/// Fails instead of hanging. Where a mistake is made that is what should happen, so it need not take long.
+/// Fails instead of hanging. With a mutant enabled a failure is expected, so the timeout is short.
 pub(crate) async fn eventually<T>(event: impl Future<Output = T>) -> T {
-    let mistaken = std::env::var_os("JANUS_MISTAKE").is_some();
-    let time_limit = if mistaken { TIMEOUT_WITH_MUTANTS } else { WAIT_TIMEOUT };
+    let has_mutant = std::env::var_os("JANUS_MISTAKE").is_some();
+    let time_limit = if has_mutant { TIMEOUT_WITH_MUTANTS } else { WAIT_TIMEOUT };
     timeout(time_limit, event).await.expect("it happens")
 }
 

@@ -1,16 +1,16 @@
-//! Who leads, whatever happens to controllers and to their sessions.
+//! Controller election under crashes, network partitions and session expiry.
 
 use metadata::{CommitError, ControllerEpoch, Leadership, MetadataStore};
 use metadata_zookeeper::{Candidate, OpenError, TransferError, ZooKeeperConfig};
 
 use crate::controllers::{Controller, config, connect, eventually, record};
-use crate::server::{Cable, Server};
+use crate::server::{Proxy, Server};
 
 const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
-/// Soon over, and not because the machine is slow.
+/// Short enough to wait for, but long enough not to expire on a slow machine.
 const SHORT_SESSION_MS: u32 = 5000;
 
-/// The first of these leads, the second one knows.
+/// Starts two controllers, and waits until the first leads and the second has seen that.
 async fn pair(
     server: &Server,
     change: impl Fn(&mut ZooKeeperConfig),
@@ -31,24 +31,24 @@ async fn pair(
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_leader_is_replaced_before_its_session_expires() {
     let (first, second, epoch) = pair(Server::shared(), |_| {}).await;
-    let stranger = second.stranger().await;
+    let other_client = second.other_client().await;
     first.kill();
     second.leads(epoch).await;
-    let still_there = stranger.check_stat("/janus/candidates/1").await.unwrap();
+    let still_there = other_client.check_stat("/janus/candidates/1").await.unwrap();
     assert!(still_there.is_some(), "the dead leader's session has not expired yet");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_fast_failover_the_session_decides() {
+async fn without_fast_failover_an_election_waits_for_the_session_to_expire() {
     let (first, second, epoch) = pair(Server::shared(), |config| {
         config.fast_failover = false;
         config.session_timeout_ms = SHORT_SESSION_MS;
     })
     .await;
-    let stranger = second.stranger().await;
+    let other_client = second.other_client().await;
     first.kill();
     second.leads(epoch).await;
-    let gone = stranger.check_stat("/janus/candidates/1").await.unwrap();
+    let gone = other_client.check_stat("/janus/candidates/1").await.unwrap();
     assert!(gone.is_none(), "the dead leader's session has expired");
 }
 
@@ -65,31 +65,32 @@ async fn a_restarted_leader_does_not_wait_for_its_own_session() {
 #[tokio::test(flavor = "multi_thread")]
 async fn deleting_the_controller_znode_by_hand_elects() {
     let (first, second, epoch) = pair(Server::shared(), |_| {}).await;
-    let stranger = second.stranger().await;
-    stranger.delete("/controller", None).await.unwrap();
+    let other_client = second.other_client().await;
+    other_client.delete("/controller", None).await.unwrap();
     for controller in [&first, &second] {
         controller.sees(|now| now.epoch > epoch && now.leader.is_some()).await;
     }
-    let refused = first.store.commit(epoch, &[record("a", 1)]).await;
-    assert!(matches!(refused, Err(CommitError::Fenced { .. })), "{refused:?}");
+    let rejected = first.store.commit(epoch, &[record("a", 1)]).await;
+    assert!(matches!(rejected, Err(CommitError::Fenced { .. })), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_cut_off_stops_by_itself_and_is_fenced() {
+async fn a_partitioned_leader_steps_down_and_is_fenced() {
     let server = Server::shared();
-    let cable = Cable::to(server.port).await;
+    let proxy = Proxy::to(server.port).await;
     let connect = connect(server);
-    let mut cut_off = config(&connect, 1);
-    cut_off.session_timeout_ms = SHORT_SESSION_MS;
-    cut_off.connect = connect.replace(&server.port.to_string(), &cable.port.to_string());
-    let first = Controller::start(cut_off).await;
+    let mut partitioned = config(&connect, 1);
+    partitioned.session_timeout_ms = SHORT_SESSION_MS;
+    partitioned.connect = connect.replace(&server.port.to_string(), &proxy.port.to_string());
+    let first = Controller::start(partitioned).await;
     let epoch = first.leads(ANY).await;
     first.store.load().await.unwrap();
     let second = Controller::start(config(&connect, 2)).await;
     second.sees(|now| now.leader == Some(1)).await;
 
-    cable.cut();
-    // Its port answers, so only the session tells; nothing but its own clock tells the first one.
+    proxy.pause();
+    // The leader's port stays open, so the standby must wait for the session to expire. The leader
+    // notices the partition only through the expiry of its lease.
     first.sees(|now| *now == Leadership { epoch, leader: None }).await;
     assert!(!first.store.describe().connected);
     let newer = second.leads(epoch).await;
@@ -97,48 +98,48 @@ async fn a_leader_that_is_cut_off_stops_by_itself_and_is_fenced() {
     let unknown = first.store.commit(epoch, &[record("a", "first")]).await;
     assert!(matches!(unknown, Err(CommitError::Unavailable(_))), "{unknown:?}");
 
-    cable.mend();
+    proxy.resume();
     first.sees(|now| *now == Leadership { epoch: newer, leader: Some(2) }).await;
-    let refused = first.store.commit(epoch, &[record("a", "first")]).await;
-    assert_eq!(refused, Err(CommitError::Fenced { ours: epoch, current: newer }));
+    let rejected = first.store.commit(epoch, &[record("a", "first")]).await;
+    assert_eq!(rejected, Err(CommitError::Fenced { ours: epoch, current: newer }));
     assert_eq!(second.value("a").await.as_deref(), Some("second"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_session_is_replaced_by_a_new_one() {
     let server = Server::shared();
-    let cable = Cable::to(server.port).await;
+    let proxy = Proxy::to(server.port).await;
     let direct = connect(server);
     let mut config = config(&direct, 1);
     config.session_timeout_ms = SHORT_SESSION_MS;
-    config.connect = direct.replace(&server.port.to_string(), &cable.port.to_string());
+    config.connect = direct.replace(&server.port.to_string(), &proxy.port.to_string());
     let alone = Controller::start(config).await;
     let epoch = alone.leads(ANY).await;
     alone.store.commit(epoch, &[record("a", 1)]).await.unwrap();
-    let stranger = zookeeper_client::Client::connect(&direct).await.unwrap();
+    let other_client = zookeeper_client::Client::connect(&direct).await.unwrap();
 
-    cable.cut();
+    proxy.pause();
     alone.sees(|now| now.leader.is_none()).await;
     eventually(async {
-        let (_, gone) = stranger.check_and_watch_stat("/controller").await.unwrap();
-        if stranger.check_stat("/controller").await.unwrap().is_some() {
+        let (_, gone) = other_client.check_and_watch_stat("/controller").await.unwrap();
+        if other_client.check_stat("/controller").await.unwrap().is_some() {
             gone.changed().await;
         }
     })
     .await;
-    cable.mend();
+    proxy.resume();
     alone.leads(epoch).await;
     assert_eq!(alone.value("a").await.as_deref(), Some("1"));
     let candidates = alone.store.describe().candidates;
     assert_eq!(candidates, [Candidate { id: 1, endpoint: alone.config.endpoint.clone() }]);
 }
 
-/// Everybody but the leader itself takes it for dead.
+/// The standby considers the leader dead, although it is still running.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_only_seems_dead_is_fenced() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let refusing = listener.local_addr().unwrap().to_string();
-    // It answers once, and is gone.
+    // The listener accepts one connection and then closes, like a process that exits.
     tokio::spawn(async move { drop(listener.accept().await) });
     let connect = connect(Server::shared());
     let first = Controller::start(config(&connect, 1)).await;
@@ -148,57 +149,57 @@ async fn a_leader_that_only_seems_dead_is_fenced() {
     deceived.address_map.insert(1, refusing);
     let second = Controller::start(deceived).await;
     let newer = second.leads(epoch).await;
-    let refused = first.store.commit(epoch, &[record("a", "zombie")]).await;
-    assert_eq!(refused, Err(CommitError::Fenced { ours: epoch, current: newer }));
+    let rejected = first.store.commit(epoch, &[record("a", "zombie")]).await;
+    assert_eq!(rejected, Err(CommitError::Fenced { ours: epoch, current: newer }));
     assert_eq!(second.value("a").await, None);
 }
 
-/// A controller that is reached through a cable.
-async fn behind(cable: &Cable, server: &Server, direct: &str, id: i32) -> Controller {
+/// Starts a controller that reaches ZooKeeper through the proxy.
+async fn start_behind_proxy(proxy: &Proxy, server: &Server, direct: &str, id: i32) -> Controller {
     let mut config = config(direct, id);
-    config.connect = direct.replace(&server.port.to_string(), &cable.port.to_string());
+    config.connect = direct.replace(&server.port.to_string(), &proxy.port.to_string());
     Controller::start(config).await
 }
 
-/// The ensemble refuses what it sends: it cannot know better itself.
+/// The old leader cannot know that it was deposed, so the ensemble must reject its commit.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_has_not_heard_of_its_successor_changes_nothing() {
     let server = Server::shared();
-    let (cable, direct) = (Cable::to(server.port).await, connect(server));
-    let first = behind(&cable, server, &direct, 1).await;
+    let (proxy, direct) = (Proxy::to(server.port).await, connect(server));
+    let first = start_behind_proxy(&proxy, server, &direct, 1).await;
     let epoch = first.leads(ANY).await;
     first.store.load().await.unwrap();
     let second = Controller::start(config(&direct, 2)).await;
     second.sees(|now| now.leader == Some(1)).await;
 
-    cable.cut_answers();
-    second.stranger().await.delete("/controller", None).await.unwrap();
+    proxy.pause_responses();
+    second.other_client().await.delete("/controller", None).await.unwrap();
     let newer = second.leads(epoch).await;
     let late = [record("late", 1)];
-    let (refused, ()) = tokio::join!(first.store.commit(epoch, &late), async {
-        eventually(cable.has_passed("/janus/offset")).await;
-        cable.mend();
+    let (rejected, ()) = tokio::join!(first.store.commit(epoch, &late), async {
+        eventually(proxy.wait_for_request("/janus/offset")).await;
+        proxy.resume();
     });
-    assert_eq!(refused, Err(CommitError::Fenced { ours: epoch, current: newer }));
+    assert_eq!(rejected, Err(CommitError::Fenced { ours: epoch, current: newer }));
     assert_eq!(second.value("late").await, None);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_changes_while_it_is_read_is_not_missed() {
     let server = Server::shared();
-    let (cable, direct) = (Cable::to(server.port).await, connect(server));
+    let (proxy, direct) = (Proxy::to(server.port).await, connect(server));
     let first = Controller::start(config(&direct, 1)).await;
     let epoch = first.leads(ANY).await;
-    let second = behind(&cable, server, &direct, 2).await;
+    let second = start_behind_proxy(&proxy, server, &direct, 2).await;
     second.sees(|now| now.leader == Some(1)).await;
 
-    cable.cut_answers();
-    // A controller that resigns looks again.
+    proxy.pause_responses();
+    // Resigning makes the controller read the election znodes again.
     second.store.resign().await;
-    eventually(cable.has_passed("/controller_epoch")).await;
-    first.stranger().await.delete("/controller", None).await.unwrap();
+    eventually(proxy.wait_for_request("/controller_epoch")).await;
+    first.other_client().await.delete("/controller", None).await.unwrap();
     let newer = first.leads(epoch).await;
-    cable.mend();
+    proxy.resume();
     second.sees(|now| *now == Leadership { epoch: newer, leader: Some(1) }).await;
 }
 
@@ -221,14 +222,14 @@ async fn an_edited_epoch_deposes_and_epochs_still_rise() {
     let alone = Controller::start(config(&connect(Server::shared()), 1)).await;
     let epoch = alone.leads(ANY).await;
     alone.store.load().await.unwrap();
-    let stranger = alone.stranger().await;
+    let other_client = alone.other_client().await;
     for edit in ["77", "3"] {
         let before = alone.store.leadership().borrow().epoch;
-        stranger.set_data("/controller_epoch", edit.as_bytes(), None).await.unwrap();
-        // It notices when it is refused.
+        other_client.set_data("/controller_epoch", edit.as_bytes(), None).await.unwrap();
+        // The controller notices the edit when its commit is rejected.
         alone.store.load().await.unwrap();
-        let refused = alone.store.commit(before, &[record("a", edit)]).await;
-        assert!(refused.is_err(), "{refused:?}");
+        let rejected = alone.store.commit(before, &[record("a", edit)]).await;
+        assert!(rejected.is_err(), "{rejected:?}");
         let after = alone.leads(before).await;
         alone.store.commit(after, &[record("b", edit)]).await.unwrap();
         assert_eq!(alone.value("a").await, None);
@@ -236,7 +237,7 @@ async fn an_edited_epoch_deposes_and_epochs_still_rise() {
     let before = alone.store.leadership().borrow().epoch;
     assert!(before.term > 77 && epoch.term < 77);
 
-    stranger.delete("/controller_epoch", None).await.unwrap();
+    other_client.delete("/controller_epoch", None).await.unwrap();
     let unknown = alone.store.commit(before, &[record("a", 0)]).await;
     assert!(matches!(unknown, Err(CommitError::Unavailable(_))), "{unknown:?}");
     alone.leads(before).await;
@@ -244,14 +245,14 @@ async fn an_edited_epoch_deposes_and_epochs_still_rise() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn leadership_is_handed_over_to_whom_one_names() {
+async fn leadership_is_transferred_to_the_requested_controller() {
     let (first, second, epoch) = pair(Server::shared(), |_| {}).await;
     let transfer = first.store.transfer_leadership(Some(9)).await;
     assert_eq!(transfer, Err(TransferError::NoCandidate(9)));
     let transfer = second.store.transfer_leadership(Some(1)).await;
     assert_eq!(transfer, Err(TransferError::NotLeader));
     eventually(async {
-        // The first one hears of the second in its own time.
+        // The first controller learns of the second asynchronously.
         while first.store.describe().candidates.len() < 2 {
             tokio::task::yield_now().await;
         }
@@ -261,7 +262,7 @@ async fn leadership_is_handed_over_to_whom_one_names() {
         loop {
             match first.store.transfer_leadership(None).await {
                 Ok(()) | Err(TransferError::NotLeader) => break,
-                // The machine is slow.
+                // The transfer can time out on a slow machine.
                 Err(TransferError::NotTaken(2)) => {}
                 other => panic!("{other:?}"),
             }
@@ -285,26 +286,26 @@ async fn leadership_is_handed_over_to_whom_one_names() {
     })
     .await;
     assert_eq!(first.store.transfer_leadership(None).await, Err(TransferError::Alone));
-    // A controller that closes its store leaves at once.
+    // Closing the store gives up leadership immediately.
     let third = Controller::start(config(&first.config.connect, 3)).await;
     first.store.close().await;
     third.leads(epoch).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn another_clusters_tree_is_refused_and_so_is_a_newer_format() {
+async fn another_clusters_tree_and_a_newer_format_are_rejected() {
     let alone = Controller::start(config(&connect(Server::shared()), 1)).await;
     let epoch = alone.leads(ANY).await;
     let id = metadata::Cluster { id: "gcYtisckSF6L8_dUK1ZU0w".into() };
     alone.store.commit(epoch, &[metadata::Record::Cluster(id)]).await.unwrap();
-    let refused = Controller::try_start(config(&alone.config.connect, 2)).await;
-    let Err(error @ OpenError::Foreign { .. }) = refused else { panic!("it opens") };
+    let rejected = Controller::try_start(config(&alone.config.connect, 2)).await;
+    let Err(error @ OpenError::Foreign { .. }) = rejected else { panic!("it opens") };
     assert!(error.to_string().contains("chroot"), "{error}");
 
-    let stranger = alone.stranger().await;
-    stranger.set_data("/janus", br#"{"version":99}"#, None).await.unwrap();
-    let refused = Controller::try_start(config(&alone.config.connect, 2)).await;
-    let Err(error @ OpenError::Unreadable { .. }) = refused else { panic!("it opens") };
+    let other_client = alone.other_client().await;
+    other_client.set_data("/janus", br#"{"version":99}"#, None).await.unwrap();
+    let rejected = Controller::try_start(config(&alone.config.connect, 2)).await;
+    let Err(error @ OpenError::Unreadable { .. }) = rejected else { panic!("it opens") };
     assert!(error.to_string().contains("upgrade"), "{error}");
 }
 
@@ -325,24 +326,24 @@ async fn an_ensemble_that_restarts_is_found_again() {
     assert_eq!(alone.value("a").await.as_deref(), Some("3"));
 }
 
-/// A short silence costs nothing but time: the session goes on, and so does the epoch.
+/// A short network stall only causes a delay: the session and the epoch survive.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_connection_that_goes_silent_is_replaced_within_the_session() {
     let server = Server::shared();
-    let cable = Cable::to(server.port).await;
+    let proxy = Proxy::to(server.port).await;
     let direct = connect(server);
     let mut config = config(&direct, 1);
-    config.connect = direct.replace(&server.port.to_string(), &cable.port.to_string());
+    config.connect = direct.replace(&server.port.to_string(), &proxy.port.to_string());
     let alone = Controller::start(config).await;
     let epoch = alone.leads(ANY).await;
     alone.store.load().await.unwrap();
 
-    // The library gives a silent connection up after two fifths of the session.
-    cable.cut();
+    // The client library drops a silent connection after two fifths of the session timeout.
+    proxy.pause();
     let store = alone.store.clone();
     let committing = tokio::spawn(async move { store.commit(epoch, &[record("a", 1)]).await });
-    eventually(cable.reconnected()).await;
-    cable.replace();
+    eventually(proxy.reconnected()).await;
+    proxy.drop_connections();
     eventually(committing).await.unwrap().unwrap();
     assert_eq!(*alone.store.leadership().borrow(), Leadership { epoch, leader: Some(1) });
     assert_eq!(alone.value("a").await.as_deref(), Some("1"));

@@ -7,7 +7,7 @@ use metadata_zookeeper::{OpenError, ZooKeeperConfig, check, contents};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions};
 
 use crate::controllers::{Controller, config, connect, eventually, record};
-use crate::server::{Cable, Server};
+use crate::server::{Proxy, Server};
 
 const ANY: ControllerEpoch = ControllerEpoch { generation: 0, term: 0 };
 const PERSISTENT: CreateOptions<'static> = CreateMode::Persistent.with_acls(Acls::anyone_all());
@@ -25,7 +25,7 @@ async fn tree(path: &str, data: &str, options: &CreateOptions<'_>) -> (ZooKeeper
     (config, client)
 }
 
-/// The error, which must be the same at startup and for a switch.
+/// Returns the rejection, and asserts that it is the same at startup and for a mode switch.
 async fn rejection(config: &ZooKeeperConfig, client: &Client) -> OpenError {
     let error = check(config).await.unwrap_err();
     assert_eq!(Controller::try_start(config.clone()).await.err().as_ref(), Some(&error));
@@ -139,7 +139,7 @@ async fn a_running_kafka_is_rejected_even_between_two_of_its_controllers() {
 async fn a_controller_withdraws_when_kafka_takes_over() {
     let controller = Controller::start(config(&connect(Server::shared()), 101)).await;
     controller.leads(ANY).await;
-    let kafka = controller.stranger().await;
+    let kafka = controller.other_client().await;
     let mut writer = kafka.new_multi_writer();
     writer.add_delete("/controller", None).unwrap();
     writer
@@ -172,7 +172,7 @@ async fn a_small_request_limit_blocks_a_switch_and_splits_the_commits_of_a_runni
     assert_eq!(controller.load().await.configs.len(), 100);
 }
 
-/// The only, registered controller of a new cluster.
+/// Starts and registers the only controller of a new cluster.
 async fn cluster(connect: &str, id: i32) -> Controller {
     let directory_id = Uuid::new_v4();
     let controller =
@@ -187,7 +187,7 @@ async fn cluster(connect: &str, id: i32) -> Controller {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_starting_controller_does_not_depose_its_namesake_in_another_cluster() {
     let theirs = cluster(&connect(Server::shared()), 1).await;
-    let client = theirs.stranger().await;
+    let client = theirs.other_client().await;
     let before = client.get_data("/janus/candidates/1").await.unwrap();
     let _ours = Controller::start(config(&theirs.config.connect, 1)).await;
     assert_eq!(client.get_data("/janus/candidates/1").await.unwrap(), before);
@@ -197,31 +197,32 @@ async fn a_starting_controller_does_not_depose_its_namesake_in_another_cluster()
 async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
     let (right, wrong) = (Server::start(), Server::shared());
     let theirs = cluster(&connect(wrong), 2).await;
-    let client = theirs.stranger().await;
-    // A server turns away clients that have seen a newer zxid, which would only delay this test.
+    let client = theirs.other_client().await;
+    // Advance the zxid. A server rejects clients that have seen a newer one, which would only delay
+    // this test.
     for _ in 0..100 {
         client.set_data("/consumers", b"", None).await.unwrap();
     }
-    let cable = Cable::to(right.port).await;
+    let proxy = Proxy::to(right.port).await;
     let ours = cluster(
-        &theirs.config.connect.replace(&wrong.port.to_string(), &cable.port.to_string()),
+        &theirs.config.connect.replace(&wrong.port.to_string(), &proxy.port.to_string()),
         1,
     )
     .await;
     let epoch = ours.leads(ANY).await;
     let (_, _, joined) = client.get_and_watch_children("/janus/candidates").await.unwrap();
-    cable.redirect(wrong.port);
+    proxy.redirect(wrong.port);
     // Two connections resume the old sessions; the others are new attempts.
     let attempts = async {
         for _ in 0..4 {
-            cable.reconnected().await;
+            proxy.reconnected().await;
         }
     };
     tokio::select! {
         () = eventually(attempts) => {}
         _ = joined.changed() => panic!("the controller joined the other cluster"),
     }
-    cable.redirect(right.port);
+    proxy.redirect(right.port);
     ours.leads(epoch).await;
     assert!(ours.load().await.controllers.contains_key(&1));
 }
@@ -229,14 +230,14 @@ async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_controller_that_starts_in_the_wrong_ensemble_leaves_it() {
     let (right, wrong) = (Server::start(), Server::shared());
-    let cable = Cable::to(right.port).await;
-    let first = cluster(&format!("127.0.0.1:{}/misdirected", cable.port), 1).await;
+    let proxy = Proxy::to(right.port).await;
+    let first = cluster(&format!("127.0.0.1:{}/misdirected", proxy.port), 1).await;
     first.store.close().await;
-    cable.redirect(wrong.port);
+    proxy.redirect(wrong.port);
     let restarted = Controller::start(first.kill()).await;
     let epoch = restarted.leads(ANY).await;
     assert!(restarted.load().await.controllers.is_empty());
-    cable.redirect_new_connections(right.port);
+    proxy.redirect_new_connections(right.port);
     restarted.leads(epoch).await;
     assert!(restarted.load().await.controllers.contains_key(&1));
 }

@@ -1,12 +1,12 @@
-//! Mistakes that are made on purpose: each of them must fail a test.
+//! Checks that each mutant (a deliberate bug) fails a test.
 
 use std::process::Command;
 
 use mutants::{ALL, FOUND_WITH_ZOOKEEPER, Mutant};
 
-/// The test that notices it.
-fn found_by(mistake: Mutant) -> &'static str {
-    match mistake {
+/// The test that detects the mutant.
+fn found_by(mutant: Mutant) -> &'static str {
+    match mutant {
         Mutant::IgnoreOwnEpoch => {
             "election::a_leader_that_has_not_heard_of_its_successor_changes_nothing"
         }
@@ -22,14 +22,14 @@ fn found_by(mistake: Mutant) -> &'static str {
 #[test]
 #[ignore = "make mutants"]
 fn soak_each_mutant_fails_a_test() {
-    for (mistake, name, _) in ALL.iter().filter(|it| FOUND_WITH_ZOOKEEPER.contains(&it.0)) {
-        let test = found_by(*mistake);
+    for (mutant, name, _) in ALL.iter().filter(|it| FOUND_WITH_ZOOKEEPER.contains(&it.0)) {
+        let test = found_by(*mutant);
         let run = Command::new(std::env::current_exe().unwrap())
             .args(["--exact", test])
             .env("JANUS_MISTAKE", name)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&run.stdout);
-        assert!(said.contains("1 failed"), "{test} does not notice {name}: {said}");
+        let stdout = String::from_utf8_lossy(&run.stdout);
+        assert!(stdout.contains("1 failed"), "{test} does not notice {name}: {stdout}");
     }
 }

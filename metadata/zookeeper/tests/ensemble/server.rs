@@ -1,4 +1,4 @@
-//! A ZooKeeper server of a test, from Debian's package; and a cable to it that can be cut.
+//! A ZooKeeper server for tests, from Debian's package, and a TCP proxy that injects faults.
 
 use std::io::Write;
 use std::net::{TcpListener as StdListener, TcpStream as StdStream};
@@ -14,12 +14,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Nothing here takes as long, however slow the machine.
+/// Longer than any operation in these tests takes, even on a slow machine.
 pub(crate) const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 
 const JAR: &str = "/usr/share/java/zookeeper.jar";
 
-/// One server process. Its end is the end of the value, or of the test's process.
+/// One server process. It is killed when this value is dropped or the test process exits.
 pub(crate) struct Server {
     pub(crate) port: u16,
     directory: TempDir,
@@ -27,7 +27,8 @@ pub(crate) struct Server {
     process: Option<(Child, ChildStdin)>,
 }
 
-/// Below those that the kernel gives out: nobody else gets it while Java starts.
+/// Picks a port below the ephemeral range, so that the kernel does not assign it to another socket
+/// while Java starts.
 fn free_port() -> u16 {
     static TRIED: AtomicU16 = AtomicU16::new(0);
     let first = std::process::id() as u16 % 1000;
@@ -39,7 +40,7 @@ fn free_port() -> u16 {
 }
 
 impl Server {
-    /// The server that the tests of this program share, each with a chroot of its own.
+    /// The server that all tests in this binary share. Each test uses its own chroot.
     pub(crate) fn shared() -> &'static Server {
         static SERVER: OnceLock<Server> = OnceLock::new();
         SERVER.get_or_init(Server::start)
@@ -62,18 +63,19 @@ impl Server {
         writeln!(config, "tickTime=500\nclientPort={port}\nclientPortAddress=127.0.0.1").unwrap();
         writeln!(config, "dataDir={}\nadmin.enableServer=false", directory.path().display())
             .unwrap();
-        // A disk that is slow because everybody uses it is not what is tested.
+        // Disable fsync, so that a busy disk does not affect the tests.
         writeln!(config, "forceSync=no\nmaxClientCnxns=0").unwrap();
         let mut server = Self { port, directory, java_options, process: None };
         server.restart();
         server
     }
 
-    /// Starts the process again on its data.
+    /// Restarts the process on its existing data.
     pub(crate) fn restart(&mut self) {
         self.kill();
         let log = std::fs::File::create(self.directory.path().join("log")).unwrap();
-        // The shell notices when this process ends, however it does, and kills what is still ours.
+        // The shell's stdin closes when this process exits for any reason. The shell then kills the
+        // server, after checking that the pid has not been reused.
         let directory = self.directory.path().display();
         let options = self.java_options;
         let script = format!(
@@ -117,8 +119,8 @@ impl Drop for Server {
     }
 }
 
-/// Connections to a port, over which nothing gets through while they are cut.
-pub(crate) struct Cable {
+/// A TCP proxy to a port. It can pause, throttle, drop and redirect connections.
+pub(crate) struct Proxy {
     pub(crate) port: u16,
     state: watch::Sender<State>,
     _listening: JoinSet<()>,
@@ -128,19 +130,19 @@ pub(crate) struct Cable {
 struct State {
     /// The port that new connections lead to.
     target: u16,
-    requests_cut: bool,
-    answers_cut: bool,
-    /// How much the server can say in a millisecond; 0: as much as it likes.
-    answer_bytes_per_ms: u64,
-    /// Connections that were opened before it rose are broken.
+    requests_paused: bool,
+    responses_paused: bool,
+    /// Bandwidth limit for responses, or 0 for no limit.
+    response_bytes_per_ms: u64,
+    /// Incrementing this closes all existing connections.
     generation: u32,
-    /// How often somebody connected.
+    /// The number of connections accepted so far.
     connections: u32,
-    /// What the server was sent since its answers were cut.
-    unanswered: Vec<u8>,
+    /// The request bytes forwarded to the server while responses were paused.
+    forwarded_while_paused: Vec<u8>,
 }
 
-impl Cable {
+impl Proxy {
     pub(crate) async fn to(target: u16) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let port = listener.local_addr().unwrap().port();
@@ -158,53 +160,56 @@ impl Cable {
         Self { port, state, _listening: listening }
     }
 
-    /// Everything that is sent from now on waits, in both directions.
-    pub(crate) fn cut(&self) {
-        self.state.send_modify(|state| (state.requests_cut, state.answers_cut) = (true, true));
+    /// Holds back all traffic in both directions.
+    pub(crate) fn pause(&self) {
+        self.state
+            .send_modify(|state| (state.requests_paused, state.responses_paused) = (true, true));
     }
 
-    /// What the server sends from now on waits.
-    pub(crate) fn cut_answers(&self) {
-        self.state.send_modify(|state| state.answers_cut = true);
+    /// Holds back the server's responses.
+    pub(crate) fn pause_responses(&self) {
+        self.state.send_modify(|state| state.responses_paused = true);
     }
 
-    /// Returns when the server has been sent this text since its answers were cut.
-    pub(crate) async fn has_passed(&self, text: &str) {
+    /// Waits until a request that contains `text` is forwarded while responses are paused.
+    pub(crate) async fn wait_for_request(&self, text: &str) {
         let text = text.as_bytes();
         let mut state = self.state.subscribe();
-        let passed = |state: &State| state.unanswered.windows(text.len()).any(|it| it == text);
+        let passed =
+            |state: &State| state.forwarded_while_paused.windows(text.len()).any(|it| it == text);
         state.wait_for(passed).await.unwrap();
     }
 
-    /// What the server sends from now on takes its time.
-    pub(crate) fn slow_answers(&self, bytes_per_ms: u64) {
-        self.state.send_modify(|state| state.answer_bytes_per_ms = bytes_per_ms);
+    /// Limits the bandwidth of the server's responses.
+    pub(crate) fn throttle_responses(&self, bytes_per_ms: u64) {
+        self.state.send_modify(|state| state.response_bytes_per_ms = bytes_per_ms);
     }
 
-    /// What waited arrives.
-    pub(crate) fn mend(&self) {
-        self.state.send_modify(|state| (state.requests_cut, state.answers_cut) = (false, false));
+    /// Resumes forwarding, and delivers the data that was held back.
+    pub(crate) fn resume(&self) {
+        self.state
+            .send_modify(|state| (state.requests_paused, state.responses_paused) = (false, false));
     }
 
-    /// What waited is lost with its connection. New ones work.
-    pub(crate) fn replace(&self) {
+    /// Closes all connections and discards the data that was held back. New connections work.
+    pub(crate) fn drop_connections(&self) {
         self.state.send_modify(|state| {
             state.generation += 1;
-            (state.requests_cut, state.answers_cut) = (false, false);
+            (state.requests_paused, state.responses_paused) = (false, false);
         });
     }
 
     /// Closes all connections and leads new ones to another port, as a changed DNS record would.
     pub(crate) fn redirect(&self, target: u16) {
         self.redirect_new_connections(target);
-        self.replace();
+        self.drop_connections();
     }
 
     pub(crate) fn redirect_new_connections(&self, target: u16) {
         self.state.send_modify(|state| state.target = target);
     }
 
-    /// Somebody gives a connection up and opens another one.
+    /// Waits until a client opens a new connection.
     pub(crate) async fn reconnected(&self) {
         let before = self.state.borrow().connections;
         let mut state = self.state.subscribe();
@@ -219,38 +224,39 @@ async fn connect_through(near: TcpStream, target: u16, states: watch::Sender<Sta
     near.set_nodelay(true).unwrap();
     far.set_nodelay(true).unwrap();
     let ((near_in, near_out), (far_in, far_out)) = (near.into_split(), far.into_split());
-    let note = |sent: &[u8]| {
+    let on_forwarded = |sent: &[u8]| {
         states.send_if_modified(|state| {
-            if state.answers_cut {
-                state.unanswered.extend(sent);
+            if state.responses_paused {
+                state.forwarded_while_paused.extend(sent);
             }
-            state.answers_cut
+            state.responses_paused
         });
     };
-    let requests = carry(near_in, far_out, state.clone(), |state| (state.requests_cut, 0), note);
-    let answers = carry(
+    let requests =
+        forward(near_in, far_out, state.clone(), |state| (state.requests_paused, 0), on_forwarded);
+    let responses = forward(
         far_in,
         near_out,
         state.clone(),
-        |state| (state.answers_cut, state.answer_bytes_per_ms),
+        |state| (state.responses_paused, state.response_bytes_per_ms),
         |_| {},
     );
     tokio::select! {
         biased;
         _ = state.wait_for(|state| state.generation > opened) => {}
         () = requests => {}
-        () = answers => {}
+        () = responses => {}
     }
 }
 
-async fn carry(
+async fn forward(
     mut from: impl AsyncRead + Unpin,
     mut to: impl AsyncWrite + Unpin,
     mut state: watch::Receiver<State>,
-    // Whether this direction is cut, and how many bytes it carries in a millisecond (0: any).
+    // Returns whether this direction is paused, and its limit in bytes per millisecond (0: none).
     condition: fn(&State) -> (bool, u64),
-    // Is told what has been carried.
-    note: impl Fn(&[u8]),
+    // Called with the bytes that were forwarded.
+    on_forwarded: impl Fn(&[u8]),
 ) {
     let mut buffer = vec![0; 64 * 1024];
     while let Ok(len @ 1..) = from.read(&mut buffer).await {
@@ -263,6 +269,6 @@ async fn carry(
         {
             return;
         }
-        note(&buffer[..len]);
+        on_forwarded(&buffer[..len]);
     }
 }

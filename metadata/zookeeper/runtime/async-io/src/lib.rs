@@ -1,4 +1,4 @@
-//! The timers of ZooKeeper's client library, kept by tokio.
+//! The timers of the ZooKeeper client library, implemented on tokio.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use tokio::time::{Sleep, sleep_until};
 
-/// A future that resolves at its time, and again after each period where it has one. The value is the
-/// moment for which it was set.
+/// A future that resolves at its deadline and, if it has a period, again after each period. It
+/// yields the deadline that was reached.
 #[derive(Debug)]
 pub struct Timer {
     when: Option<Instant>,
@@ -25,7 +25,7 @@ impl Timer {
         Self { when: Some(when), period: None, sleep: None }
     }
 
-    /// `Duration::MAX` and its like: never.
+    /// A duration that overflows the clock, such as `Duration::MAX`, never elapses.
     pub fn after(duration: Duration) -> Self {
         Self { when: Instant::now().checked_add(duration), period: None, sleep: None }
     }

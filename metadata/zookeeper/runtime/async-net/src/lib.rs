@@ -1,4 +1,4 @@
-//! The sockets of ZooKeeper's client library, from tokio.
+//! The sockets of the ZooKeeper client library, implemented on tokio.
 
 use std::io::{IoSlice, Result};
 use std::pin::Pin;

@@ -1,6 +1,7 @@
-//! `select!` of ZooKeeper's client library, which looks at its branches in the order in which they are written.
+//! A `select!` for the ZooKeeper client library that polls its branches in source order.
 //!
-//! The original begins with one that the address of a variable chooses, so that no run is like another.
+//! The original crate picks the first branch from the address of a variable, which makes runs
+//! nondeterministic.
 
 #[doc(hidden)]
 pub use async_select_proc_macros::select_biased;
