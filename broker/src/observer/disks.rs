@@ -1,11 +1,11 @@
-//! Room on the disks that hold the logs.
+//! Metrics of the disks that hold the log directories.
 
 use rustix::fs::{StatVfs, statvfs};
 use telemetry::{Kind, Page};
 
 use crate::replica::Replicas;
 
-/// A disk that does not tell has no sample.
+/// A directory for which `statvfs` fails has no sample.
 pub(super) fn write(page: &mut Page, replicas: &Replicas) {
     let disks: Vec<(String, StatVfs)> = replicas
         .directories()

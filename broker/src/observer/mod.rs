@@ -1,5 +1,5 @@
-//! Answers scrapes and probes: reads what the broker is made of at this moment, and what `metrics` has
-//! counted.
+//! Serves metric scrapes and health probes, from the broker's current state and the counters in
+//! `metrics`.
 
 mod can_stop;
 mod connections;
@@ -25,7 +25,7 @@ use crate::limits::MEASURED_GROUPS;
 /// How long a scrape waits for the group coordinators.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The broker as those see it who watch it.
+/// The broker's implementation of the metrics and health endpoints.
 pub struct Observer {
     broker: Arc<Broker>,
     process: Process,
@@ -37,7 +37,7 @@ impl Observer {
     }
 }
 
-/// Kafka's numbers for the life of a broker.
+/// The values of Kafka's `BrokerState` metric.
 #[derive(Clone, Copy)]
 enum BrokerState {
     Starting = 1,
@@ -47,7 +47,8 @@ enum BrokerState {
 }
 
 impl Observed for Observer {
-    /// Logs recovered, registered, not fenced, and a lease that holds.
+    /// The broker is ready when its logs are recovered, it is registered and not fenced, and its
+    /// lease is valid.
     fn ready(&self) -> Result<(), String> {
         let broker = &self.broker;
         if let Some(conflict) = broker.membership.rejection.message() {
@@ -99,7 +100,7 @@ impl Observed for Observer {
             Some(finalized.as_ref()?.level(it))
         });
         let idle = self.process.write_runtime(page);
-        // One pool of threads does both of what Kafka keeps apart.
+        // One thread pool does the work of Kafka's request handler and network threads.
         for (name, help) in [
             (
                 "kafka_server_kafkarequesthandlerpool_requesthandleravgidle_percent",
@@ -144,7 +145,7 @@ impl Observed for Observer {
             metrics.throttled_requests.get(),
         );
         self.write_groups(page);
-        self.write_standing(page);
+        self.write_membership(page);
         transaction_coordinator::write(page, &self.broker, &image);
         page.gauge(
             "janus_metadata_store_rejected",
@@ -156,7 +157,7 @@ impl Observed for Observer {
 }
 
 impl Observer {
-    /// The newest image says that this registration counts.
+    /// Whether the latest image has this broker's current registration, and it is not fenced.
     fn is_active(&self) -> bool {
         let image = self.broker.image();
         let mine = image.brokers.get(&self.broker.options.id);
@@ -172,13 +173,13 @@ impl Observer {
         }
     }
 
-    /// The groups that this broker coordinates, and how far they are.
+    /// Writes the states and committed offsets of the groups that this broker coordinates.
     fn write_groups(&self, page: &mut Page) {
         let groups = self.broker.groups.clone();
         // This thread may block; the coordinators' threads may not.
-        let asking = timeout(GROUPS_TIMEOUT, ask_groups(groups));
+        let fetching = timeout(GROUPS_TIMEOUT, fetch_groups(groups));
         let Ok(Coordinated { states, offsets, left_out }) =
-            tokio::runtime::Handle::current().block_on(asking)
+            tokio::runtime::Handle::current().block_on(fetching)
         else {
             return;
         };
@@ -232,8 +233,8 @@ impl Observer {
         }
     }
 
-    /// Where this broker stands in the cluster.
-    fn write_standing(&self, page: &mut Page) {
+    /// Writes the broker's state, registration, lease and metadata position.
+    fn write_membership(&self, page: &mut Page) {
         let (broker, now_ms) = (&self.broker, monotonic_ms());
         let published = broker.membership.images.published();
         page.gauge(
@@ -297,7 +298,7 @@ struct Coordinated {
     left_out: usize,
 }
 
-async fn ask_groups(groups: Arc<Groups>) -> Coordinated {
+async fn fetch_groups(groups: Arc<Groups>) -> Coordinated {
     let list = Request::ListGroups(ListGroups { states: Vec::new(), types: Vec::new() });
     let mut found = Coordinated::default();
     let mut ids = Vec::new();

@@ -1,4 +1,4 @@
-//! What stands of the partitions: replication, offsets and sizes of logs. Read at a scrape.
+//! Partition metrics, read at each scrape: replication, offsets and log sizes.
 
 use std::sync::Arc;
 
@@ -13,10 +13,10 @@ use crate::replica::Measured;
 /// As in Kafka, a transaction is late this long after `transaction.max.timeout.ms`.
 const LATE_TRANSACTION_MARGIN_MS: i64 = 5 * 60 * 1000;
 
-/// One replica of this broker, as the cluster and as the replica itself see it.
+/// One replica on this broker, with its metadata and its local measurements.
 struct Replica<'a> {
     partition: &'a Arc<metadata::Partition>,
-    /// `None`: the image names this broker, which could not open the log.
+    /// `None` if the replica is assigned to this broker, but its log could not be opened.
     measured: Option<Measured>,
     leads: bool,
 }
@@ -27,7 +27,7 @@ impl Replica<'_> {
     }
 
     fn in_sync_compares(&self, how: std::cmp::Ordering) -> bool {
-        // One cannot ask for more replicas than there are.
+        // The effective `min.insync.replicas` is capped at the number of replicas.
         let min_isr = self.measured.map_or(1, |it| it.min_isr).min(self.partition.replicas.len());
         self.leads && self.partition.isr.len().cmp(&min_isr) == how
     }
@@ -115,7 +115,7 @@ fn write_transactions(page: &mut Page, replicas: &[Replica<'_>], timeout_max_ms:
     );
 }
 
-/// Families with a sample for each partition.
+/// Writes the metric families that have one sample per partition.
 fn write_each(page: &mut Page, replicas: &[Replica<'_>]) {
     let mut each = |name: &str, help: &str, value: &dyn Fn(&Replica<'_>) -> Option<i64>| {
         let mut family = page.family(name, Kind::Gauge, help);
@@ -163,7 +163,7 @@ fn write_each(page: &mut Page, replicas: &[Replica<'_>]) {
     each("kafka_log_log_logendoffset", "Next offset of a replica's log", &|it| {
         Some(it.measured?.offsets.log_end_offset)
     });
-    // The names of kafka_exporter, so that it need not run.
+    // These metrics use the names of kafka_exporter, so that it is not needed.
     each("kafka_topic_partition_oldest_offset", "Log start offset of the leader", &|it| {
         it.leads.then_some(it.measured?.offsets.log_start_offset)
     });

@@ -1,4 +1,4 @@
-//! Records that this broker keeps but does not serve or replicate.
+//! Metrics of the records that this broker keeps but does not serve or replicate.
 
 use telemetry::Page;
 

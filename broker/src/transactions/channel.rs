@@ -1,5 +1,6 @@
-//! Batched requests to other brokers. Each connection has one request in flight, and what arrives meanwhile goes
-//! into the next one. Every kind of request has its own connections, because a broker responds in order.
+//! Batched requests to other brokers. Each connection has one request in flight, and items that
+//! arrive meanwhile go into the next one. Every request type has its own connections, because a
+//! broker responds in order.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -12,13 +13,14 @@ use tokio::sync::{mpsc, oneshot};
 use crate::control::Images;
 use crate::peer::{PeerConnection, PeerError, PeerOptions};
 
-/// Items that wait for one broker.
+/// Maximum number of queued items per destination broker.
 const QUEUE: usize = 4_096;
-/// Items in one request. Each has at most half a megabyte.
+/// Maximum number of items in one request. Each item is at most half a megabyte.
 const BATCH: usize = 128;
-/// Longer than the other broker waits for replication.
+/// Longer than the time for which the receiving broker waits for replication.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(7);
-/// A broker closes idle connections, and then suspects that the peer has died.
+/// An idle connection sends an empty request at this interval. Otherwise the receiving broker would
+/// close it, and then suspect that this broker has died.
 const KEEP_ALIVE: Duration = Duration::from_secs(60);
 
 /// A request that consists of independent items.
@@ -30,7 +32,7 @@ pub(super) trait Batched: Request<Response: Send> + Send + Sync + 'static {
 
     fn of(items: Vec<Self::Item>) -> Self;
 
-    /// In the order of the items.
+    /// Returns one result per item, in the order of the items.
     fn results(response: Self::Response) -> Vec<Self::Result>;
 }
 
@@ -47,8 +49,8 @@ impl<R: Batched> Channel<R> {
         Self { peer, images, queues: Mutex::default() }
     }
 
-    /// Sends an item to the leader of `partitions`. `None`: the connection failed, or a leadership moved before
-    /// the response came. The item may still take effect then.
+    /// Sends an item to the leader of `partitions`. `None`: the connection failed, or a leadership
+    /// moved before the response came. The item may still take effect then.
     pub(super) async fn call(
         &self,
         leader: BrokerId,
@@ -110,7 +112,8 @@ struct Link {
     peer: PeerOptions,
     images: Images,
     to: BrokerId,
-    /// With the epoch of the broker that it was opened to. It is useless once that broker has restarted.
+    /// The connection, and the peer's broker epoch when it was opened. It is discarded once the
+    /// peer has restarted.
     connection: Option<(Option<i64>, PeerConnection)>,
 }
 
@@ -136,7 +139,7 @@ impl Link {
             Some((opened_in, connection)) if opened_in == epoch => connection,
             _ => PeerConnection::connect(&self.peer, &self.images.load(), self.to).await?,
         };
-        // A cancelled item may have been repeated elsewhere, and must not be sent after that.
+        // Drop cancelled items: one may have been retried elsewhere, and must not follow its retry.
         jobs.retain(|(_, reply)| !reply.is_closed());
         let (items, replies): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
         connection.send(&R::of(items), R::VERSION, RESPONSE_TIMEOUT).await?;

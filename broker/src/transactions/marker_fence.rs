@@ -1,9 +1,10 @@
 //! Keeps a delayed marker of the classic protocol from ending the producer's next transaction.
 //!
-//! Both transactions have the same epochs, so the log cannot tell their markers apart. But the next one starts only
-//! after a retry of the marker has succeeded, either here on a newer connection or at another leader. A broker sends
-//! markers on one connection, one request at a time. So a request cannot have been overtaken by its retry if the
-//! sender's previous request came on the same connection, when this broker already led the partition.
+//! Both transactions have the same epochs, so the log cannot tell their markers apart. But the next
+//! one starts only after a retry of the marker has succeeded, either here on a newer connection or
+//! at another leader. A broker sends markers on one connection, one request at a time. So a request
+//! cannot have been overtaken by its retry if the sender's previous request came on the same
+//! connection, when this broker already led the partition.
 //!
 //! Other requests are rejected. That costs one retry after each new connection or leadership.
 
@@ -18,8 +19,8 @@ use metadata::BrokerId;
 pub struct MarkerFence(Mutex<BTreeMap<BrokerId, (SocketAddr, i64)>>);
 
 impl MarkerFence {
-    /// Records a request, and returns whether it is safe to append. `led_since_ms` is the start of the newest
-    /// leadership among its partitions with classic markers, if there are any.
+    /// Records a request, and returns whether it is safe to append. `led_since_ms` is the start of
+    /// the newest leadership among its partitions with classic markers, if there are any.
     pub fn admit(
         &self,
         sender: BrokerId,

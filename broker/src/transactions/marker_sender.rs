@@ -1,7 +1,8 @@
 //! Writes the markers of a prepared transaction to its partitions.
 //!
-//! Every error is retried, until the marker is replicated, the topic is deleted or the shard is unloaded. That
-//! includes fencing errors: a coordinator that was replaced learns so from the metadata.
+//! Every error is retried, until the marker is replicated, the topic is deleted or the shard is
+//! unloaded. That includes fencing errors: a coordinator that was replaced learns so from the
+//! metadata.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,16 +27,16 @@ use crate::markers::{Requester, write_markers};
 use crate::peer::PeerOptions;
 use crate::replica::Replicas;
 
-/// The backoff starts at 1 ms and doubles this often.
+/// The backoff starts at 1 ms and doubles at most this many times.
 const BACKOFF_DOUBLINGS: u32 = 10;
-/// The first failure that is logged. Later ones are logged at doubling intervals.
+/// Failures before the first warning. Further warnings are logged whenever the count doubles.
 const FAILURES_BEFORE_WARNING: u32 = 32;
 
 impl Batched for WriteTxnMarkersRequest {
     type Item = WritableTxnMarker;
     type Result = WritableTxnMarkerResult;
     const VERSION: i16 = 2;
-    /// The receiver's `MarkerFence` relies on this.
+    /// The receiver's `MarkerFence` relies on there being a single connection.
     const CONNECTIONS: usize = 1;
 
     fn of(markers: Vec<WritableTxnMarker>) -> Self {
@@ -87,7 +88,8 @@ impl MarkerSender {
         let partitions =
             partitions.map(|(topic, partition)| TopicPartition { topic, partition }).collect();
         let mut next = Some(Remaining { partitions, failures: 0 });
-        // Each leader proceeds on its own, so that an unreachable one holds back no other partition's readers.
+        // Each leader is retried independently, so that an unreachable one does not delay the
+        // consumers of other partitions.
         let mut attempts = FuturesUnordered::new();
         while let Some(Remaining { partitions, failures }) = next {
             for (leader, partitions) in self.by_leader(partitions) {
@@ -106,7 +108,8 @@ impl MarkerSender {
         Outcome::Markers(markers.transactional_id.clone())
     }
 
-    /// Leaves out unknown partitions. They existed in an earlier image, so their topics were deleted.
+    /// Leaves out unknown partitions. They existed in an earlier image, so their topics were
+    /// deleted.
     fn by_leader(
         &self,
         partitions: Vec<TopicPartition>,
@@ -193,7 +196,7 @@ fn writable(
     }
 }
 
-/// Returns the error of the first partition that remains.
+/// Removes the partitions whose marker was written, and returns the first error.
 fn remove_written(
     partitions: &mut Vec<TopicPartition>,
     result: &WritableTxnMarkerResult,

@@ -1,4 +1,4 @@
-//! Transactions on this broker: the I/O around the state machine of the crate `transaction`.
+//! Transactions on this broker: the I/O around the state machine in `transaction_state`.
 //!
 //! ```text
 //!  Produce, TxnOffsetCommit --> verifier --(channel)--+
@@ -6,7 +6,7 @@
 //!  InitProducerId, AddPartitionsToTxn, EndTxn ----> shards --> marker_sender --(channel)--> marker_fence --> logs
 //! ```
 //!
-//! A `channel` leads to another broker. What concerns this broker takes no detour over the network.
+//! A `channel` connects to another broker. Requests for this broker bypass the network.
 
 mod channel;
 mod marker_fence;
@@ -37,7 +37,7 @@ use crate::peer::PeerOptions;
 use crate::producer_ids::ProducerIds;
 use crate::replica::{Partition, Replicas};
 
-/// Shorter than a request waits in a shard, so that the client learns the reason.
+/// Shorter than the shard's request timeout, so that the client receives the specific error.
 const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The other parts of the broker that transactions use.
@@ -90,19 +90,19 @@ impl Transactions {
     /// See [`Verifier::verify`].
     pub async fn verify(
         &self,
-        who: &Verification,
+        verification: &Verification,
         partitions: &[TopicPartition],
     ) -> Vec<ErrorCode> {
-        self.verifier.verify(who, partitions).await
+        self.verifier.verify(verification, partitions).await
     }
 
     /// See [`Verifier::verify_offsets`].
     pub async fn verify_offsets(
         &self,
-        who: &Verification,
+        verification: &Verification,
         group_id: &str,
     ) -> Result<u64, ErrorCode> {
-        self.verifier.verify_offsets(who, group_id).await
+        self.verifier.verify_offsets(verification, group_id).await
     }
 }
 

@@ -43,7 +43,7 @@ impl Shards {
     /// Runs a client's operation, and returns the id and epoch that the producer continues with.
     pub async fn run(&self, id: &str, operation: Operation) -> Result<Producer, ErrorCode> {
         if !is_enabled(&self.images.load()) {
-            // The one error that every client treats as final.
+            // This is the only error that every client treats as fatal.
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
         match self.ask(id, Request::Run(id.into(), operation)).await? {
@@ -53,7 +53,7 @@ impl Shards {
     }
 
     /// Adds or verifies all partitions, or none. The results are in the order of the request.
-    /// Clients add partitions in the classic protocol, and brokers in the new one.
+    /// Clients send this request in the classic protocol, and brokers in that of KIP-890.
     pub async fn add_partitions(
         &self,
         request: AddPartitionsToTxnTransaction,
@@ -118,7 +118,8 @@ impl Shards {
         }
     }
 
-    /// Fails while any shard is loading: tools take a missing transaction for a hanging one.
+    /// Fails while any shard is loading, because tools would report an unlisted transaction as
+    /// hanging.
     pub async fn list(&self, filter: Filter) -> Result<Vec<Listed>, ErrorCode> {
         let mut all = Vec::new();
         for reply in self.runtime.ask_all(Request::List(filter)).await {
@@ -130,7 +131,7 @@ impl Shards {
         Ok(all)
     }
 
-    /// Of each loaded shard.
+    /// Returns the gauges of each loaded shard.
     pub async fn gauges(&self) -> Vec<Gauges> {
         self.runtime.inspect(Coordinator::gauges).await
     }

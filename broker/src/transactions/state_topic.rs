@@ -1,4 +1,5 @@
-//! `__transaction_state`: when it may be used, how it is created, and where a transactional id belongs.
+//! `__transaction_state`: when it may be used, how it is created, and where a transactional id
+//! belongs.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +9,8 @@ use metadata::{ClusterImage, Partition};
 
 pub const STATE_TOPIC: &str = "__transaction_state";
 
-/// Below this level a broker may be rolled back to a release that shows aborted records to every reader.
+/// Whether the feature level allows transactions. Below it, a broker may be rolled back to a
+/// release that shows aborted records to every consumer.
 pub fn is_enabled(image: &ClusterImage) -> bool {
     image.level() >= TRANSACTIONS
 }
@@ -21,7 +23,8 @@ pub fn state_partition<'a>(image: &'a ClusterImage, id: &str) -> Option<&'a Part
 
 /// The partition count, replication factor and configuration to create the topic with.
 pub fn state_topic(settings: &Settings) -> (i32, i16, BTreeMap<String, String>) {
-    // Small clusters that were set up without transactions have lowered only the offsets topic's factor.
+    // Cap the defaults, because a small cluster that was set up without transactions has lowered
+    // only the replication factor of the offsets topic.
     let capped = |key, cap: i32| {
         if settings.is_set(key) { settings.i32(key) } else { settings.i32(key).min(cap) }
     };

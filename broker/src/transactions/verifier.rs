@@ -1,5 +1,6 @@
-//! Asks the coordinator whether partitions are part of a transaction, before its first batch is appended to them.
-//! A batch that the coordinator does not know of would never get a marker (KIP-890).
+//! Asks the coordinator whether partitions are part of a transaction, before its first batch is
+//! appended to them. A batch that the coordinator does not know of would never get a marker
+//! (KIP-890).
 
 use std::slice;
 use std::sync::Arc;
@@ -25,14 +26,15 @@ use crate::peer::PeerOptions;
 use crate::replica::{Partition, Replicas};
 
 const TIMEOUT: Duration = Duration::from_secs(6);
-/// For a transaction that is already open in the log. It matches no guard.
+/// The guard for a transaction that is already open in the log. It matches no real guard.
 const NO_GUARD: u64 = u64::MAX;
 
 impl Batched for AddPartitionsToTxnRequest {
     type Item = AddPartitionsToTxnTransaction;
     type Result = AddPartitionsToTxnResult;
     const VERSION: i16 = 5;
-    /// A request waits for the slowest of its transactions. The other connections keep serving meanwhile.
+    /// A request waits for the slowest of its transactions. The other connections keep serving
+    /// meanwhile.
     const CONNECTIONS: usize = 3;
 
     fn of(transactions: Vec<AddPartitionsToTxnTransaction>) -> Self {
@@ -44,15 +46,15 @@ impl Batched for AddPartitionsToTxnRequest {
     }
 }
 
-/// The producer that wants to write.
+/// The transactional producer whose write is verified.
 #[derive(Clone, Debug)]
 pub struct Verification {
     pub transactional_id: Str,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// The new protocol: the partitions are added to the transaction.
+    /// Add the partitions to the transaction (KIP-890), instead of only verifying them.
     pub add: bool,
-    /// The client knows TRANSACTION_ABORTABLE.
+    /// The client supports TRANSACTION_ABORTABLE.
     pub abortable: bool,
 }
 
@@ -77,21 +79,26 @@ impl Verifier {
         Self { me, images, replicas, shards, channel, failures: Counter::default() }
     }
 
-    /// The result for each partition, in order. The caller takes the logs' verification guards first.
+    /// The result for each partition, in order. The caller takes the logs' verification guards
+    /// first.
     pub(super) async fn verify(
         &self,
-        who: &Verification,
+        verification: &Verification,
         partitions: &[TopicPartition],
     ) -> Vec<ErrorCode> {
-        let mut codes =
-            self.ask(who, partitions).await.unwrap_or_else(|code| vec![code; partitions.len()]);
+        let mut codes = self
+            .query_coordinator(verification, partitions)
+            .await
+            .unwrap_or_else(|code| vec![code; partitions.len()]);
         codes.resize(partitions.len(), ErrorCode::NetworkException);
         for code in codes.iter_mut().filter(|code| **code != ErrorCode::None) {
             self.failures.increment();
             *code = match *code {
                 ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
-                ErrorCode::TransactionAbortable if !who.abortable => ErrorCode::InvalidTxnState,
-                // The coordinator's metadata differs from this broker's for a moment.
+                ErrorCode::TransactionAbortable if !verification.abortable => {
+                    ErrorCode::InvalidTxnState
+                }
+                // The coordinator's metadata temporarily differs from this broker's.
                 ErrorCode::UnknownTopicOrPartition | ErrorCode::OperationNotAttempted => {
                     ErrorCode::CoordinatorNotAvailable
                 }
@@ -104,7 +111,7 @@ impl Verifier {
     /// Verifies a group's partition of the offsets topic, and returns the guard to append with.
     pub(super) async fn verify_offsets(
         &self,
-        who: &Verification,
+        verification: &Verification,
         group_id: &str,
     ) -> Result<u64, ErrorCode> {
         let image = self.images.load();
@@ -116,10 +123,10 @@ impl Verifier {
             self.replicas.find(topic.id, group_state::partition_for(group_id, topic.partitions));
         let partition = partition.map_err(|_| ErrorCode::NotCoordinator)?;
         let write = TransactionalWrite {
-            producer_id: who.producer_id,
-            producer_epoch: who.producer_epoch,
+            producer_id: verification.producer_id,
+            producer_epoch: verification.producer_epoch,
             base_sequence: -1,
-            bumps_epoch: who.add,
+            bumps_epoch: verification.add,
         };
         let guard = partition.start_verification(&write, now_ms()).map_err(|error| {
             if error.is_misdirected() || error.is_storage() {
@@ -129,7 +136,7 @@ impl Verifier {
             }
         })?;
         let Some(guard) = guard else { return Ok(NO_GUARD) };
-        match self.verify(who, slice::from_ref(&partition.id)).await[0] {
+        match self.verify(verification, slice::from_ref(&partition.id)).await[0] {
             ErrorCode::None => Ok(guard.0),
             // Older clients treat a network error in this response as fatal.
             ErrorCode::NetworkException => Err(ErrorCode::CoordinatorLoadInProgress),
@@ -137,22 +144,22 @@ impl Verifier {
         }
     }
 
-    async fn ask(
+    async fn query_coordinator(
         &self,
-        who: &Verification,
+        verification: &Verification,
         partitions: &[TopicPartition],
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         let image = self.images.load();
         if !is_enabled(&image) {
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
-        if who.transactional_id.len() > i16::MAX as usize {
+        if verification.transactional_id.len() > i16::MAX as usize {
             return Err(ErrorCode::InvalidRequest);
         }
-        let state = state_partition(&image, &who.transactional_id)
+        let state = state_partition(&image, &verification.transactional_id)
             .ok_or(ErrorCode::CoordinatorNotAvailable)?;
         let coordinator = state.leader.ok_or(ErrorCode::CoordinatorNotAvailable)?;
-        let request = request(who, partitions);
+        let request = request(verification, partitions);
         let result = if coordinator == self.me {
             self.shards.add_partitions(request, Protocol::EpochBump).await
         } else {
@@ -163,10 +170,12 @@ impl Verifier {
                 .flatten()
                 .ok_or(ErrorCode::NetworkException)?
         };
-        // A replaced coordinator still confirms a transaction that its successor has ended, and in the classic
-        // protocol the log would accept the batch.
+        // A replaced coordinator still confirms a transaction that its successor has ended, and in
+        // the classic protocol the log would accept the batch.
         let is_replaced = |id| {
-            !who.add && self.marker_epoch(&image, id, who.producer_id) > Some(state.leader_epoch)
+            !verification.add
+                && self.marker_epoch(&image, id, verification.producer_id)
+                    > Some(state.leader_epoch)
         };
         let results = result.topic_results.iter().flat_map(|it| &it.results_by_partition);
         let codes = results.zip(partitions).map(|(it, id)| {
@@ -191,17 +200,20 @@ impl Verifier {
     }
 }
 
-fn request(who: &Verification, partitions: &[TopicPartition]) -> AddPartitionsToTxnTransaction {
+fn request(
+    verification: &Verification,
+    partitions: &[TopicPartition],
+) -> AddPartitionsToTxnTransaction {
     let topics =
         partitions.chunk_by(|a, b| a.topic == b.topic).map(|ids| AddPartitionsToTxnTopic {
             name: (&*ids[0].topic).into(),
             partitions: ids.iter().map(|id| id.partition).collect(),
         });
     AddPartitionsToTxnTransaction {
-        transactional_id: who.transactional_id.clone(),
-        producer_id: who.producer_id,
-        producer_epoch: who.producer_epoch,
-        verify_only: !who.add,
+        transactional_id: verification.transactional_id.clone(),
+        producer_id: verification.producer_id,
+        producer_epoch: verification.producer_epoch,
+        verify_only: !verification.add,
         topics: topics.collect(),
     }
 }

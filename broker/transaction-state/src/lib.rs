@@ -1,7 +1,7 @@
 //! The state machine of the transaction coordinator, for the classic protocol and that of KIP-890.
 //!
-//! A [`Coordinator`] is the [`Shard`](::coordinator::Shard) of one partition of `__transaction_state`. Each record
-//! there is the whole [`Metadata`] of one transactional id.
+//! A [`Coordinator`] is the [`Shard`](coordinator_state::Shard) of one partition of
+//! `__transaction_state`. Each record there is the whole [`Metadata`] of one transactional id.
 //!
 //! ```text
 //!  InitProducerId       add partitions        EndTxn, timeout, fencing        all markers replicated
@@ -10,8 +10,8 @@
 //!                                         +------------------------ add partitions -----------------------+
 //! ```
 //!
-//! `transitions` decides what an operation does to the metadata. `shard` runs the operations of an id one after
-//! the other, and acts on a change only when its record is replicated.
+//! `transitions` decides what an operation does to the metadata. `shard` runs the operations of an
+//! id one after the other, and acts on a change only when its record is replicated.
 
 mod config;
 mod list;

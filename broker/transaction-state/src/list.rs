@@ -24,9 +24,9 @@ pub struct Listed {
 #[derive(Clone, Debug)]
 pub struct Filter {
     states: Vec<State>,
-    /// Empty: all.
+    /// An empty set matches all producers.
     producer_ids: Arc<BTreeSet<i64>>,
-    /// Negative: all.
+    /// A negative value matches all durations.
     longer_than_ms: i64,
 }
 
@@ -54,7 +54,8 @@ impl Filter {
     }
 }
 
-/// A regular expression for whole transactional ids. It can be slow, so it is applied outside the shards.
+/// A regular expression for whole transactional ids. It can be slow, so it is applied outside the
+/// shards.
 #[derive(Debug)]
 pub struct IdPattern(Regex);
 
@@ -65,7 +66,7 @@ impl IdPattern {
                 RegexBuilder::new(pattern).size_limit(COMPILED_PATTERN_BYTES_MAX).build();
             compiled.map_err(|_| ErrorCode::InvalidRegularExpression)
         };
-        // On its own first: the added parentheses would make `a)(b` valid.
+        // Compile the bare pattern first, because the added parentheses would make `a)(b` valid.
         compile(pattern)?;
         compile(&format!("^(?:{pattern})$")).map(Self)
     }

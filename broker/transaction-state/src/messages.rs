@@ -37,7 +37,8 @@ impl Request {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// InitProducerId. A producer that recovers from an error says what it holds (KIP-360).
+    /// InitProducerId. A producer that recovers from an error sends its current id and epoch in
+    /// `held` (KIP-360).
     Init {
         timeout_ms: i32,
         held: Option<Producer>,
@@ -65,9 +66,9 @@ pub type Reply = Result<Response, ErrorCode>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Response {
-    /// To `Init`, `Add` and `End`: what the producer continues with.
+    /// The response to `Init`, `Add` and `End`: the id and epoch that the producer uses next.
     Producer(Producer),
-    /// To `Verify`: the partitions that are not part of the transaction.
+    /// The response to `Verify`: the partitions that are not part of the transaction.
     Missing(Partitions),
     Described(Metadata),
     Listed(Vec<Listed>),
@@ -80,7 +81,8 @@ pub enum Call {
     Markers(Markers),
 }
 
-/// Finishes when the marker is replicated in each of the partitions that still exists.
+/// A call to write markers. It finishes when the marker is replicated in each of the partitions
+/// that still exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
     pub transactional_id: Name,

@@ -28,7 +28,7 @@ pub struct Producer {
 }
 
 impl Producer {
-    /// How requests and responses say that there is no producer.
+    /// The value for "no producer" in requests and responses.
     pub const NONE: Self = Self { id: -1, epoch: -1 };
 
     /// The highest epoch is reserved for markers, so that every producer can be fenced.
@@ -52,7 +52,7 @@ impl Protocol {
     }
 }
 
-/// The values are those in the log.
+/// The values are the status codes in `__transaction_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
     Empty = 0,
@@ -108,7 +108,8 @@ pub struct Metadata {
     pub(crate) previous_producer_id: i64,
     /// Replaces an exhausted producer id when the prepared transaction completes.
     pub(crate) next_producer_id: Option<i64>,
-    /// What the same producer instance held before the latest epoch bump. Kafka's records have no field for it.
+    /// The id and epoch of the same producer instance before the latest epoch bump. Kafka's records
+    /// have no field for it.
     pub(crate) bumped_from: Option<Producer>,
 }
 

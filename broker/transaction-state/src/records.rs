@@ -32,7 +32,8 @@ pub(crate) fn encode(
     metadata: &Metadata,
     transaction_version: i16,
 ) -> Result<Record, EncodeError> {
-    // Producers keep using the new protocol for a while after a downgrade, and it needs the tagged fields.
+    // Producers keep using the new protocol for a while after a downgrade, and it needs the tagged
+    // fields.
     let flexible = transaction_version >= 1 || metadata.protocol == Protocol::EpochBump;
     let topics = by_topic(&metadata.partitions)
         .map(|(topic, partition_ids)| PartitionsSchema { topic: topic.into(), partition_ids });

@@ -1,7 +1,8 @@
 //! One shard of the coordinator: the transactional ids of one partition of `__transaction_state`.
 //!
-//! An id is *busy* while it waits for a write, for markers or for a producer id. Its operations queue up meanwhile,
-//! so a producer's next transaction starts as soon as the previous one completes, without a client backoff.
+//! An id is *busy* while it waits for a write, for markers or for a producer id. Its operations
+//! queue up meanwhile, so a producer's next transaction starts as soon as the previous one
+//! completes, without a client backoff.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -80,7 +81,8 @@ impl Shard for Coordinator {
     type Outcome = Outcome;
     type ReplayError = RecordError;
 
-    /// A skipped record, or markers for a Prepare record that is truncated later, would tear a transaction.
+    /// A skipped record, or markers for a Prepare record that is truncated later, would tear a
+    /// transaction.
     const STRICT_LOAD: bool = true;
 
     fn new(config: Config) -> Self {
@@ -223,7 +225,7 @@ impl Coordinator {
         }
     }
 
-    /// What the id was waiting for has finished.
+    /// Runs the queued operations after the id's pending write or call has finished.
     fn resume(&mut self, id: &Name, unused_producer_id: Option<i64>, moment: &Moment<'_>) {
         let queue = self.busy.remove(id).unwrap_or_default().queue;
         self.run(id, queue, unused_producer_id, moment);
@@ -288,8 +290,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Ending a transaction is never rejected. Known ids get twice the limit, so that they keep working while
-    /// new ones are rejected.
+    /// Ending a transaction is never rejected. Known ids get twice the limit, so that they keep
+    /// working while new ones are rejected.
     fn check_limits(
         &mut self,
         id: &Name,
@@ -346,8 +348,9 @@ impl Coordinator {
         }
     }
 
-    /// Nothing waits for the Complete record. The next transaction starts only once a later record is replicated.
-    /// Until then, a coordinator that loads the Prepare record merely repeats the markers.
+    /// Nothing waits for the Complete record. The next transaction starts only once a later record
+    /// is replicated. Until then, a coordinator that loads the Prepare record merely repeats the
+    /// markers.
     fn complete(&mut self, id: &Name, moment: &Moment<'_>) {
         let Some(prepared) = self.ids.get(id) else { return };
         let next = transitions::complete(prepared, moment.wall_ms);
@@ -387,7 +390,7 @@ impl Coordinator {
         match self.busy.get_mut(id) {
             None => self.run(id, [abort].into(), None, moment),
             Some(busy) if busy.queue.contains(&abort) => {}
-            // At the back of the queue it could hit the next transaction.
+            // At the back of the queue, the abort could hit the next transaction.
             Some(busy) => busy.queue.push_front(abort),
         }
     }
@@ -413,7 +416,7 @@ impl Coordinator {
         }
     }
 
-    /// What the id was waiting for has failed.
+    /// Fails all waiting requests of an id after its pending write or call has failed.
     fn reject_all(&mut self, id: &Name, code: ErrorCode) {
         for token in self.busy.remove(id).unwrap_or_default().into_tokens() {
             self.reply(id, Some(token), Err(code));
@@ -441,7 +444,8 @@ impl Busy {
     }
 }
 
-/// When a loaded transaction times out. However wrong a clock is, that is within one timeout from now.
+/// When a loaded transaction times out. However wrong a clock is, that is within one timeout from
+/// now.
 fn deadline_ms(ongoing: &Metadata, moment: &Moment<'_>) -> i64 {
     let timeout_ms = i64::from(ongoing.timeout_ms.max(0));
     let elapsed_ms = moment.wall_ms.saturating_sub(ongoing.start_ms).clamp(0, timeout_ms);

@@ -8,7 +8,7 @@ use crate::metadata::Name;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Timer {
-    /// A request for this transactional id has waited long enough.
+    /// A request for this transactional id times out.
     Request(ReplyToken, Name),
     /// The ongoing transaction of this id times out.
     Transaction(Name),

@@ -1,6 +1,7 @@
 //! What each operation does to the metadata of a transactional id.
 //!
-//! Operations wait while a transaction is prepared, so they only meet the states Empty, Ongoing and Complete.
+//! Operations wait while a transaction is prepared, so they only meet the states Empty, Ongoing and
+//! Complete.
 
 use kafka::ErrorCode;
 use mutants::Mutant;
@@ -148,7 +149,8 @@ fn end(
         };
     }
     check_owner(current, producer)?;
-    // In the new protocol a producer may not know whether a partition was added, so it can always abort.
+    // In the new protocol a producer may not know whether a partition was added, so it can always
+    // abort.
     if current.state != State::Ongoing && (commit || protocol == Protocol::Classic) {
         return Err(ErrorCode::InvalidTxnState);
     }
@@ -165,12 +167,13 @@ fn is_end_retry(current: &Metadata, producer: Producer, protocol: Protocol) -> b
     matches!(current.state, State::CompleteCommit | State::CompleteAbort)
         && match protocol {
             Protocol::Classic => producer == current.producer,
-            // If the transaction was a classic one, another producer's InitProducerId bumped the epoch.
+            // If the transaction was a classic one, another producer's InitProducerId bumped the
+            // epoch.
             Protocol::EpochBump => current.protocol == protocol && (bumped || overflowed),
         }
 }
 
-/// `None`: an unused producer id is needed.
+/// Moves the transaction to a Prepare state. Returns `None` if an unused producer id is needed.
 fn prepare(
     current: &Metadata,
     commit: bool,
@@ -189,8 +192,9 @@ fn prepare(
     Some(next)
 }
 
-/// An abort that the producer did not request. It bumps the epoch in both protocols, or else the producer could
-/// commit the rest of the transaction. With `may_recover`, InitProducerId gives it the new epoch.
+/// An abort that the producer did not request. It bumps the epoch in both protocols, or else the
+/// producer could commit the rest of the transaction. With `may_recover`, InitProducerId gives it
+/// the new epoch.
 fn fence(current: &Metadata, may_recover: bool, inputs: &Inputs) -> Option<Metadata> {
     Some(Metadata {
         producer: bump(current.producer),

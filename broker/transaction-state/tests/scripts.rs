@@ -1,8 +1,10 @@
-//! Runs the scripts in `scripts/` against a shard. `UPDATE_GOLDENFILES=1` rewrites their expected output.
+//! Runs the scripts in `scripts/` against a shard. `UPDATE_GOLDENFILES=1` rewrites their expected
+//! output.
 //!
-//! Producers are written `ID/EPOCH` and partitions `TOPIC-INDEX`. Requests concern the transactional id `tx` unless
-//! they say `id=`, and use the new protocol if they say `v=2`. Writes and calls succeed at once, except between
-//! `hold` and `release`, where `written` and `called` finish the oldest one.
+//! Producers are written `ID/EPOCH` and partitions `TOPIC-INDEX`. Requests use the transactional id
+//! `tx` unless they have `id=`, and the KIP-890 protocol if they have `v=2`. Writes and calls
+//! succeed at once, except between `hold` and `release`, where `written` and `called` finish the
+//! oldest one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -291,7 +293,7 @@ impl Runner {
                     format!("{:?}", all.iter().map(|it| &it.transactional_id).collect::<Vec<_>>())
                 }
             };
-            // Only replies to earlier requests say how many requests ago those came.
+            // A reply to an earlier request shows how many requests ago that one was sent.
             match self.last_token - token.0 {
                 0 => writeln!(self.output, "> {text}")?,
                 ago => writeln!(self.output, "> (-{ago}) {text}")?,
