@@ -95,7 +95,7 @@ impl MetadataCheckpoint {
             let (is_empty, newest) = (images.is_empty(), images.published());
             for journal in journals.iter_mut().filter(|_| !is_empty) {
                 let result = operation(journal, &newest);
-                journal.note(result);
+                journal.record_result(result);
             }
             journals.iter().all(|journal| !journal.failing)
         };
@@ -160,7 +160,7 @@ impl Journal {
         File::open(&self.directory)?.sync_all()
     }
 
-    fn note(&mut self, result: io::Result<()>) {
+    fn record_result(&mut self, result: io::Result<()>) {
         let was_failing = std::mem::replace(&mut self.failing, result.is_err());
         if let Err(error) = result {
             self.written = None;
@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn an_update_appends_its_delta_and_a_torn_end_loses_only_that() {
+    fn an_update_appends_a_delta_and_a_torn_tail_loses_only_that_delta() {
         let directory = tempfile::tempdir().unwrap();
         let mut journal = Journal { directory: directory.path().into(), ..Journal::default() };
         journal.write(&published(1, 50)).unwrap();

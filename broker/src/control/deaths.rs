@@ -20,9 +20,9 @@ use tokio::time::Instant;
 
 /// How long a response waits for a suspected broker to be fenced. A broker whose exit is detected
 /// is fenced within tens of milliseconds; after a brief network failure no update arrives at all.
-const NEWS_DUE: Duration = Duration::from_millis(300);
+const FENCING_TIMEOUT: Duration = Duration::from_millis(300);
 /// How long responses still list a broker after it is fenced.
-const NAMED_FOR: Duration = Duration::from_secs(3);
+const LISTED_AFTER_FENCING: Duration = Duration::from_secs(3);
 
 /// Suspected and recently fenced brokers. Each entry applies to one broker epoch.
 #[derive(Debug, Default)]
@@ -30,7 +30,7 @@ pub(super) struct Deaths {
     /// The deadline until which responses wait for each suspected broker to be fenced.
     suspected: BTreeMap<BrokerId, (i64, Instant)>,
     /// The deadline until which responses still list each fenced broker.
-    known: BTreeMap<BrokerId, (i64, Instant)>,
+    recently_fenced: BTreeMap<BrokerId, (i64, Instant)>,
 }
 
 impl Deaths {
@@ -40,7 +40,7 @@ impl Deaths {
         let Some(broker) = image.brokers.get(&id).filter(|broker| !broker.fenced) else { return };
         let suspected = self.suspected.get(&id).map(|(epoch, _)| *epoch);
         if suspected != Some(broker.epoch) {
-            self.suspected.insert(id, (broker.epoch, now + NEWS_DUE));
+            self.suspected.insert(id, (broker.epoch, now + FENCING_TIMEOUT));
         }
     }
 
@@ -52,18 +52,24 @@ impl Deaths {
     /// Compares two consecutive images. A broker that is fenced in `after` stays listed for a while
     /// if clients may know it: it was unfenced in `before`, or it has restarted and hosts
     /// partitions.
-    pub(super) fn learn(&mut self, before: &ClusterImage, after: &ClusterImage, now: Instant) {
+    pub(super) fn on_image_change(
+        &mut self,
+        before: &ClusterImage,
+        after: &ClusterImage,
+        now: Instant,
+    ) {
         if before.brokers.ptr_eq(&after.brokers) {
             return;
         }
-        self.known.retain(|_, (_, until)| *until > now);
-        for (id, is) in after.brokers.iter().filter(|(_, broker)| broker.fenced) {
-            let was = before.brokers.get(id);
-            let served = was.is_some_and(|was| !was.fenced);
-            let returns = was.is_none_or(|was| was.epoch != is.epoch);
-            let hosts = after.by_broker.get(id).is_some_and(|replicas| !replicas.is_empty());
-            if served || returns && hosts {
-                self.known.insert(*id, (is.epoch, now + NAMED_FOR));
+        self.recently_fenced.retain(|_, (_, until)| *until > now);
+        for (id, current) in after.brokers.iter().filter(|(_, broker)| broker.fenced) {
+            let previous = before.brokers.get(id);
+            let was_unfenced = previous.is_some_and(|previous| !previous.fenced);
+            let restarted = previous.is_none_or(|previous| previous.epoch != current.epoch);
+            let hosts_partitions =
+                after.by_broker.get(id).is_some_and(|replicas| !replicas.is_empty());
+            if was_unfenced || restarted && hosts_partitions {
+                self.recently_fenced.insert(*id, (current.epoch, now + LISTED_AFTER_FENCING));
             }
         }
     }
@@ -80,8 +86,8 @@ impl Deaths {
 
     /// Whether the broker was fenced so recently that clients may still consider it alive.
     pub(super) fn is_recent(&self, id: BrokerId, broker_epoch: i64, now: Instant) -> bool {
-        let known = self.known.get(&id);
-        known.is_some_and(|(epoch, until)| *epoch == broker_epoch && *until > now)
+        let recently_fenced = self.recently_fenced.get(&id);
+        recently_fenced.is_some_and(|(epoch, until)| *epoch == broker_epoch && *until > now)
     }
 }
 
@@ -97,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspicion_ends_with_news_or_with_its_time() {
+    fn a_suspicion_ends_on_a_broker_change_or_a_timeout() {
         let now = Instant::now();
         let suspicious = || {
             let mut deaths = Deaths::default();
@@ -105,36 +111,40 @@ mod tests {
             deaths.suspect(2, &image(7, false), now);
             deaths
         };
-        assert_eq!(suspicious().wait_until(&image(7, false), now), Some(now + NEWS_DUE));
+        assert_eq!(suspicious().wait_until(&image(7, false), now), Some(now + FENCING_TIMEOUT));
         assert_eq!(suspicious().wait_until(&image(7, true), now), None, "it is fenced");
         assert_eq!(suspicious().wait_until(&image(8, false), now), None, "it is another process");
-        assert_eq!(suspicious().wait_until(&image(7, false), now + NEWS_DUE), None, "no news came");
+        assert_eq!(
+            suspicious().wait_until(&image(7, false), now + FENCING_TIMEOUT),
+            None,
+            "no news came"
+        );
         let mut connected = suspicious();
         connected.connected(1);
         assert_eq!(connected.wait_until(&image(7, false), now), None, "it is there again");
     }
 
     #[test]
-    fn a_broker_that_stays_away_is_waited_for_once() {
+    fn a_repeated_suspicion_does_not_extend_the_wait() {
         let now = Instant::now();
         let mut deaths = Deaths::default();
         deaths.suspect(1, &image(7, false), now);
-        deaths.suspect(1, &image(7, false), now + NEWS_DUE / 2);
-        assert_eq!(deaths.wait_until(&image(7, false), now), Some(now + NEWS_DUE));
+        deaths.suspect(1, &image(7, false), now + FENCING_TIMEOUT / 2);
+        assert_eq!(deaths.wait_until(&image(7, false), now), Some(now + FENCING_TIMEOUT));
     }
 
     #[test]
-    fn a_fenced_broker_is_named_for_a_while() {
+    fn a_fenced_broker_stays_listed_for_a_while() {
         let now = Instant::now();
         let mut deaths = Deaths::default();
-        deaths.learn(&image(7, false), &image(7, true), now);
+        deaths.on_image_change(&image(7, false), &image(7, true), now);
         assert!(deaths.is_recent(1, 7, now));
-        assert!(!deaths.is_recent(1, 7, now + NAMED_FOR), "that is long ago");
+        assert!(!deaths.is_recent(1, 7, now + LISTED_AFTER_FENCING), "that is long ago");
         assert!(!deaths.is_recent(1, 8, now), "that is another process");
     }
 
     #[test]
-    fn a_broker_that_comes_back_is_named_before_it_is_used() {
+    fn a_restarted_broker_is_listed_before_it_is_unfenced() {
         let now = Instant::now();
         let hosting = |epoch| {
             let mut image = image(epoch, true);
@@ -143,15 +153,15 @@ mod tests {
             image
         };
         let mut deaths = Deaths::default();
-        deaths.learn(&hosting(7), &hosting(8), now);
+        deaths.on_image_change(&hosting(7), &hosting(8), now);
         assert!(deaths.is_recent(1, 8, now));
-        deaths.learn(&hosting(8), &hosting(8), now + NAMED_FOR / 2);
-        assert!(!deaths.is_recent(1, 8, now + NAMED_FOR), "that is no news");
+        deaths.on_image_change(&hosting(8), &hosting(8), now + LISTED_AFTER_FENCING / 2);
+        assert!(!deaths.is_recent(1, 8, now + LISTED_AFTER_FENCING), "that is no news");
         let mut started = Deaths::default();
-        started.learn(&ClusterImage::default(), &hosting(7), now);
+        started.on_image_change(&ClusterImage::default(), &hosting(7), now);
         assert!(started.is_recent(1, 7, now), "who knows since when it is away");
         let mut new = Deaths::default();
-        new.learn(&ClusterImage::default(), &image(7, true), now);
+        new.on_image_change(&ClusterImage::default(), &image(7, true), now);
         assert!(!new.is_recent(1, 7, now), "nobody has used it yet");
     }
 }

@@ -55,7 +55,7 @@ impl Images {
 
     pub fn publish(&self, published: Published) {
         let position = published.position();
-        self.deaths().learn(&self.load(), &published.image, Instant::now());
+        self.deaths().on_image_change(&self.load(), &published.image, Instant::now());
         self.newest.store(Arc::new(published));
         self.changed.send_replace(position);
     }

@@ -25,7 +25,7 @@ pub enum LeaseSource {
 
 /// The part of the lease that one source has granted.
 #[derive(Clone, Copy, Debug)]
-struct Vouched {
+struct Grant {
     until_ms: i64,
     /// False if the source is held in preparation for a mode switch, and does not count yet.
     counts: bool,
@@ -39,7 +39,7 @@ struct Vouched {
 #[derive(Debug, Default)]
 pub struct Lease {
     /// The grant of each required source. Other sources are ignored.
-    vouched: Mutex<BTreeMap<LeaseSource, Vouched>>,
+    grants: Mutex<BTreeMap<LeaseSource, Grant>>,
     valid_until_ms: AtomicI64,
     /// When the lease expired, or 0 if the broker has caught up with the metadata since.
     lapsed_at_ms: AtomicI64,
@@ -54,58 +54,58 @@ impl Lease {
     ///
     /// If a source begins to count without a valid grant, the lease expires: the controllers may
     /// already have fenced this broker because of that source.
-    pub fn require(&self, witnesses: impl IntoIterator<Item = (LeaseSource, bool)>, now_ms: i64) {
-        let mut vouched = self.vouched();
-        let before = std::mem::take(&mut *vouched);
-        *vouched = witnesses
+    pub fn require(&self, sources: impl IntoIterator<Item = (LeaseSource, bool)>, now_ms: i64) {
+        let mut grants = self.grants();
+        let before = std::mem::take(&mut *grants);
+        *grants = sources
             .into_iter()
-            .map(|(witness, counts)| {
-                let until_ms = before.get(&witness).map_or(0, |it| it.until_ms);
-                (witness, Vouched { until_ms, counts })
+            .map(|(source, counts)| {
+                let until_ms = before.get(&source).map_or(0, |it| it.until_ms);
+                (source, Grant { until_ms, counts })
             })
             .collect();
         let was_valid_until_ms = self.valid_until_ms.load(Ordering::Relaxed);
-        self.publish(&vouched);
+        self.publish(&grants);
         if was_valid_until_ms > 0 && self.valid_until_ms.load(Ordering::Relaxed) < now_ms {
-            self.note_lapse(was_valid_until_ms.min(now_ms - 1));
+            self.record_lapse(was_valid_until_ms.min(now_ms - 1));
         }
     }
 
     /// Records that `source` responded to a request that was sent at `sent_ms` (monotonic).
-    pub fn renew(&self, witness: &LeaseSource, sent_ms: i64, duration_ms: i64, now_ms: i64) {
-        let mut vouched = self.vouched();
+    pub fn renew(&self, source: &LeaseSource, sent_ms: i64, duration_ms: i64, now_ms: i64) {
+        let mut grants = self.grants();
         let until = self.valid_until_ms.load(Ordering::Relaxed);
         if until > 0 && now_ms > until {
-            self.note_lapse(until);
+            self.record_lapse(until);
         }
-        if *witness == LeaseSource::Controller {
+        if *source == LeaseSource::Controller {
             self.session_ms.store(duration_ms, Ordering::Relaxed);
         }
-        if let Some(it) = vouched.get_mut(witness) {
+        if let Some(it) = grants.get_mut(source) {
             it.until_ms = it.until_ms.max(sent_ms + duration_ms);
-            self.publish(&vouched);
+            self.publish(&grants);
         }
     }
 
     /// Records that the lease expired at `at_ms`, unless an earlier expiration is recorded.
-    fn note_lapse(&self, at_ms: i64) {
+    fn record_lapse(&self, at_ms: i64) {
         if self.lapsed_at_ms.load(Ordering::Relaxed) == 0 {
             self.lapsed_at_ms.store(at_ms.max(1), Ordering::Relaxed);
         }
     }
 
     /// Ends the grant of a source that no longer confirms this broker's session.
-    pub fn lapse(&self, witness: &LeaseSource, now_ms: i64) {
-        let mut vouched = self.vouched();
-        if let Some(it) = vouched.get_mut(witness) {
+    pub fn lapse(&self, source: &LeaseSource, now_ms: i64) {
+        let mut grants = self.grants();
+        if let Some(it) = grants.get_mut(source) {
             it.until_ms = it.until_ms.min(now_ms - 1);
-            self.publish(&vouched);
+            self.publish(&grants);
         }
     }
 
     /// Records that the broker has applied all metadata up to the position in a heartbeat response.
     pub fn caught_up(&self) {
-        let _vouched = self.vouched();
+        let _grants = self.grants();
         self.lapsed_at_ms.store(0, Ordering::Relaxed);
         self.suspended.store(false, Ordering::Relaxed);
     }
@@ -140,14 +140,14 @@ impl Lease {
         }
     }
 
-    fn publish(&self, vouched: &BTreeMap<LeaseSource, Vouched>) {
-        let counting = vouched.values().filter(|it| it.counts);
+    fn publish(&self, grants: &BTreeMap<LeaseSource, Grant>) {
+        let counting = grants.values().filter(|it| it.counts);
         let until = counting.map(|it| it.until_ms).min().unwrap_or_default();
         self.valid_until_ms.store(until, Ordering::Relaxed);
     }
 
-    fn vouched(&self) -> MutexGuard<'_, BTreeMap<LeaseSource, Vouched>> {
-        self.vouched.lock().unwrap_or_else(PoisonError::into_inner)
+    fn grants(&self) -> MutexGuard<'_, BTreeMap<LeaseSource, Grant>> {
+        self.grants.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -155,12 +155,12 @@ impl Lease {
 mod tests {
     use super::*;
 
-    fn counting(witnesses: &[&LeaseSource]) -> Vec<(LeaseSource, bool)> {
-        witnesses.iter().map(|witness| ((*witness).clone(), true)).collect()
+    fn counting(sources: &[&LeaseSource]) -> Vec<(LeaseSource, bool)> {
+        sources.iter().map(|source| ((*source).clone(), true)).collect()
     }
 
     #[test]
-    fn everybody_who_counts_must_vouch() {
+    fn the_lease_needs_a_grant_from_every_source_that_counts() {
         let lease = Lease::default();
         let (controller, ensemble) = (LeaseSource::Controller, LeaseSource::Ensemble("a:1".into()));
         lease.renew(&controller, 100, 50, 100);
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_witness_is_kept_ahead_of_a_switch_and_counts_after_it() {
+    fn a_source_held_before_a_switch_counts_only_after_it() {
         let lease = Lease::default();
         let (controller, ensemble) = (LeaseSource::Controller, LeaseSource::Ensemble("a:1".into()));
         lease.require([(controller.clone(), true), (ensemble.clone(), false)], 100);
@@ -198,14 +198,14 @@ mod tests {
     }
 
     #[test]
-    fn a_witness_that_does_not_vouch_when_it_begins_to_count_ends_the_lease() {
-        for vouched_before in [false, true] {
+    fn a_source_that_begins_to_count_without_a_grant_expires_the_lease() {
+        for renewed_before in [false, true] {
             let lease = Lease::default();
             let (controller, ensemble) =
                 (LeaseSource::Controller, LeaseSource::Ensemble("a:1".into()));
             lease.require([(controller.clone(), true), (ensemble.clone(), false)], 100);
             lease.renew(&controller, 100, 50, 100);
-            if vouched_before {
+            if renewed_before {
                 lease.renew(&ensemble, 100, 10, 100);
             }
             lease.require(counting(&[&controller, &ensemble]), 120);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_after_the_end_counts_only_with_the_news() {
+    fn an_expired_lease_is_restored_only_after_catching_up() {
         let lease = Lease::default();
         lease.require(counting(&[&LeaseSource::Controller]), 100);
         lease.renew(&LeaseSource::Controller, 100, 50, 101);

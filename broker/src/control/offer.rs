@@ -41,7 +41,7 @@ impl Offers {
     }
 
     /// Passes on the request in a response, if there is one.
-    pub(super) fn notice(
+    pub(super) fn handle_reply(
         &self,
         reply: &grpc::DescribeQuorumReply,
         client: &ControllerClient,

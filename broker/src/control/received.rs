@@ -32,7 +32,7 @@ pub struct Update {
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
     #[error("cannot decode the metadata update: {0}")]
-    Garbled(#[from] DecodeError),
+    Malformed(#[from] DecodeError),
     #[error(
         "the metadata at offset {offset} differs from the controller's (fingerprint \
          {found:016x}, expected {expected:016x})"
@@ -50,7 +50,7 @@ pub struct Received {
     stored: Option<Published>,
     /// The history mark that the first update of the current stream must continue.
     unchecked: Option<Mark>,
-    trust: Trust,
+    fingerprint_check: FingerprintCheck,
     /// Whether the newest update came from the current stream.
     is_streaming: bool,
     chunks: Chunks,
@@ -58,7 +58,7 @@ pub struct Received {
 
 /// The result of the last fingerprint comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-enum Trust {
+enum FingerprintCheck {
     #[default]
     Same,
     /// The fingerprints differed, so the next update must be a full snapshot.
@@ -100,9 +100,9 @@ impl Received {
 
     /// The position up to which the controller need not send the metadata again.
     pub fn known(&self) -> (ControllerEpoch, Offset) {
-        match self.trust {
-            Trust::Diverged => Default::default(),
-            Trust::Same | Trust::Incomparable(_) => self.newest.position(),
+        match self.fingerprint_check {
+            FingerprintCheck::Diverged => Default::default(),
+            FingerprintCheck::Same | FingerprintCheck::Incomparable(_) => self.newest.position(),
         }
     }
 
@@ -139,11 +139,15 @@ impl Received {
         let found = image.fingerprint.value();
         match batch.fingerprint {
             Some(expected) if expected != found => {
-                self.differ(full, epoch, StreamError::Diverged { offset, found, expected })?;
+                self.handle_mismatch(
+                    full,
+                    epoch,
+                    StreamError::Diverged { offset, found, expected },
+                )?;
             }
             // Controllers of older releases send no fingerprint.
             None if !full => {}
-            Some(_) | None => self.trust = Trust::Same,
+            Some(_) | None => self.fingerprint_check = FingerprintCheck::Same,
         }
         // Controllers check this before a broker registers, unless they run an older release.
         if let Some(mark) = &self.unchecked {
@@ -157,21 +161,21 @@ impl Received {
     }
 
     /// Handles an image whose fingerprint differs from the controller's.
-    fn differ(
+    fn handle_mismatch(
         &mut self,
         full: bool,
         epoch: ControllerEpoch,
         error: StreamError,
     ) -> Result<(), StreamError> {
-        let incomparable = Trust::Incomparable(epoch);
-        if self.trust == incomparable {
+        let incomparable = FingerprintCheck::Incomparable(epoch);
+        if self.fingerprint_check == incomparable {
             return Ok(());
         }
         if !full {
-            self.trust = Trust::Diverged;
+            self.fingerprint_check = FingerprintCheck::Diverged;
             return Err(error);
         }
-        self.trust = incomparable;
+        self.fingerprint_check = incomparable;
         tracing::warn!(
             "{error}; this was a full snapshot, so fingerprint checks are disabled for this \
              controller; check whether the servers run different versions"
@@ -219,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_difference_lost_is_noticed_and_asked_for() {
+    fn an_incomplete_delta_is_detected_and_a_full_snapshot_is_requested() {
         let [a, b, c] = ["a", "b", "c"].map(created);
         let mut received = Received::default();
         let all = [a.clone()];
@@ -241,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn where_even_a_whole_image_differs_it_counts_and_comparing_ends() {
+    fn a_mismatching_full_snapshot_is_accepted_and_disables_fingerprint_checks() {
         let [a, b] = ["a", "b"].map(created);
         let mut received = Received::default();
         let other = |batch| grpc::MetadataBatch { fingerprint: Some(1), ..batch };
@@ -275,17 +279,18 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_that_says_no_fingerprint_is_followed() {
+    fn an_update_without_a_fingerprint_is_accepted() {
         let mut received = Received::default();
         let all = ["a", "b"].map(created);
         assert!(received.take(batch(1, true, &all[..1], &all[..1])).unwrap().is_some());
-        let silent = grpc::MetadataBatch { fingerprint: None, ..batch(2, false, &all[1..], &[]) };
-        let update = received.take(silent).unwrap().unwrap();
+        let without_fingerprint =
+            grpc::MetadataBatch { fingerprint: None, ..batch(2, false, &all[1..], &[]) };
+        let update = received.take(without_fingerprint).unwrap().unwrap();
         assert_eq!(update.published.image.partitions.len(), 2);
     }
 
     #[test]
-    fn chunks_make_one_update_and_what_is_older_is_left_out() {
+    fn chunks_form_one_update_and_stale_updates_are_ignored() {
         let [a, b, c] = ["a", "b", "c"].map(created);
         let mut received = Received::default();
         let chunk = |record| grpc::MetadataBatch { last: false, ..batch(5, true, &[record], &[]) };

@@ -10,7 +10,7 @@ pub struct StoreRejection(watch::Sender<Option<DescribeQuorumReply>>);
 
 impl StoreRejection {
     /// Keeps a response if it reports a conflict.
-    pub(super) fn note(&self, reply: &DescribeQuorumReply) {
+    pub(super) fn record_reply(&self, reply: &DescribeQuorumReply) {
         if let Some(conflict) = &reply.store_conflict
             && self.0.send_replace(Some(without_standby_contacts(reply.clone()))).is_none()
         {
@@ -19,9 +19,13 @@ impl StoreRejection {
     }
 
     /// Records a conflict that the broker detected itself.
-    pub(super) fn note_own(&self, conflict: &Conflict) {
+    pub(super) fn record_conflict(&self, conflict: &Conflict) {
         let store_conflict = Some(StoreConflict { message: conflict.to_string(), halted: false });
-        self.note(&DescribeQuorumReply { active_id: -1, store_conflict, ..Default::default() });
+        self.record_reply(&DescribeQuorumReply {
+            active_id: -1,
+            store_conflict,
+            ..Default::default()
+        });
     }
 
     /// Clears the conflict after the broker has accepted metadata.

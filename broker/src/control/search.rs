@@ -17,18 +17,18 @@ use super::{Received, StoreRejection, epoch};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
-const PAUSE: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+const BACKOFF: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_millis(200);
 /// The search reconnects after this many requests, because the address may resolve to another
 /// server by then.
 const REQUESTS_PER_CONNECTION: u32 = 8;
 /// The maximum number of controllers that are remembered from DescribeQuorum responses.
-const HEARD_MAX: usize = 64;
+const DISCOVERED_MAX: usize = 64;
 
 /// The exponential backoff before the next attempt, with jitter so that brokers do not all retry at
 /// once.
-pub(super) fn pause(tries: u32) -> Duration {
-    let longest = (PAUSE * 2u32.saturating_pow(tries)).min(PAUSE_MAX);
+pub(super) fn backoff(tries: u32) -> Duration {
+    let longest = (BACKOFF * 2u32.saturating_pow(tries)).min(BACKOFF_MAX);
     longest.mul_f64(0.5 + rand::random::<f64>() / 2.0)
 }
 
@@ -40,19 +40,19 @@ pub struct Controllers {
     /// Overrides of the controllers' advertised addresses (`janus.peer.address.map`).
     mapped: BTreeMap<ControllerId, String>,
     /// Addresses learned from the DescribeQuorum responses of other controllers.
-    heard: BTreeMap<ControllerId, String>,
+    discovered: BTreeMap<ControllerId, String>,
 }
 
 impl Controllers {
     pub fn new(configured: Vec<String>, mapped: BTreeMap<ControllerId, String>) -> Self {
-        Self { configured, mapped, heard: BTreeMap::new() }
+        Self { configured, mapped, discovered: BTreeMap::new() }
     }
 
     /// Remembers the addresses of the quorum members that a controller reported.
-    fn hear(&mut self, members: &[grpc::QuorumMember]) {
+    fn discover(&mut self, members: &[grpc::QuorumMember]) {
         for member in members.iter().filter(|it| !it.endpoint.is_empty()) {
-            if self.heard.len() < HEARD_MAX || self.heard.contains_key(&member.id) {
-                self.heard.insert(member.id, member.endpoint.clone());
+            if self.discovered.len() < DISCOVERED_MAX || self.discovered.contains_key(&member.id) {
+                self.discovered.insert(member.id, member.endpoint.clone());
             }
         }
     }
@@ -73,15 +73,15 @@ impl Controllers {
     }
 
     /// Closes the connection if it reached the wrong controller.
-    fn verify(&mut self, image: &ClusterImage, mut answer: Answer) -> Answer {
-        let Ok((_, reply)) = &answer.said else { return answer };
-        self.hear(&reply.members);
-        let (endpoint, found) = (&answer.endpoint, reply.answered_by);
+    fn verify(&mut self, image: &ClusterImage, mut response: QueryResponse) -> QueryResponse {
+        let Ok((_, reply)) = &response.result else { return response };
+        self.discover(&reply.members);
+        let (endpoint, found) = (&response.endpoint, reply.answered_by);
         if let Some(expected) = self.expected_instead(image, endpoint, found) {
             let problem = format!("{endpoint} leads to controller {found}, not {expected}");
-            answer.said = Err(Silence::WrongNode(problem));
+            response.result = Err(QueryError::WrongNode(problem));
         }
-        answer
+        response
     }
 
     /// host:port of every controller.
@@ -95,51 +95,51 @@ impl Controllers {
         image: &'a ClusterImage,
     ) -> impl Iterator<Item = (ControllerId, &'a String)> {
         let registered = image.controllers.values().map(|it| (it.id, &it.endpoint));
-        let heard = self.heard.iter().map(|(id, endpoint)| (*id, endpoint));
-        let reached = registered.chain(heard);
+        let discovered = self.discovered.iter().map(|(id, endpoint)| (*id, endpoint));
+        let reached = registered.chain(discovered);
         reached.map(|(id, endpoint)| (id, self.mapped.get(&id).unwrap_or(endpoint)))
     }
 }
 
 /// Why a DescribeQuorum request to a controller failed.
-enum Silence {
+enum QueryError {
     /// The controller does not accept this broker as a member of its cluster.
-    Refused(String),
+    Rejected(String),
     /// The endpoint led to another controller of this cluster.
     WrongNode(String),
     /// Any other error. A retry may succeed.
     Unknown(String),
 }
 
-struct Answer {
+struct QueryResponse {
     endpoint: String,
-    said: Result<(ControllerClient, grpc::DescribeQuorumReply), Silence>,
+    result: Result<(ControllerClient, grpc::DescribeQuorumReply), QueryError>,
 }
 
-impl Answer {
+impl QueryResponse {
     /// The epoch of the controller that responded, if it is active.
     fn active(&self) -> Option<ControllerEpoch> {
-        let (_, reply) = self.said.as_ref().ok()?;
+        let (_, reply) = self.result.as_ref().ok()?;
         let active = reply.active_id >= 0 && reply.active_id == reply.answered_by;
         active.then(|| epoch::from_wire(reply.epoch))
     }
 }
 
 /// Sends DescribeQuorum to one controller after the delay `after`.
-async fn ask(
+async fn query(
     options: SessionOptions,
     endpoint: String,
     report: Option<grpc::StoreReport>,
     after: Duration,
     connection: Option<ControllerClient>,
-) -> Answer {
+) -> QueryResponse {
     tokio::time::sleep(after).await;
-    let asked = async {
+    let pending = async {
         let mut client = match connection {
             Some(client) => client,
             None => connect(&endpoint, CONNECT_TIMEOUT, options.credentials)
                 .await
-                .map_err(|error| Silence::Unknown(error.to_string()))?,
+                .map_err(|error| QueryError::Unknown(error.to_string()))?,
         };
         let mut request = tonic::Request::new(grpc::DescribeQuorumRequest {
             cluster_id: options.cluster_id.to_string(),
@@ -153,15 +153,15 @@ async fn ask(
                 let text = format!("{endpoint}: {}", status.message());
                 Err(match status.code() {
                     tonic::Code::FailedPrecondition | tonic::Code::Unauthenticated => {
-                        Silence::Refused(text)
+                        QueryError::Rejected(text)
                     }
-                    _ => Silence::Unknown(text),
+                    _ => QueryError::Unknown(text),
                 })
             }
         }
     };
-    let said = asked.await;
-    Answer { endpoint, said }
+    let result = pending.await;
+    QueryResponse { endpoint, result }
 }
 
 /// Queries all controllers until one reports that it is active, in an epoch no older than the
@@ -180,66 +180,74 @@ pub(super) async fn find_active(
     let (known, newest) = (&Arc::new(received.newest().clone()), received.epoch());
     let mark = received.mark().map(|it| frame::encode(&it)).unwrap_or_default();
     let report = Some(grpc::StoreReport { node_id: options.registration.id, mark: mark.into() });
-    let mut asked = JoinSet::new();
+    let mut pending = JoinSet::new();
     let mut tries: BTreeMap<String, u32> = BTreeMap::new();
-    let mut refusals = BTreeSet::new();
+    let mut rejected_by = BTreeSet::new();
     let mut logged = BTreeSet::new();
-    let mut answers = 0;
+    let mut responses = 0;
     loop {
         for endpoint in controllers.endpoints(received.image()) {
             if !tries.contains_key(&endpoint) {
                 tries.insert(endpoint.clone(), 0);
-                asked.spawn(ask(options.clone(), endpoint, report.clone(), Duration::ZERO, None));
+                pending.spawn(query(
+                    options.clone(),
+                    endpoint,
+                    report.clone(),
+                    Duration::ZERO,
+                    None,
+                ));
             }
         }
-        let Some(answer) = asked.join_next().await else {
+        let Some(response) = pending.join_next().await else {
             return Err("no controller address is configured".into());
         };
         // A task's panic has already been reported. Continue with the other controllers.
-        let Ok(answer) = answer else { continue };
-        let answer = controllers.verify(received.image(), answer);
-        if let Err(Silence::WrongNode(problem) | Silence::Refused(problem)) = &answer.said {
-            resolver::forget(&answer.endpoint);
-            if logged.insert(answer.endpoint.clone()) {
+        let Ok(response) = response else { continue };
+        let response = controllers.verify(received.image(), response);
+        if let Err(QueryError::WrongNode(problem) | QueryError::Rejected(problem)) =
+            &response.result
+        {
+            resolver::forget(&response.endpoint);
+            if logged.insert(response.endpoint.clone()) {
                 tracing::warn!("{problem}; closing the connection and resolving the address again");
             }
         }
-        if let Ok((client, reply)) = &answer.said {
-            options.offers.notice(reply, client, known);
+        if let Ok((client, reply)) = &response.result {
+            options.offers.handle_reply(reply, client, known);
         }
-        let is_active = answer.active().is_some_and(|epoch| epoch >= newest);
+        let is_active = response.active().is_some_and(|epoch| epoch >= newest);
         let mut connection = None;
-        let problem = match answer.said {
-            Ok((client, _)) if is_active => return Ok((answer.endpoint, client)),
+        let problem = match response.result {
+            Ok((client, _)) if is_active => return Ok((response.endpoint, client)),
             Ok((client, reply)) => {
                 connection = Some(client);
-                rejection.note(&reply);
-                refusals.remove(&answer.endpoint);
-                format!("{} is not active", answer.endpoint)
+                rejection.record_reply(&reply);
+                rejected_by.remove(&response.endpoint);
+                format!("{} is not active", response.endpoint)
             }
-            Err(Silence::Unknown(problem) | Silence::WrongNode(problem)) => problem,
-            Err(Silence::Refused(refusal)) => {
-                refusals.insert(answer.endpoint.clone());
-                refusal
+            Err(QueryError::Unknown(problem) | QueryError::WrongNode(problem)) => problem,
+            Err(QueryError::Rejected(reason)) => {
+                rejected_by.insert(response.endpoint.clone());
+                reason
             }
         };
-        if is_new && refusals.len() == tries.len() {
+        if is_new && rejected_by.len() == tries.len() {
             return Err(problem);
         }
-        if refusals.len() == tries.len() {
+        if rejected_by.len() == tries.len() {
             let detail = "all controllers have another cluster id or secret";
-            rejection.note_own(&ConflictKind::Foreign.because(detail));
+            rejection.record_conflict(&ConflictKind::Foreign.because(detail));
         }
-        answers += 1;
-        if answers % 100 == 30 {
+        responses += 1;
+        if responses % 100 == 30 {
             let problem = rejection.message().unwrap_or(problem);
             tracing::warn!("still looking for an active controller: {problem}");
         }
-        let tried = tries.entry(answer.endpoint.clone()).or_default();
-        let after = pause(*tried);
+        let tried = tries.entry(response.endpoint.clone()).or_default();
+        let after = backoff(*tried);
         *tried += 1;
         let connection = connection.filter(|_| !tried.is_multiple_of(REQUESTS_PER_CONNECTION));
-        asked.spawn(ask(options.clone(), answer.endpoint, report.clone(), after, connection));
+        pending.spawn(query(options.clone(), response.endpoint, report.clone(), after, connection));
     }
 }
 
@@ -249,10 +257,10 @@ pub(super) async fn is_replaced(
     others: BTreeSet<String>,
     current: ControllerEpoch,
 ) -> bool {
-    let ask_once = |endpoint| ask(options.clone(), endpoint, None, Duration::ZERO, None);
-    let mut asked: JoinSet<Answer> = others.into_iter().map(ask_once).collect();
-    while let Some(answer) = asked.join_next().await {
-        if answer.is_ok_and(|answer| answer.active().is_some_and(|epoch| epoch > current)) {
+    let query_once = |endpoint| query(options.clone(), endpoint, None, Duration::ZERO, None);
+    let mut pending: JoinSet<QueryResponse> = others.into_iter().map(query_once).collect();
+    while let Some(response) = pending.join_next().await {
+        if response.is_ok_and(|response| response.active().is_some_and(|epoch| epoch > current)) {
             return true;
         }
     }
@@ -266,7 +274,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn controllers_are_those_of_the_file_of_the_metadata_and_of_their_answers() {
+    fn controller_addresses_come_from_the_config_the_metadata_and_responses() {
         let registered = Controller {
             id: 2,
             incarnation: Uuid::nil(),
@@ -280,7 +288,7 @@ mod tests {
             ..Default::default()
         };
         let mut controllers = Controllers::new(vec!["a:1".into()], [(3, "proxy:3".into())].into());
-        controllers.hear(&[member(3, "c:3"), member(4, "")]);
+        controllers.discover(&[member(3, "c:3"), member(4, "")]);
         let found = controllers.endpoints(&image);
         assert_eq!(found, ["a:1", "b:2", "proxy:3"].map(String::from).into());
         let expected = |endpoint, found| controllers.expected_instead(&image, endpoint, found);
@@ -288,7 +296,7 @@ mod tests {
         assert_eq!(expected("b:2", 2), None);
         assert_eq!(expected("a:1", 2), None, "a bootstrap address");
         assert_eq!(expected("b:2", 5), None, "a replacement at the same address");
-        controllers.hear(&(10..200).map(|id| member(id, "x:1")).collect::<Vec<_>>());
-        assert_eq!(controllers.heard.len(), HEARD_MAX);
+        controllers.discover(&(10..200).map(|id| member(id, "x:1")).collect::<Vec<_>>());
+        assert_eq!(controllers.discovered.len(), DISCOVERED_MAX);
     }
 }

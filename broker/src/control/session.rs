@@ -28,9 +28,9 @@ const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
 /// The maximum number of heartbeats in flight. If the controller receives heartbeats but its
 /// responses are lost, the broker must stop sending. Otherwise the controller would never fence a
 /// broker that receives no metadata.
-const UNANSWERED_BEATS_MAX: usize = 2;
+const HEARTBEATS_IN_FLIGHT_MAX: usize = 2;
 /// The heartbeat interval while the broker waits to be unfenced or to be allowed to shut down.
-const SOON: Duration = Duration::from_millis(20);
+const FAST_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(20);
 /// The backoff before retrying a controller whose metadata this broker rejected.
 const REJECTED_BACKOFF: Duration = Duration::from_secs(1);
 
@@ -91,24 +91,24 @@ pub struct Session {
 enum Event {
     Batch(Option<Result<grpc::MetadataBatch, tonic::Status>>),
     /// The queue has capacity for the pending update.
-    Room,
+    QueueReady,
     /// A newer image has been applied.
     Applied,
-    BeatDue,
+    HeartbeatDue,
     IntentChanged,
-    Beaten {
+    HeartbeatDone {
         sent_ms: i64,
         reply: Result<grpc::HeartbeatReply, tonic::Status>,
     },
     /// The result of checking whether another controller has become active.
-    Doubted {
+    FailoverChecked {
         replaced: bool,
     },
 }
 
 /// Why a connection to the active controller ended.
 #[derive(Debug, thiserror::Error)]
-enum Ended {
+enum Disconnect {
     #[error("{0}")]
     Status(Box<tonic::Status>),
     #[error("the stream ended")]
@@ -116,20 +116,20 @@ enum Ended {
     #[error("the controller is no longer active")]
     NotActive,
     #[error("the registration was rejected: {0}")]
-    Refused(String),
+    RegistrationRejected(String),
     #[error("invalid registration response: {0}")]
-    Garbled(String),
+    InvalidResponse(String),
     #[error(transparent)]
     Stream(#[from] StreamError),
     #[error("the broker epoch is stale")]
     StaleBrokerEpoch,
     #[error("no heartbeat response for {0} ms")]
-    Silent(i64),
+    HeartbeatTimeout(i64),
     #[error("the broker is stopping")]
     Stopping,
 }
 
-impl From<tonic::Status> for Ended {
+impl From<tonic::Status> for Disconnect {
     fn from(status: tonic::Status) -> Self {
         Self::Status(Box::new(status))
     }
@@ -139,7 +139,7 @@ impl Session {
     /// Runs until the receiver of updates is dropped. Fails if all controllers reject a broker that
     /// has not registered yet, which means that they belong to another cluster.
     pub async fn run(mut self) -> Result<(), String> {
-        let mut setbacks = 0;
+        let mut failures = 0;
         // An update that has been received but not queued yet. It outlives the connection.
         let mut waiting = None;
         loop {
@@ -155,51 +155,51 @@ impl Session {
                 found = searching => found?,
                 () = self.updates.closed() => return Ok(()),
             };
-            let ended = self.stay(&endpoint, client, &mut waiting).await;
+            let reason = self.run_connection(&endpoint, client, &mut waiting).await;
             self.lease.suspend();
             let served = self.active.send_replace(None).is_some();
-            if self.updates.is_closed() || matches!(ended, Ended::Stopping) {
+            if self.updates.is_closed() || matches!(reason, Disconnect::Stopping) {
                 return Ok(());
             }
-            match &ended {
-                Ended::Stream(StreamError::Rejected(conflict)) => {
-                    self.rejection.note_own(conflict);
+            match &reason {
+                Disconnect::Stream(StreamError::Rejected(conflict)) => {
+                    self.rejection.record_conflict(conflict);
                     tokio::time::sleep(REJECTED_BACKOFF).await;
                 }
-                Ended::Stream(_) => {
-                    tracing::error!("disconnected from controller {endpoint}: {ended}")
+                Disconnect::Stream(_) => {
+                    tracing::error!("disconnected from controller {endpoint}: {reason}")
                 }
-                _ => tracing::info!("disconnected from controller {endpoint}: {ended}"),
+                _ => tracing::info!("disconnected from controller {endpoint}: {reason}"),
             }
-            if served && !matches!(ended, Ended::Stream(_) | Ended::StaleBrokerEpoch) {
-                setbacks = 0;
+            if served && !matches!(reason, Disconnect::Stream(_) | Disconnect::StaleBrokerEpoch) {
+                failures = 0;
             } else {
                 // Back off, because the next attempt may fail just as quickly.
-                tokio::time::sleep(search::pause(setbacks)).await;
-                setbacks += 1;
+                tokio::time::sleep(search::backoff(failures)).await;
+                failures += 1;
             }
         }
     }
 
     /// Registers with the active controller and runs the session until the connection ends.
-    async fn stay(
+    async fn run_connection(
         &mut self,
         endpoint: &str,
         mut client: ControllerClient,
         waiting: &mut Option<Update>,
-    ) -> Ended {
-        match self.stay_connected(endpoint, &mut client, waiting).await {
-            Err(ended) => ended,
+    ) -> Disconnect {
+        match self.try_run_connection(endpoint, &mut client, waiting).await {
+            Err(reason) => reason,
             Ok(never) => match never {},
         }
     }
 
-    async fn stay_connected(
+    async fn try_run_connection(
         &mut self,
         endpoint: &str,
         client: &mut ControllerClient,
         waiting: &mut Option<Update>,
-    ) -> Result<std::convert::Infallible, Ended> {
+    ) -> Result<std::convert::Infallible, Disconnect> {
         let broker_epoch = self.register(client).await?;
         let (image_epoch, image_offset) = self.received.known();
         let watch = grpc::WatchRequest {
@@ -216,32 +216,36 @@ impl Session {
 
         self.received.begin();
         let mut leases = grpc::Leases::default();
-        let mut beats = JoinSet::new();
-        let mut doubts = JoinSet::new();
-        let mut next_beat = tokio::time::Instant::now();
-        let mut answered_ms = monotonic_ms();
+        let mut in_flight = JoinSet::new();
+        let mut failover_checks = JoinSet::new();
+        let mut next_heartbeat = tokio::time::Instant::now();
+        let mut last_response_ms = monotonic_ms();
         let updates = self.updates.clone();
         let mut applied = self.images.changes();
         loop {
             let event = tokio::select! {
                 batch = stream.next(), if waiting.is_none() => Event::Batch(batch),
-                room = updates.reserve(), if waiting.is_some() => match room {
-                    Ok(_) => Event::Room,
-                    Err(_) => return Err(Ended::Stopping),
+                permit = updates.reserve(), if waiting.is_some() => match permit {
+                    Ok(_) => Event::QueueReady,
+                    Err(_) => return Err(Disconnect::Stopping),
                 },
                 Ok(()) = applied.changed() => Event::Applied,
-                Some(Ok((sent_ms, reply))) = beats.join_next() => Event::Beaten { sent_ms, reply },
-                Some(Ok(replaced)) = doubts.join_next() => Event::Doubted { replaced },
-                () = tokio::time::sleep_until(next_beat),
-                    if leases.heartbeat_interval_ms > 0 => Event::BeatDue,
+                Some(Ok((sent_ms, reply))) = in_flight.join_next() => {
+                    Event::HeartbeatDone { sent_ms, reply }
+                }
+                Some(Ok(replaced)) = failover_checks.join_next() => {
+                    Event::FailoverChecked { replaced }
+                }
+                () = tokio::time::sleep_until(next_heartbeat),
+                    if leases.heartbeat_interval_ms > 0 => Event::HeartbeatDue,
                 Ok(()) = self.intent.changed() => Event::IntentChanged,
             };
             match event {
-                Event::Batch(None) => return Err(Ended::EndOfStream),
+                Event::Batch(None) => return Err(Disconnect::EndOfStream),
                 Event::Batch(Some(Err(status))) => return Err(status.into()),
                 Event::Batch(Some(Ok(batch))) => {
                     if batch.not_active.is_some() {
-                        return Err(Ended::NotActive);
+                        return Err(Disconnect::NotActive);
                     }
                     let changed = batch.leases.clone().filter(|it| *it != leases);
                     *waiting = self.received.take(batch)?;
@@ -253,50 +257,54 @@ impl Session {
                         self.hold(&leases);
                     }
                 }
-                Event::Room => {
+                Event::QueueReady => {
                     let update = waiting.take().expect("there is room for what waits");
-                    self.updates.try_send(update).map_err(|_| Ended::Stopping)?;
+                    self.updates.try_send(update).map_err(|_| Disconnect::Stopping)?;
                 }
                 // The controller unfences a broker once it has caught up, so send a heartbeat now.
-                Event::Applied => next_beat = tokio::time::Instant::now(),
-                Event::Doubted { replaced: true } => return Err(Ended::NotActive),
-                Event::Doubted { replaced: false } => {}
-                Event::BeatDue | Event::IntentChanged => {
+                Event::Applied => next_heartbeat = tokio::time::Instant::now(),
+                Event::FailoverChecked { replaced: true } => return Err(Disconnect::NotActive),
+                Event::FailoverChecked { replaced: false } => {}
+                Event::HeartbeatDue | Event::IntentChanged => {
                     // A hung controller keeps its connections open for a long time, and its
                     // successor waits only one session timeout for this broker. If a heartbeat is
                     // still in flight, ask the other controllers whether one of them is active.
-                    if !beats.is_empty() && doubts.is_empty() {
+                    if !in_flight.is_empty() && failover_checks.is_empty() {
                         let mut others = self.controllers.endpoints(&self.images.load());
                         others.remove(endpoint);
                         let current = self.received.epoch();
-                        doubts.spawn(search::is_replaced(self.options.clone(), others, current));
+                        failover_checks.spawn(search::is_replaced(
+                            self.options.clone(),
+                            others,
+                            current,
+                        ));
                     }
-                    next_beat = tokio::time::Instant::now()
+                    next_heartbeat = tokio::time::Instant::now()
                         + Duration::from_millis(u64::from(leases.heartbeat_interval_ms.max(1)));
-                    self.beat(client.clone(), broker_epoch, &leases, &mut beats);
+                    self.send_heartbeat(client.clone(), broker_epoch, &leases, &mut in_flight);
                 }
-                Event::Beaten { reply: Err(status), .. } => {
+                Event::HeartbeatDone { reply: Err(status), .. } => {
                     // One failed heartbeat does not end the connection. The stream detects a dead
                     // controller, and the other controllers report a failover.
                     tracing::debug!("heartbeat: {}", status.message());
-                    let silent_ms = monotonic_ms() - answered_ms;
-                    if silent_ms >= i64::from(leases.session_timeout_ms)
+                    let elapsed_ms = monotonic_ms() - last_response_ms;
+                    if elapsed_ms >= i64::from(leases.session_timeout_ms)
                         && !mutants::active(Mutant::KeepUpAppearances)
                     {
-                        return Err(Ended::Silent(silent_ms));
+                        return Err(Disconnect::HeartbeatTimeout(elapsed_ms));
                     }
                 }
-                Event::Beaten { sent_ms, reply: Ok(reply) } => {
-                    answered_ms = monotonic_ms();
+                Event::HeartbeatDone { sent_ms, reply: Ok(reply) } => {
+                    last_response_ms = monotonic_ms();
                     if reply.not_active.is_some() {
-                        return Err(Ended::NotActive);
+                        return Err(Disconnect::NotActive);
                     }
                     if reply.stale_broker_epoch {
-                        return Err(Ended::StaleBrokerEpoch);
+                        return Err(Disconnect::StaleBrokerEpoch);
                     }
                     // A deposed controller that does not know it yet must not renew the lease.
                     if epoch::from_wire(reply.epoch) < self.received.epoch() {
-                        return Err(Ended::NotActive);
+                        return Err(Disconnect::NotActive);
                     }
                     let duration_ms = i64::from(leases.session_timeout_ms);
                     self.lease.renew(
@@ -320,15 +328,16 @@ impl Session {
                     if reply.may_shutdown {
                         self.may_shutdown.send_replace(true);
                     }
-                    let wants_more = match *self.intent.borrow() {
+                    let change_pending = match *self.intent.borrow() {
                         Intent::Serve => reply.fenced,
                         Intent::ShutDown => !reply.may_shutdown,
                         Intent::StayFenced | Intent::ReadOnly => false,
                     };
                     // A state change is pending, so send the next heartbeat early. If metadata must
                     // be applied first, applying it triggers the heartbeat.
-                    if wants_more && caught_up {
-                        next_beat = next_beat.min(tokio::time::Instant::now() + SOON);
+                    if change_pending && caught_up {
+                        next_heartbeat = next_heartbeat
+                            .min(tokio::time::Instant::now() + FAST_HEARTBEAT_INTERVAL);
                     }
                 }
             }
@@ -346,14 +355,14 @@ impl Session {
         self.znodes.hold(&leases.znodes, &self.options.registration, &self.lease);
     }
 
-    fn beat(
+    fn send_heartbeat(
         &self,
         mut client: ControllerClient,
         broker_epoch: i64,
         leases: &grpc::Leases,
-        beats: &mut JoinSet<(i64, Result<grpc::HeartbeatReply, tonic::Status>)>,
+        in_flight: &mut JoinSet<(i64, Result<grpc::HeartbeatReply, tonic::Status>)>,
     ) {
-        if beats.len() >= UNANSWERED_BEATS_MAX {
+        if in_flight.len() >= HEARTBEATS_IN_FLIGHT_MAX {
             return;
         }
         let published = self.images.published();
@@ -370,13 +379,13 @@ impl Session {
         });
         request.set_timeout(Duration::from_millis(u64::from(leases.session_timeout_ms.max(500))));
         let sent_ms = monotonic_ms();
-        beats.spawn(async move {
+        in_flight.spawn(async move {
             (sent_ms, client.heartbeat(request).await.map(tonic::Response::into_inner))
         });
     }
 
     /// Registers this incarnation and returns its broker epoch. Registration is idempotent.
-    async fn register(&self, client: &mut ControllerClient) -> Result<i64, Ended> {
+    async fn register(&self, client: &mut ControllerClient) -> Result<i64, Disconnect> {
         let registration = &self.options.registration;
         let command = Command::RegisterBroker(RegisterBroker {
             id: registration.id,
@@ -397,12 +406,16 @@ impl Session {
         request.set_timeout(CALL_TIMEOUT);
         let reply = client.submit(request).await?.into_inner();
         if reply.not_active.is_some() {
-            return Err(Ended::NotActive);
+            return Err(Disconnect::NotActive);
         }
-        let outcome = reply.outcomes.first().ok_or_else(|| Ended::Garbled("no outcome".into()))?;
-        let outcome =
-            codec::decode_outcome(outcome).map_err(|error| Ended::Garbled(error.to_string()))?;
-        let records = outcome.map_err(|error| Ended::Refused(error.to_string()))?;
+        let outcome = reply
+            .outcomes
+            .first()
+            .ok_or_else(|| Disconnect::InvalidResponse("no outcome".into()))?;
+        let outcome = codec::decode_outcome(outcome)
+            .map_err(|error| Disconnect::InvalidResponse(error.to_string()))?;
+        let records =
+            outcome.map_err(|error| Disconnect::RegistrationRejected(error.to_string()))?;
         let registered = records.iter().rev().find_map(|record| match record {
             Record::Broker(broker) if broker.id == registration.id => Some(broker.epoch),
             _ => None,
@@ -410,7 +423,7 @@ impl Session {
         // Without a new broker record, the epoch of the earlier registration is still valid.
         let epoch = registered.unwrap_or(*self.broker_epoch.borrow());
         if epoch < 0 {
-            return Err(Ended::Garbled("no broker record".into()));
+            return Err(Disconnect::InvalidResponse("no broker record".into()));
         }
         self.broker_epoch.send_replace(epoch);
         Ok(epoch)

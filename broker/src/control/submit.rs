@@ -120,11 +120,11 @@ impl Controller {
         let mut outcomes = Vec::with_capacity(commands.len());
         let encoded = commands.iter().map(|it| Bytes::from(codec::encode_command(it)));
         for encoded in calls(encoded) {
-            let (answers, epoch, offset) =
+            let (call_outcomes, epoch, offset) =
                 timeout_at(deadline, self.call(encoded, requester, deadline))
                     .await
                     .map_err(|_| SubmitError::TimedOut)??;
-            outcomes.extend(answers);
+            outcomes.extend(call_outcomes);
             timeout_at(deadline, self.images.wait_for(epoch, offset)).await.ok();
         }
         Ok(outcomes)
@@ -158,7 +158,7 @@ impl Controller {
         deadline: Duration,
     ) -> Result<grpc::DescribeQuorumReply, SubmitError> {
         let deadline = Instant::now() + deadline;
-        let asked = async {
+        let describing = async {
             let mut active = self.active.clone();
             loop {
                 let client = active.wait_for(Option::is_some).await;
@@ -171,11 +171,11 @@ impl Controller {
                     ..Default::default()
                 });
                 request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-                let answered = tokio::select! {
-                    answered = client.describe_quorum(request) => answered,
+                let response = tokio::select! {
+                    response = client.describe_quorum(request) => response,
                     Ok(()) = active.changed() => continue,
                 };
-                match answered.map(tonic::Response::into_inner) {
+                match response.map(tonic::Response::into_inner) {
                     Ok(reply) if reply.active_id == reply.answered_by => return Ok(reply),
                     Ok(_) => {}
                     Err(status) => tracing::debug!("describe quorum: {}", status.message()),
@@ -183,7 +183,7 @@ impl Controller {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
-        timeout_at(deadline, asked).await.map_err(|_| SubmitError::TimedOut)?
+        timeout_at(deadline, describing).await.map_err(|_| SubmitError::TimedOut)?
     }
 
     async fn call(
@@ -208,12 +208,12 @@ impl Controller {
                 build: Some(self.build.clone()),
             });
             request.set_timeout(deadline.saturating_duration_since(Instant::now()));
-            let answered = tokio::select! {
-                answered = client.submit(request) => answered,
+            let response = tokio::select! {
+                response = client.submit(request) => response,
                 // The session has disconnected from this controller. Retry with its successor.
                 Ok(()) = active.changed() => continue,
             };
-            match answered.map(tonic::Response::into_inner) {
+            match response.map(tonic::Response::into_inner) {
                 Ok(reply) if reply.not_active.is_none() => {
                     requester.throttle.extend(Duration::from_millis(reply.throttle_time_ms.into()));
                     let epoch = epoch::from_wire(reply.epoch);
@@ -251,7 +251,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_call_carries_what_a_controller_takes() {
+    fn calls_respect_the_count_and_size_limits() {
         let lengths = |sizes: &[usize]| -> Vec<usize> {
             let commands = sizes.iter().map(|size| Bytes::from(vec![0; *size]));
             calls(commands).iter().map(Vec::len).collect()

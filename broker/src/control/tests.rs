@@ -17,13 +17,13 @@ use super::{
 };
 
 /// A broker that consists only of its session with the controllers.
-struct Joined {
+struct TestBroker {
     membership: Membership,
     updates: Option<mpsc::Receiver<Update>>,
 }
 
 /// Starts broker 1, whose configuration names this controller.
-fn join(named: &TestController) -> Joined {
+fn join(configured: &TestController) -> TestBroker {
     let listener = Listener {
         name: "PLAINTEXT".into(),
         host: "127.0.0.1".into(),
@@ -44,7 +44,7 @@ fn join(named: &TestController) -> Joined {
             previous_epoch: None,
         },
     };
-    let controllers = Controllers::new(vec![named.endpoint.clone()], BTreeMap::new());
+    let controllers = Controllers::new(vec![configured.endpoint.clone()], BTreeMap::new());
     let (membership, session, updates) = Membership::new(
         options,
         controllers,
@@ -53,10 +53,10 @@ fn join(named: &TestController) -> Joined {
         Received::default(),
     );
     tokio::spawn(session.run());
-    Joined { membership, updates: Some(updates) }
+    TestBroker { membership, updates: Some(updates) }
 }
 
-impl Joined {
+impl TestBroker {
     /// Starts a task that applies every update as it arrives.
     fn apply(&mut self) {
         let (images, updates) = (self.membership.images.clone(), self.updates.take());
@@ -78,10 +78,10 @@ impl Joined {
         timeout(WAIT_TIMEOUT, reached).await.expect("the image comes");
     }
 
-    async fn is_answered(&self) -> bool {
+    async fn can_submit(&self) -> bool {
         let (controller, requester) = (&self.membership.controller, Requester::broker());
-        let asked = controller.submit_one(Command::Reconcile, &requester, WAIT_TIMEOUT / 3);
-        asked.await.is_ok()
+        let submitting = controller.submit_one(Command::Reconcile, &requester, WAIT_TIMEOUT / 3);
+        submitting.await.is_ok()
     }
 }
 
@@ -92,23 +92,23 @@ fn ensemble() -> Ensemble {
 #[tokio::test]
 async fn a_controller_that_joined_later_is_followed() {
     let ensemble = ensemble();
-    let (named, added) = (ensemble.start(101).await, ensemble.start(102).await);
-    ensemble.elect(&named);
-    let mut broker = join(&named);
+    let (configured, added) = (ensemble.start(101).await, ensemble.start(102).await);
+    ensemble.elect(&configured);
+    let mut broker = join(&configured);
     broker.apply();
     broker.until(|image| image.controllers.contains_key(&102)).await;
     ensemble.elect(&added);
-    assert!(broker.is_answered().await);
+    assert!(broker.can_submit().await);
 }
 
 #[tokio::test]
-async fn a_controller_that_another_one_names_is_found() {
+async fn the_active_controller_is_discovered_through_a_standby() {
     let ensemble = ensemble();
-    let (named, active) = (ensemble.start(101).await, ensemble.start(102).await);
+    let (configured, active) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&active);
-    let mut broker = join(&named);
+    let mut broker = join(&configured);
     broker.apply();
-    assert!(broker.is_answered().await);
+    assert!(broker.can_submit().await);
 }
 
 #[tokio::test]

@@ -16,7 +16,7 @@ use super::session::Registration;
 use crate::clock::monotonic_ms;
 
 /// How long the release of an obsolete lease waits for its replacements to be acquired.
-const TAKEN_OVER_WITHIN: Duration = Duration::from_secs(10);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Every znode lease of this broker. They outlive the connection to a controller.
 pub struct Znodes {
@@ -51,14 +51,14 @@ impl Znodes {
         let unwanted = held
             .extract_if(.., |connect, _| wanted.iter().all(|wanted| wanted.connect != *connect));
         let unwanted: Vec<BrokerLease> = unwanted.map(|(_, held)| held.lease).collect();
-        let mut begun = Vec::new();
+        let mut new_renewals = Vec::new();
         for wanted in wanted {
             if held.contains_key(&wanted.connect) {
                 continue;
             }
-            match begin(wanted, self, registration, lease) {
+            match acquire(wanted, self, registration, lease) {
                 Ok(new) => {
-                    begun.push(new.lease.renewals());
+                    new_renewals.push(new.lease.renewals());
                     held.insert(wanted.connect.clone(), new);
                 }
                 Err(error) => {
@@ -73,10 +73,10 @@ impl Znodes {
             // A new connect string may refer to the same ensemble, where the new lease takes over
             // the znode. If the old lease deleted the znode first, the controller would consider
             // this broker dead.
-            let taken_over = begun
+            let taken_over = new_renewals
                 .iter_mut()
                 .map(async |renewals| drop(renewals.wait_for(Option::is_some).await));
-            timeout(TAKEN_OVER_WITHIN, join_all(taken_over)).await.ok();
+            timeout(TAKEOVER_TIMEOUT, join_all(taken_over)).await.ok();
             join_all(unwanted.into_iter().map(BrokerLease::release)).await;
         });
     }
@@ -90,7 +90,7 @@ impl Znodes {
     }
 }
 
-fn begin(
+fn acquire(
     wanted: &grpc::ZnodeLease,
     znodes: &Znodes,
     registration: &Registration,
@@ -106,7 +106,7 @@ fn begin(
         rack: registration.rack.clone(),
     })?;
     let mut renewals = held.renewals();
-    let (lease, witness) = (lease.clone(), LeaseSource::Ensemble(wanted.connect.clone()));
+    let (lease, source) = (lease.clone(), LeaseSource::Ensemble(wanted.connect.clone()));
     let mut renewing = JoinSet::new();
     renewing.spawn(async move {
         while renewals.changed().await.is_ok() {
@@ -114,9 +114,9 @@ fn begin(
                 Some(renewal) => {
                     let sent_ms = monotonic_ms() - renewal.sent.elapsed().as_millis() as i64;
                     let duration_ms = renewal.lease.as_millis() as i64;
-                    lease.renew(&witness, sent_ms, duration_ms, monotonic_ms());
+                    lease.renew(&source, sent_ms, duration_ms, monotonic_ms());
                 }
-                None => lease.lapse(&witness, monotonic_ms()),
+                None => lease.lapse(&source, monotonic_ms()),
             }
         }
     });

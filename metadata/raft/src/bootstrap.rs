@@ -14,26 +14,26 @@ use futures::future::try_join_all;
 
 use crate::config::Voter;
 use crate::peer::Links;
-use crate::refusals::Refusals;
+use crate::refusals::WarningLimiter;
 use crate::types::{Member, NodeKey, Raft};
 
 const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(200);
 
 /// Whether this controller is the one that bootstraps the quorum.
-pub(crate) fn is_founder(me: NodeKey, initial: &[Voter]) -> bool {
+pub(crate) fn is_bootstrapper(me: NodeKey, initial: &[Voter]) -> bool {
     initial.iter().map(|voter| voter.id).min() == Some(me.id)
 }
 
 /// Tries to bootstrap the quorum until this controller belongs to one.
-pub(crate) async fn found(raft: Raft, links: Arc<Links>, initial: Vec<Voter>) {
-    let (refusals, mut pause) = (Refusals::default(), RETRY_FIRST);
+pub(crate) async fn run(raft: Raft, links: Arc<Links>, initial: Vec<Voter>) {
+    let (warnings, mut pause) = (WarningLimiter::default(), RETRY_FIRST);
     loop {
         match raft.is_initialized().await {
             Ok(false) => {}
             Ok(true) | Err(_) => return,
         }
-        match roll_call(&links, &initial).await {
+        match collect_members(&links, &initial).await {
             Ok(members) => match raft.initialize(members).await {
                 Ok(()) => tracing::info!(
                     "Bootstrapped the quorum of cluster {}",
@@ -41,7 +41,7 @@ pub(crate) async fn found(raft: Raft, links: Arc<Links>, initial: Vec<Voter>) {
                 ),
                 Err(error) => tracing::warn!("Failed to bootstrap the quorum: {error}"),
             },
-            Err(reason) => refusals.report(format!("Waiting to bootstrap the quorum: {reason}")),
+            Err(reason) => warnings.report(format!("Waiting to bootstrap the quorum: {reason}")),
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(RETRY_MAX);
@@ -49,9 +49,12 @@ pub(crate) async fn found(raft: Raft, links: Arc<Links>, initial: Vec<Voter>) {
 }
 
 /// Returns the initial members, if all of them respond and none belongs to a quorum yet.
-async fn roll_call(links: &Links, initial: &[Voter]) -> Result<BTreeMap<NodeKey, Member>, String> {
+async fn collect_members(
+    links: &Links,
+    initial: &[Voter],
+) -> Result<BTreeMap<NodeKey, Member>, String> {
     let me = links.identity.key;
-    let answers = initial.iter().map(|voter| async move {
+    let responses = initial.iter().map(|voter| async move {
         let member = Member { endpoint: voter.endpoint.clone() };
         if voter.id == me.id {
             return Ok((me, member));
@@ -73,5 +76,5 @@ async fn roll_call(links: &Links, initial: &[Voter]) -> Result<BTreeMap<NodeKey,
             None => Err(format!("controller {key} already belongs to a quorum")),
         }
     });
-    Ok(try_join_all(answers).await?.into_iter().collect())
+    Ok(try_join_all(responses).await?.into_iter().collect())
 }

@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn kafkas_election_timeout_is_lease_plus_candidacy() {
+    fn the_election_timeout_is_the_lease_plus_the_minimum_wait() {
         let raft = config().openraft().unwrap();
         assert_eq!(raft.election_timeout_max + raft.election_timeout_min, 1000);
         let fast = RaftConfig { election_timeout_ms: 300, heartbeat_interval_ms: 50, ..config() };
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn senseless_values_are_refused() {
+    fn invalid_values_are_rejected() {
         let voter = Voter { id: 1, endpoint: "a:1".into(), directory_id: None };
         let other = Voter { directory_id: Some(Uuid::from_u128(2)), ..voter.clone() };
         for bad in [

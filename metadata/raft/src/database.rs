@@ -53,7 +53,7 @@ impl Database {
         let (flusher, queue) = mpsc::channel(FLUSH_QUEUE_MAX);
         let database = Self { storage: storage.clone(), flusher };
         database.claim(directory, Identity { cluster_id: cluster_id.to_owned(), key }).await?;
-        tokio::spawn(flush_for_all(storage, queue));
+        tokio::spawn(run_flusher(storage, queue));
         Ok(database)
     }
 
@@ -100,7 +100,7 @@ impl Database {
 }
 
 /// Syncs once for each batch of queued requests. Returns when the last handle is dropped.
-async fn flush_for_all(storage: Arc<dyn Storage>, mut queue: mpsc::Receiver<OnFlushed>) {
+async fn run_flusher(storage: Arc<dyn Storage>, mut queue: mpsc::Receiver<OnFlushed>) {
     let mut waiting = Vec::new();
     while queue.recv_many(&mut waiting, FLUSH_QUEUE_MAX).await > 0 {
         let result = if mutants::active(Mutant::SkipRaftSync) {
@@ -124,7 +124,7 @@ pub(crate) fn unreadable(error: io::Error) -> OpenError {
         Some(FormatError::Newer { what, found, known }) => {
             OpenError::Newer { what: what.clone(), found: *found, known: *known }
         }
-        Some(FormatError::Damaged { what, reason }) => corrupt(what, reason),
+        Some(FormatError::Corrupt { what, reason }) => corrupt(what, reason),
         None => OpenError::Io(error),
     }
 }

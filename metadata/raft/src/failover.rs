@@ -67,7 +67,7 @@ impl Failover {
     /// for the election timeout. If there is a live leader, no voter grants the pre-vote.
     pub(crate) async fn campaign_at_start(&self) {
         if self.enabled {
-            self.elect_by_turns(None, |metrics| metrics.current_leader.is_some()).await;
+            self.elect_staggered(None, |metrics| metrics.current_leader.is_some()).await;
         }
     }
 
@@ -80,12 +80,12 @@ impl Failover {
             "The process of leader {leader} has exited; starting an election immediately"
         );
         let replaced = |metrics: &Metrics| metrics.vote != vote && metrics.current_leader.is_some();
-        self.elect_by_turns(Some(leader), replaced).await;
+        self.elect_staggered(Some(leader), replaced).await;
     }
 
     /// Runs pre-vote rounds with a delay by rank, so that one candidate finishes before the next
     /// starts.
-    async fn elect_by_turns(&self, dead: Option<NodeKey>, done: impl Fn(&Metrics) -> bool) {
+    async fn elect_staggered(&self, dead: Option<NodeKey>, done: impl Fn(&Metrics) -> bool) {
         let step = (self.links.timing.election_timeout / 20)
             .clamp(Duration::from_millis(20), Duration::from_millis(60));
         let mut wait = step * self.rank(dead);

@@ -27,8 +27,8 @@ pub(crate) async fn finish_changes(raft: Raft, me: NodeKey) {
         };
         if joint_consensus.is_some() && joint_consensus == seen {
             tracing::warn!("Completing a voter change that a previous leader started");
-            let nothing_more = ChangeMembers::AddVoterIds(BTreeSet::new());
-            if let Err(error) = raft.change_membership(nothing_more, false).await {
+            let empty_change = ChangeMembers::AddVoterIds(BTreeSet::new());
+            if let Err(error) = raft.change_membership(empty_change, false).await {
                 tracing::warn!("Failed to complete the voter change: {error}");
             }
         }

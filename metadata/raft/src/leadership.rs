@@ -16,7 +16,7 @@ use crate::types::{Metrics, NodeKey, Raft};
 
 /// The parts of openraft's metrics that determine the leadership.
 #[derive(Clone, Copy, Debug)]
-struct Standing {
+struct RaftStatus {
     me: NodeKey,
     term: u64,
     leader: Option<NodeKey>,
@@ -26,7 +26,7 @@ struct Standing {
     quorum_ack_age: Option<Duration>,
 }
 
-impl Standing {
+impl RaftStatus {
     fn of(metrics: &Metrics, me: NodeKey) -> Self {
         let sole_voter = metrics.membership_config.voter_ids().eq([me]);
         let acked = metrics.last_quorum_acked.map(|at| at.elapsed());
@@ -65,8 +65,8 @@ pub(crate) async fn publish(
     let mut due = tokio::time::interval(timing.heartbeat / 2);
     due.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
-        let standing = Standing::of(&metrics.borrow_watched(), me);
-        let now = standing.leadership(generation, timing.lease);
+        let status = RaftStatus::of(&metrics.borrow_watched(), me);
+        let now = status.leadership(generation, timing.lease);
         if leadership.send_if_modified(|before| std::mem::replace(before, now) != now) {
             tracing::info!(epoch = %now.epoch, leader = ?now.leader, "leadership");
         }
@@ -76,7 +76,7 @@ pub(crate) async fn publish(
             break;
         }
         // A leader also polls, because its lease can expire without a change in the metrics.
-        let changed = if standing.leads {
+        let changed = if status.leads {
             tokio::select! {
                 changed = metrics.changed() => changed.is_ok(),
                 _ = due.tick() => true,
@@ -102,8 +102,8 @@ mod tests {
         NodeKey { id, directory_id: Uuid::from_u128(id as u128) }
     }
 
-    fn leading() -> Standing {
-        Standing {
+    fn leading() -> RaftStatus {
+        RaftStatus {
             me: key(1),
             term: 7,
             leader: Some(key(1)),
@@ -113,26 +113,26 @@ mod tests {
         }
     }
 
-    fn leader(standing: Standing) -> Option<i32> {
-        let leadership = standing.leadership(3, LEASE);
-        assert_eq!(leadership.epoch, ControllerEpoch { generation: 3, term: standing.term });
+    fn leader(status: RaftStatus) -> Option<i32> {
+        let leadership = status.leadership(3, LEASE);
+        assert_eq!(leadership.epoch, ControllerEpoch { generation: 3, term: status.term });
         leadership.leader
     }
 
     #[test]
-    fn a_leader_counts_once_it_knows_everything_and_while_a_majority_follows() {
+    fn a_leader_needs_an_applied_entry_of_its_term_and_a_valid_lease() {
         assert_eq!(leader(leading()), Some(1));
-        assert_eq!(leader(Standing { applied_term: Some(6), ..leading() }), None);
-        assert_eq!(leader(Standing { applied_term: None, ..leading() }), None);
-        assert_eq!(leader(Standing { quorum_ack_age: None, ..leading() }), None);
-        assert_eq!(leader(Standing { quorum_ack_age: Some(LEASE), ..leading() }), None);
-        assert_eq!(leader(Standing { leads: false, ..leading() }), None);
+        assert_eq!(leader(RaftStatus { applied_term: Some(6), ..leading() }), None);
+        assert_eq!(leader(RaftStatus { applied_term: None, ..leading() }), None);
+        assert_eq!(leader(RaftStatus { quorum_ack_age: None, ..leading() }), None);
+        assert_eq!(leader(RaftStatus { quorum_ack_age: Some(LEASE), ..leading() }), None);
+        assert_eq!(leader(RaftStatus { leads: false, ..leading() }), None);
     }
 
     #[test]
-    fn a_follower_names_whom_it_follows() {
-        let follower = Standing { me: key(2), leads: false, quorum_ack_age: None, ..leading() };
+    fn a_follower_reports_its_leader() {
+        let follower = RaftStatus { me: key(2), leads: false, quorum_ack_age: None, ..leading() };
         assert_eq!(leader(follower), Some(1));
-        assert_eq!(leader(Standing { leader: None, ..follower }), None);
+        assert_eq!(leader(RaftStatus { leader: None, ..follower }), None);
     }
 }

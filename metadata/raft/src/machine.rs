@@ -122,13 +122,13 @@ impl SharedState {
     fn apply(&self, log_id: LogId, batch: &Batch) -> io::Result<Applied> {
         let records = records_of(log_id, batch)?;
         let mut next = self.lock().clone();
-        let answer = next.apply(log_id, batch.epoch, &records);
+        let outcome = next.apply(log_id, batch.epoch, &records);
         next.applied = Some(log_id);
-        if answer == Applied::Done {
+        if outcome == Applied::Done {
             self.remember(next.offset, next.image.clone());
         }
         self.replace(next);
-        Ok(answer)
+        Ok(outcome)
     }
 }
 
@@ -198,7 +198,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     {
         while let Some((entry, responder)) = entries.try_next().await? {
             let log_id = entry.log_id;
-            let answer = match entry.payload {
+            let outcome = match entry.payload {
                 EntryPayload::Blank => {
                     self.state.lock().applied = Some(log_id);
                     Applied::Done
@@ -219,7 +219,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
                 }
             };
             if let Some(responder) = responder {
-                responder.send(answer);
+                responder.send(outcome);
             }
         }
         Ok(())
@@ -243,7 +243,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let index = meta.last_log_id.map_or(0, |it| it.index);
         let install = move || {
             let state = file.load()?;
-            Ok((file.settle(&directory, index)?, state))
+            Ok((file.finalize(&directory, index)?, state))
         };
         let (file, state) = self.blocking_work.run(install).await?;
         self.latest.set(state.meta(), file);
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_counts_only_in_the_term_it_was_decided_in() {
+    fn a_batch_from_an_earlier_term_is_fenced() {
         let mut state = State::default();
         assert_eq!(apply(&mut state, 3, (1, 3), "first"), Applied::Done);
         let newest = ControllerEpoch { generation: 1, term: 4 };

@@ -69,7 +69,7 @@ impl MemoryDisk {
         let mut contents = self.lock();
         let unsynced = contents.unsynced.len();
         let kept = keep(unsynced).min(unsynced);
-        contents.settle(kept);
+        contents.persist(kept);
         contents.unsynced.clear();
         contents.written = contents.synced.clone();
         contents.owner += 1;
@@ -95,7 +95,7 @@ impl Contents {
     }
 
     /// Makes the oldest `changes` unsynced changes durable.
-    fn settle(&mut self, changes: usize) {
+    fn persist(&mut self, changes: usize) {
         for change in self.unsynced.drain(..changes) {
             self.synced.apply(change);
         }
@@ -181,7 +181,7 @@ impl Storage for Opened {
         let mut contents = self.contents()?;
         // A concurrent sync may already have covered some of these changes.
         let changes = end.saturating_sub(contents.syncs) as usize;
-        contents.settle(changes);
+        contents.persist(changes);
         Ok(())
     }
 
@@ -201,7 +201,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_crash_takes_the_newest_of_what_was_not_synced() {
+    async fn a_crash_loses_the_newest_unsynced_writes() {
         let disk = MemoryDisk::new(|| Duration::ZERO);
         let storage = disk.open();
         storage.put("vote", vec![1]).unwrap();

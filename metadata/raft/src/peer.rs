@@ -36,7 +36,7 @@ use crate::messages::{
     self, AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
     TransferRequest, VoteReply,
 };
-use crate::refusals::Refusals;
+use crate::refusals::WarningLimiter;
 use crate::sender::Sender;
 use crate::snapshot::SnapshotFile;
 use crate::storage::BlockingWork;
@@ -57,7 +57,7 @@ pub(crate) struct Links {
     addresses: BTreeMap<ControllerId, String>,
     /// Connections by address. The size is bounded by the number of controllers that ever existed.
     channels: Mutex<BTreeMap<String, Channel>>,
-    refusals: Refusals,
+    warnings: WarningLimiter,
     /// The runtime on which raft runs. Connections are served there, whichever thread opens them.
     runtime: Handle,
 }
@@ -70,9 +70,9 @@ impl Links {
         sender: Sender,
         addresses: BTreeMap<ControllerId, String>,
     ) -> Self {
-        let (channels, refusals) = Default::default();
+        let (channels, warnings) = Default::default();
         let runtime = Handle::current();
-        Self { identity, timing, blocking_work, sender, addresses, channels, refusals, runtime }
+        Self { identity, timing, blocking_work, sender, addresses, channels, warnings, runtime }
     }
 
     /// The address of a controller: its override if there is one, otherwise `endpoint`.
@@ -88,10 +88,13 @@ impl Links {
     ) -> Result<(NodeKey, HelloReply), Status> {
         let address = self.address(id, endpoint);
         let mut client = self.client(self.shared_channel(address)?);
-        let frame = self.identity.frame(Receiver::AnyDisk(id), &());
+        let frame = self.identity.frame(Receiver::AnyDirectory(id), &());
         let reply = within(self.timing.election_timeout, client.hello(frame)).await;
         let checked = reply.and_then(|reply| {
-            Ok((self.identity.check_but_disk(reply.get_ref())?, message(reply.get_ref())?))
+            Ok((
+                self.identity.check_ignoring_directory(reply.get_ref())?,
+                message(reply.get_ref())?,
+            ))
         });
         checked.inspect_err(|status| self.call_failed(id, address, status))
     }
@@ -107,7 +110,7 @@ impl Links {
             | Code::Unimplemented
             | Code::DataLoss => {
                 resolver::forget(address);
-                self.refusals.report(format!(
+                self.warnings.report(format!(
                     "{address} rejected a raft message for controller {id}: {}. Closed the \
                      connection; the address will be resolved again",
                     status.message()
@@ -186,7 +189,7 @@ impl Peer {
     }
 
     /// Decodes a response after checking that it comes from the target peer.
-    fn answer<T: DeserializeOwned>(&self, reply: &RaftFrame) -> Result<T, Status> {
+    fn decode_reply<T: DeserializeOwned>(&self, reply: &RaftFrame) -> Result<T, Status> {
         let from = self.links.identity.check(reply)?;
         if from != self.target {
             return Err(Status::failed_precondition(format!(
@@ -206,7 +209,7 @@ impl Peer {
         // timeout is useless.
         let reply = within(option.hard_ttl(), call).await;
         reply
-            .and_then(|reply| self.answer(&reply.into_inner()))
+            .and_then(|reply| self.decode_reply(&reply.into_inner()))
             .map_err(|status| self.error(status))
     }
 
@@ -252,7 +255,7 @@ impl Peer {
         let frames = stream::iter([first]).chain(chunks);
         let reply = within(timeout, client.snapshot(frames)).await;
         reply
-            .and_then(|reply| self.answer(&reply.into_inner()))
+            .and_then(|reply| self.decode_reply(&reply.into_inner()))
             .map_err(|status| self.error(status))
     }
 }
@@ -344,7 +347,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
                             reply => break reply.transpose()?,
                         }
                     };
-                    let result = reply.and_then(|reply| peer.answer(&reply));
+                    let result = reply.and_then(|reply| peer.decode_reply(&reply));
                     Some(match result.map(AppendReply::into) {
                         Ok(Ok(last)) => (Ok(Ok(last)), Some((replies, received + 1))),
                         Ok(Err(rejected)) => (Ok(Err(rejected)), None),
@@ -412,7 +415,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn openraft_may_rest_before_a_peer_is_tried_again() {
+    async fn openraft_can_back_off_before_a_peer_is_retried() {
         let timeout = Duration::from_secs(10);
         let key = |id| NodeKey { id, directory_id: Uuid::nil() };
         let links = Links::new(
@@ -425,10 +428,10 @@ mod tests {
         // No server listens on this port.
         let member = Member { endpoint: "127.0.0.1:1".into() };
         let mut peer = Peers(Arc::new(links)).new_client(key(2), &member).await;
-        let rested = Arc::new(AtomicBool::new(false));
-        let rests = rested.clone();
+        let polled = Arc::new(AtomicBool::new(false));
+        let set_polled = polled.clone();
         let requests = stream::once(async move {
-            rests.store(true, Relaxed);
+            set_polled.store(true, Relaxed);
             AppendEntriesRequest::<TypeConfig> {
                 vote: Vote::new(1, key(1)),
                 prev_log_id: None,
@@ -438,6 +441,6 @@ mod tests {
         });
         let opened = peer.stream_append(Box::pin(requests), RPCOption::new(timeout)).await;
         assert!(matches!(opened, Err(RPCError::Unreachable(_))));
-        assert!(rested.load(Relaxed), "it rests where it makes the first request");
+        assert!(polled.load(Relaxed), "it rests where it makes the first request");
     }
 }

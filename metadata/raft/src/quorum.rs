@@ -219,9 +219,9 @@ impl RaftStore {
     /// controller leads.
     pub async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), QuorumError> {
         self.check_leader()?;
-        let heir = self.heir(to)?;
+        let successor = self.successor(to)?;
         let stopped = |error: &dyn std::fmt::Display| QuorumError::Unavailable(error.to_string());
-        self.raft.trigger().transfer_leader(heir).await.map_err(|error| stopped(&error))?;
+        self.raft.trigger().transfer_leader(successor).await.map_err(|error| stopped(&error))?;
         let me = self.links.identity.key;
         let mut metrics = self.raft.metrics();
         let handed_over = async {
@@ -234,11 +234,11 @@ impl RaftStore {
         };
         match tokio::time::timeout(self.links.timing.election_timeout * 2, handed_over).await {
             Ok(done) => done,
-            Err(_) => Err(QuorumError::Unavailable(format!("{heir} did not take over"))),
+            Err(_) => Err(QuorumError::Unavailable(format!("{successor} did not take over"))),
         }
     }
 
-    fn heir(&self, to: Option<ControllerId>) -> Result<NodeKey, QuorumError> {
+    fn successor(&self, to: Option<ControllerId>) -> Result<NodeKey, QuorumError> {
         let (metrics, me) = (self.metrics(), self.links.identity.key);
         let lease = self.links.timing.lease;
         let fresh = |key: &NodeKey| {

@@ -11,16 +11,16 @@ const DISTINCT_MAX: usize = 32;
 
 /// Logs each message once per [`REPEAT_AFTER`].
 #[derive(Default)]
-pub(crate) struct Refusals(Mutex<Vec<(String, Instant)>>);
+pub(crate) struct WarningLimiter(Mutex<Vec<(String, Instant)>>);
 
-impl Refusals {
+impl WarningLimiter {
     pub(crate) fn report(&self, message: String) {
         let now = Instant::now();
-        let mut said = self.0.lock().expect("nothing panics while holding it");
-        said.retain(|(_, at)| now.duration_since(*at) < REPEAT_AFTER);
-        if said.len() < DISTINCT_MAX && said.iter().all(|(before, _)| *before != message) {
+        let mut logged = self.0.lock().expect("nothing panics while holding it");
+        logged.retain(|(_, at)| now.duration_since(*at) < REPEAT_AFTER);
+        if logged.len() < DISTINCT_MAX && logged.iter().all(|(before, _)| *before != message) {
             tracing::warn!("{message}");
-            said.push((message, now));
+            logged.push((message, now));
         }
     }
 }

@@ -221,7 +221,7 @@ fn sync_point(db: &DB) -> Result<SyncPoint, rocksdb::Error> {
 
 fn io_error(db: &DB, error: rocksdb::Error) -> io::Error {
     match error.kind() {
-        rocksdb::ErrorKind::Corruption => FormatError::Damaged {
+        rocksdb::ErrorKind::Corruption => FormatError::Corrupt {
             what: db.path().display().to_string(),
             reason: error.to_string(),
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::stream::{self, Stream, StreamExt};
 use grpc::RaftFrame;
-use grpc::auth::Peer as Proven;
+use grpc::auth::Peer as AuthenticatedPeer;
 use grpc::raft_server::Raft as Service;
 use openraft::Snapshot;
 use openraft::async_runtime::WatchReceiver;
@@ -21,9 +21,9 @@ use crate::messages::{
     TransferRequest, VoteReply, VoteRequest,
 };
 use crate::peer::Links;
-use crate::refusals::Refusals;
+use crate::refusals::WarningLimiter;
 use crate::snapshot::{Incoming, SnapshotFile};
-use crate::ticking::Heard;
+use crate::ticking::LeaderContact;
 use crate::types::{NodeKey, Raft, SnapshotMeta, TypeConfig};
 use crate::wire::{Receiver, message};
 
@@ -37,25 +37,32 @@ pub(crate) struct RaftService {
     pub raft: Raft,
     pub links: Arc<Links>,
     pub failover: Arc<Failover>,
-    pub heard: Arc<Heard>,
+    pub leader_contact: Arc<LeaderContact>,
     pub directory: std::path::PathBuf,
     /// Limits incoming snapshots to one at a time, because they may be large.
     pub incoming: Semaphore,
-    pub refusals: Refusals,
+    pub warnings: WarningLimiter,
 }
 
 impl RaftService {
-    /// Validates the frame and returns its sender. `proven` is the identity in the sender's token.
-    fn check(&self, frame: &RaftFrame, proven: Option<&Proven>) -> Result<NodeKey, Status> {
-        self.links.identity.check(frame).and_then(|from| prove(from, proven)).inspect_err(
-            |status| {
+    /// Validates the frame and returns its sender. `authenticated` is the identity in the sender's
+    /// token.
+    fn check(
+        &self,
+        frame: &RaftFrame,
+        authenticated: Option<&AuthenticatedPeer>,
+    ) -> Result<NodeKey, Status> {
+        self.links
+            .identity
+            .check(frame)
+            .and_then(|from| check_sender(from, authenticated))
+            .inspect_err(|status| {
                 let message = status.message();
-                self.refusals.report(format!(
+                self.warnings.report(format!(
                     "Rejected a raft message from controller {}: {message}",
                     frame.from_id
                 ));
-            },
-        )
+            })
     }
 
     /// Rejects a candidate whose node id belongs to a member with a different directory id.
@@ -68,7 +75,7 @@ impl RaftService {
                     "controller {from} was reformatted: the quorum knows {member}; remove that \
                      voter and add the new one"
                 );
-                self.refusals.report(message.clone());
+                self.warnings.report(message.clone());
                 Err(Status::failed_precondition(message))
             }
             _ => Ok(()),
@@ -116,9 +123,9 @@ impl RaftService {
             }
             Ok(file)
         };
-        let damaged =
+        let corrupt =
             |error| Status::data_loss(format!("the received snapshot is corrupt: {error}"));
-        blocking_work.run(check).await.map_err(damaged)
+        blocking_work.run(check).await.map_err(corrupt)
     }
 }
 
@@ -127,9 +134,12 @@ impl Service for RaftService {
     type AppendStream = Pin<Box<dyn Stream<Item = Result<RaftFrame, Status>> + Send>>;
 
     async fn hello(&self, request: Request<RaftFrame>) -> Reply {
-        let proven = request.extensions().get::<Proven>().copied();
+        let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let frame = request.into_inner();
-        let from = prove(self.links.identity.check_but_disk(&frame)?, proven.as_ref())?;
+        let from = check_sender(
+            self.links.identity.check_ignoring_directory(&frame)?,
+            authenticated.as_ref(),
+        )?;
         let initialized = self.raft.is_initialized().await.map_err(stopped)?;
         let membership = self.raft.metrics().borrow_watched().membership_config.clone();
         let members = membership.nodes().map(|(key, _)| *key).collect();
@@ -140,25 +150,26 @@ impl Service for RaftService {
         &self,
         request: Request<Streaming<RaftFrame>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
-        let proven = request.extensions().get::<Proven>().copied();
+        let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let mut frames = request.into_inner();
         // The first frame identifies the sender, and all later frames must have the same sender.
         let first = frames.message().await?;
         let Some(first) = first else {
             return Ok(Response::new(Box::pin(stream::empty())));
         };
-        let from = self.check(&first, proven.as_ref())?;
+        let from = self.check(&first, authenticated.as_ref())?;
         let (identity, failover) = (self.links.identity.clone(), self.failover.clone());
-        let heard = self.heard.clone();
+        let leader_contact = self.leader_contact.clone();
 
         // openraft consumes the request stream, so an error that ends it early is stored here and
         // sent after the last response.
         let ended: Arc<Mutex<Option<Status>>> = Arc::default();
-        let why = ended.clone();
+        let end_status = ended.clone();
         let frames = stream::iter([Ok(first)]).chain(frames);
         let requests = stream::unfold(Box::pin(frames), move |mut frames| {
-            let (identity, failover, why) = (identity.clone(), failover.clone(), why.clone());
-            let heard = heard.clone();
+            let (identity, failover, end_status) =
+                (identity.clone(), failover.clone(), end_status.clone());
+            let leader_contact = leader_contact.clone();
             async move {
                 let frame = match frames.next().await? {
                     Ok(frame) => frame,
@@ -169,7 +180,7 @@ impl Service for RaftService {
                 };
                 let request = identity.check(&frame).and_then(|sender| match sender == from {
                     true => {
-                        heard.note(from);
+                        leader_contact.record(from);
                         message::<AppendRequest>(&frame)
                             .map(AppendEntriesRequest::<TypeConfig>::from)
                     }
@@ -177,7 +188,7 @@ impl Service for RaftService {
                 });
                 request
                     .map_err(|status| {
-                        *why.lock().expect("nothing panics while holding it") = Some(status);
+                        *end_status.lock().expect("nothing panics while holding it") = Some(status);
                     })
                     .ok()
                     .map(|request| (request, frames))
@@ -190,14 +201,14 @@ impl Service for RaftService {
             first => (None, first),
         };
         let raft = self.raft.clone();
-        let heartbeat = stream::iter(heartbeat).then(move |it| follow(raft.clone(), it));
+        let heartbeat = stream::iter(heartbeat).then(move |it| handle_heartbeat(raft.clone(), it));
         let requests = stream::iter(first).chain(requests);
         let appended = self
             .raft
             .stream_append(requests)
-            .map(|answer| answer.map(AppendReply::from).map_err(stopped));
+            .map(|response| response.map(AppendReply::from).map_err(stopped));
         let identity = self.links.identity.clone();
-        let answers = heartbeat
+        let responses = heartbeat
             .chain(appended)
             .map(move |reply| Ok(identity.frame(Receiver::Exactly(from), &reply?)));
         let reason =
@@ -205,13 +216,13 @@ impl Service for RaftService {
                 async move { ended.lock().expect("nothing panics while holding it").take() },
             )
             .filter_map(|status| async move { status.map(Err) });
-        Ok(Response::new(Box::pin(answers.chain(reason))))
+        Ok(Response::new(Box::pin(responses.chain(reason))))
     }
 
     async fn vote(&self, request: Request<RaftFrame>) -> Reply {
-        let proven = request.extensions().get::<Proven>().copied();
+        let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let frame = request.into_inner();
-        let from = self.check(&frame, proven.as_ref())?;
+        let from = self.check(&frame, authenticated.as_ref())?;
         self.check_candidate(from)?;
         let request: VoteRequest = message(&frame)?;
         let response = self.raft.vote(request.into()).await.map_err(stopped)?;
@@ -219,9 +230,9 @@ impl Service for RaftService {
     }
 
     async fn pre_vote(&self, request: Request<RaftFrame>) -> Reply {
-        let proven = request.extensions().get::<Proven>().copied();
+        let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let frame = request.into_inner();
-        let from = self.check(&frame, proven.as_ref())?;
+        let from = self.check(&frame, authenticated.as_ref())?;
         self.check_candidate(from)?;
         let request: VoteRequest = message(&frame)?;
         // The candidate may know of the leader's death before this controller does.
@@ -231,20 +242,20 @@ impl Service for RaftService {
     }
 
     async fn transfer_leader(&self, request: Request<RaftFrame>) -> Reply {
-        let proven = request.extensions().get::<Proven>().copied();
+        let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let frame = request.into_inner();
-        let from = self.check(&frame, proven.as_ref())?;
+        let from = self.check(&frame, authenticated.as_ref())?;
         let request: TransferRequest = message(&frame)?;
         let response = self.raft.handle_transfer_leader(request.into()).await.map_err(stopped)?;
         self.reply(from, &TransferReply::from(response))
     }
 
     async fn snapshot(&self, request: Request<Streaming<RaftFrame>>) -> Reply {
-        let proven = request.extensions().get::<Proven>().copied();
+        let authenticated = request.extensions().get::<AuthenticatedPeer>().copied();
         let mut frames = request.into_inner();
         let first = frames.message().await?;
         let first = first.ok_or_else(|| Status::invalid_argument("the snapshot is empty"))?;
-        let from = self.check(&first, proven.as_ref())?;
+        let from = self.check(&first, authenticated.as_ref())?;
         let start: SnapshotStart = message(&first)?;
         let _one = self
             .incoming
@@ -252,8 +263,8 @@ impl Service for RaftService {
             .map_err(|_| Status::resource_exhausted("another snapshot is being received"))?;
         let file = self.receive_file(&mut frames, from, &start).await?;
         let snapshot = Snapshot { meta: start.meta.into(), snapshot: file };
-        let answer = self.raft.install_full_snapshot(start.vote.into(), snapshot).await;
-        self.reply(from, &SnapshotReply::from(answer.map_err(stopped)?))
+        let response = self.raft.install_full_snapshot(start.vote.into(), snapshot).await;
+        self.reply(from, &SnapshotReply::from(response.map_err(stopped)?))
     }
 }
 
@@ -263,39 +274,46 @@ impl Service for RaftService {
 /// slowly would lose its lease. The response only confirms that this controller follows the leader
 /// and that their logs match up to `prev_log_id`. If that entry is already synced, the response can
 /// be sent immediately.
-async fn follow(
+async fn handle_heartbeat(
     raft: Raft,
     request: AppendEntriesRequest<TypeConfig>,
 ) -> Result<AppendReply, Status> {
-    let (vote, place) = (request.vote, request.prev_log_id);
-    let follows = async {
+    let (vote, prev_log_id) = (request.vote, request.prev_log_id);
+    let acknowledged = async {
         // openraft takes messages in order, so it has seen the request by now.
         let accepted = raft.with_raft_state(move |state| *state.vote_ref() == vote).await;
         let synced = raft.watch_log_progress().get();
-        let synced = synced.is_some_and(|it| it.vote == vote && it.last_log_id >= place);
-        if !accepted.is_ok_and(|it| it) || !(synced || place.is_none()) {
+        let synced = synced.is_some_and(|it| it.vote == vote && it.last_log_id >= prev_log_id);
+        if !accepted.is_ok_and(|it| it) || !(synced || prev_log_id.is_none()) {
             std::future::pending::<()>().await;
         }
     };
-    let answer = tokio::select! {
+    let response = tokio::select! {
         biased;
-        answer = raft.append_entries(request) => answer.map_err(stopped)?,
-        () = follows => AppendEntriesResponse::Success,
+        response = raft.append_entries(request) => response.map_err(stopped)?,
+        () = acknowledged => AppendEntriesResponse::Success,
     };
-    match (answer, place) {
+    match (response, prev_log_id) {
         (AppendEntriesResponse::HigherVote(vote), _) => Ok(AppendReply::HigherVote(vote.into())),
-        (AppendEntriesResponse::Conflict, Some(place)) => Ok(AppendReply::Conflict(place.into())),
-        _ => Ok(AppendReply::Accepted(place.map(Into::into))),
+        (AppendEntriesResponse::Conflict, Some(prev_log_id)) => {
+            Ok(AppendReply::Conflict(prev_log_id.into()))
+        }
+        _ => Ok(AppendReply::Accepted(prev_log_id.map(Into::into))),
     }
 }
 
 /// Checks that the sender of a message is the controller that its token authenticates.
-fn prove(from: NodeKey, proven: Option<&Proven>) -> Result<NodeKey, Status> {
-    match proven {
-        Some(proven) if proven.node_id != from.id => Err(Status::permission_denied(format!(
-            "the token is for controller {}, but the message is from controller {}",
-            proven.node_id, from.id
-        ))),
+fn check_sender(
+    from: NodeKey,
+    authenticated: Option<&AuthenticatedPeer>,
+) -> Result<NodeKey, Status> {
+    match authenticated {
+        Some(authenticated) if authenticated.node_id != from.id => {
+            Err(Status::permission_denied(format!(
+                "the token is for controller {}, but the message is from controller {}",
+                authenticated.node_id, from.id
+            )))
+        }
         _ => Ok(from),
     }
 }

@@ -117,7 +117,7 @@ impl SnapshotFile {
 
     /// Durably renames the file to its final name, and removes older snapshots. A newer one is
     /// kept, because a snapshot may be installed while another is being built.
-    pub(crate) fn settle(self, directory: &Path, index: u64) -> io::Result<Self> {
+    pub(crate) fn finalize(self, directory: &Path, index: u64) -> io::Result<Self> {
         let path = directory.join(format!("{PREFIX}{index:020}"));
         fs::rename(&self.path, &path)?;
         File::open(directory)?.sync_all()?;
@@ -148,7 +148,7 @@ pub(crate) fn write(directory: &Path, state: &State) -> io::Result<SnapshotFile>
     let index = state.meta().last_log_id.map_or(0, |it| it.index);
     let path = directory.join(format!("{PREFIX}{index:020}.built{TEMPORARY}"));
     let written = write_to(&path, state).and_then(|()| SnapshotFile::open(path.clone()));
-    written.and_then(|file| file.settle(directory, index)).inspect_err(|_| {
+    written.and_then(|file| file.finalize(directory, index)).inspect_err(|_| {
         // Free the space, which the log may need.
         let _ = fs::remove_file(&path);
     })
@@ -215,36 +215,36 @@ fn list(directory: &Path) -> io::Result<Vec<(PathBuf, bool)>> {
 
 fn load(path: &Path) -> io::Result<State> {
     let name = || path.display().to_string();
-    let damaged = |reason: String| FormatError::Damaged { what: name(), reason };
+    let corrupt = |reason: String| FormatError::Corrupt { what: name(), reason };
     let mut input = BufReader::new(File::open(path)?);
     let mut magic = [0; MAGIC.len()];
     input.read_exact(&mut magic)?;
     if &magic != MAGIC {
-        return Err(damaged("it is not a snapshot file".into()).into());
+        return Err(corrupt("it is not a snapshot file".into()).into());
     }
     match read_u32(&mut input)? {
         FORMAT => {}
         found if found > FORMAT => {
             return Err(FormatError::Newer { what: name(), found, known: FORMAT }.into());
         }
-        found => return Err(damaged(format!("format {found} does not exist")).into()),
+        found => return Err(corrupt(format!("format {found} does not exist")).into()),
     }
     let (mut checksums, mut header, mut image) = (Vec::new(), None, ClusterImage::default());
     loop {
         let (length, checksum) = (read_u32(&mut input)? as usize, read_u32(&mut input)?);
         if length == 0 {
             if checksum != crc(&checksums) {
-                return Err(damaged("blocks are missing".into()).into());
+                return Err(corrupt("blocks are missing".into()).into());
             }
             break;
         }
         if length > BLOCK_BYTES_LIMIT {
-            return Err(damaged(format!("invalid block length {length}")).into());
+            return Err(corrupt(format!("invalid block length {length}")).into());
         }
         let mut bytes = vec![0; length];
         input.read_exact(&mut bytes)?;
         if crc(&bytes) != checksum {
-            return Err(damaged("a checksum does not match".into()).into());
+            return Err(corrupt("a checksum does not match".into()).into());
         }
         checksums.extend_from_slice(&checksum.to_be_bytes());
         match header {
@@ -256,7 +256,7 @@ fn load(path: &Path) -> io::Result<State> {
             }
         }
     }
-    let header = header.ok_or_else(|| damaged("it has no header".into()))?;
+    let header = header.ok_or_else(|| corrupt("it has no header".into()))?;
     let meta = SnapshotMeta::from(header.meta);
     Ok(State {
         offset: header.offset,
@@ -367,7 +367,7 @@ mod tests {
         let first = first.finish().unwrap();
         let second = Incoming::create(directory.path()).unwrap().write(&bytes[..9]).unwrap();
         assert_eq!(first.load().unwrap().image, state(3).image);
-        first.settle(directory.path(), 4).unwrap();
+        first.finalize(directory.path(), 4).unwrap();
         drop(second);
         let files = list(directory.path()).unwrap();
         assert!(
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_torn_or_altered_is_ignored() {
+    fn a_torn_or_corrupt_snapshot_is_ignored() {
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), &state(3)).unwrap();
         let path = list(directory.path()).unwrap().remove(0).0;
@@ -396,7 +396,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_format_is_refused_with_a_word() {
+    fn a_newer_format_is_rejected_with_a_specific_error() {
         let directory = tempfile::tempdir().unwrap();
         write(directory.path(), &state(1)).unwrap();
         let path = list(directory.path()).unwrap().remove(0).0;

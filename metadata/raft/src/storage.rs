@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn every_storage_keeps_the_contract() {
+    async fn every_storage_satisfies_the_contract() {
         let directory = tempfile::tempdir().unwrap();
         contract(async || {
             Arc::new(Rocks::open(&directory.path().join("metadata"), uuid::Uuid::nil()).unwrap())

@@ -37,7 +37,7 @@ use crate::service::RaftService;
 use crate::snapshot::{self, SnapshotFile};
 use crate::storage::{BlockingWork, Storage};
 use crate::thread::RaftThread;
-use crate::ticking::{self, Heard};
+use crate::ticking::{self, LeaderContact};
 use crate::types::{Applied, Batch, Raft};
 use crate::wire::Identity;
 
@@ -88,14 +88,17 @@ impl RaftStore {
         config: RaftConfig,
     ) -> BoxFuture<'static, Result<Self, OpenError>> {
         match storage.blocking_work() {
-            BlockingWork::OnThreads => Self::join_apart(storage, config).boxed(),
+            BlockingWork::OnThreads => Self::join_on_raft_thread(storage, config).boxed(),
             BlockingWork::InPlace => Self::join(storage, config).boxed(),
         }
     }
 
     /// Runs [`RaftStore::join`] on a dedicated raft thread, where the tasks that it spawns also
     /// run.
-    async fn join_apart(storage: Arc<dyn Storage>, config: RaftConfig) -> Result<Self, OpenError> {
+    async fn join_on_raft_thread(
+        storage: Arc<dyn Storage>,
+        config: RaftConfig,
+    ) -> Result<Self, OpenError> {
         let thread = RaftThread::start()?;
         let joined = thread.spawn(Self::join(storage, config)).await;
         let store = joined.map_err(std::io::Error::other)??;
@@ -136,26 +139,27 @@ impl RaftStore {
 
         let mut tasks = JoinSet::new();
         let generation = config.generation;
-        let nobody = ControllerEpoch { generation, term: 0 };
-        let (publish, leadership) = watch::channel(Leadership { epoch: nobody, leader: None });
+        let initial_epoch = ControllerEpoch { generation, term: 0 };
+        let (publish, leadership) =
+            watch::channel(Leadership { epoch: initial_epoch, leader: None });
         tasks.spawn(leadership::publish(raft.clone(), key, generation, timing, publish));
-        let heard = Arc::new(Heard::default());
-        tasks.spawn(ticking::run(raft.clone(), heard.clone(), timing));
+        let leader_contact = Arc::new(LeaderContact::default());
+        tasks.spawn(ticking::run(raft.clone(), leader_contact.clone(), timing));
         tasks.spawn(joint_consensus::finish_changes(raft.clone(), key));
         let starting = failover.clone();
         tasks.spawn(async move { starting.campaign_at_start().await });
-        if bootstrap::is_founder(key, &config.initial_controllers) {
+        if bootstrap::is_bootstrapper(key, &config.initial_controllers) {
             let initial = config.initial_controllers.clone();
-            tasks.spawn(bootstrap::found(raft.clone(), links.clone(), initial));
+            tasks.spawn(bootstrap::run(raft.clone(), links.clone(), initial));
         }
         let service = Arc::new(RaftService {
             raft: raft.clone(),
             links: links.clone(),
             failover,
-            heard,
+            leader_contact,
             directory,
             incoming: Semaphore::new(1),
-            refusals: Default::default(),
+            warnings: Default::default(),
         });
         let tasks = Mutex::new(tasks);
         Ok(Self { raft, links, config, database, state, service, leadership, tasks, thread: None })
@@ -250,7 +254,7 @@ impl RaftStore {
 
     /// The error for a commit that was rejected before it was written. A controller that is not the
     /// leader may learn of a newer epoch late, so this waits for the next heartbeat.
-    async fn refused(&self, ours: ControllerEpoch, reason: impl Display) -> CommitError {
+    async fn rejection_error(&self, ours: ControllerEpoch, reason: impl Display) -> CommitError {
         let mut leadership = self.leadership.clone();
         let newer = leadership.wait_for(|now| now.epoch > ours);
         match tokio::time::timeout(self.links.timing.heartbeat * 2, newer).await {
@@ -354,7 +358,7 @@ impl MetadataStore for RaftStore {
                 Applied::Fenced(current) => Err(CommitError::Fenced { ours: epoch, current }),
             },
             Err(error @ ClientWriteError::LogEntryDiscarded(_)) => Err(unknown(&error)),
-            Err(error) => Err(self.refused(epoch, error).await),
+            Err(error) => Err(self.rejection_error(epoch, error).await),
         }
     }
 }
@@ -365,7 +369,7 @@ mod tests {
     use crate::config::Voter;
 
     #[tokio::test]
-    async fn nothing_of_raft_has_the_log_after_closing() {
+    async fn no_raft_task_holds_the_log_after_closing() {
         let directory = tempfile::tempdir().unwrap();
         let voter = Voter { id: 1, endpoint: "127.0.0.1:1".into(), directory_id: None };
         let config = RaftConfig {

@@ -17,17 +17,17 @@ use crate::types::{NodeKey, Raft};
 
 /// The sender and the time of the last message received from a leader.
 #[derive(Debug, Default)]
-pub(crate) struct Heard(Mutex<Option<(NodeKey, Instant)>>);
+pub(crate) struct LeaderContact(Mutex<Option<(NodeKey, Instant)>>);
 
-impl Heard {
+impl LeaderContact {
     /// Records that a message from `from` was accepted.
-    pub(crate) fn note(&self, from: NodeKey) {
+    pub(crate) fn record(&self, from: NodeKey) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((from, Instant::now()));
     }
 
     /// The time since the last message from `leader`, or `None` if the last message came from
     /// another controller.
-    fn silence_of(&self, leader: NodeKey) -> Option<Duration> {
+    fn time_since(&self, leader: NodeKey) -> Option<Duration> {
         let last = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         last.filter(|(from, _)| *from == leader).map(|(_, at)| at.elapsed())
     }
@@ -44,15 +44,15 @@ enum Need {
 }
 
 /// Suspends and resumes the ticks of `raft` until it is shut down.
-pub(crate) async fn run(raft: Raft, heard: Arc<Heard>, timing: Timing) {
-    let patience = timing.lease / 2;
+pub(crate) async fn run(raft: Raft, leader_contact: Arc<LeaderContact>, timing: Timing) {
+    let silence_max = timing.lease / 2;
     let mut metrics = raft.server_metrics();
     loop {
         let need = {
             let metrics = metrics.borrow_watched();
             let leader = metrics.current_leader.filter(|_| metrics.state == ServerState::Follower);
-            let silence = leader.and_then(|leader| heard.silence_of(leader));
-            match silence.and_then(|silence| patience.checked_sub(silence)) {
+            let silence = leader.and_then(|leader| leader_contact.time_since(leader));
+            match silence.and_then(|silence| silence_max.checked_sub(silence)) {
                 Some(left) if !left.is_zero() => Need::Nothing(left),
                 _ if metrics.state == ServerState::Leader => Need::Heartbeat,
                 _ => Need::Election,
@@ -67,7 +67,7 @@ pub(crate) async fn run(raft: Raft, heard: Arc<Heard>, timing: Timing) {
                 }
                 timing.heartbeat
             }
-            Need::Election => patience,
+            Need::Election => silence_max,
         };
         // The metrics channel closes only on shutdown.
         let changed = tokio::time::timeout(again, metrics.changed());
@@ -83,14 +83,14 @@ mod tests {
     use uuid::Uuid;
 
     #[test]
-    fn only_the_leader_that_spoke_last_is_not_silent() {
+    fn only_the_last_sender_has_a_contact_time() {
         let key = |id: i32| NodeKey { id, directory_id: Uuid::from_u128(id as u128) };
-        let heard = Heard::default();
-        assert_eq!(heard.silence_of(key(1)), None);
-        heard.note(key(1));
-        assert!(heard.silence_of(key(1)).is_some());
-        heard.note(key(2));
-        assert_eq!(heard.silence_of(key(1)), None);
-        assert!(heard.silence_of(key(2)).is_some());
+        let leader_contact = LeaderContact::default();
+        assert_eq!(leader_contact.time_since(key(1)), None);
+        leader_contact.record(key(1));
+        assert!(leader_contact.time_since(key(1)).is_some());
+        leader_contact.record(key(2));
+        assert_eq!(leader_contact.time_since(key(1)), None);
+        assert!(leader_contact.time_since(key(2)).is_some());
     }
 }

@@ -102,7 +102,7 @@ pub(crate) enum FormatError {
     #[error("{what} has format {found}, but this version supports up to {known}")]
     Newer { what: String, found: u32, known: u32 },
     #[error("{what} cannot be decoded: {reason}")]
-    Damaged { what: String, reason: String },
+    Corrupt { what: String, reason: String },
 }
 
 impl FormatError {
@@ -113,7 +113,7 @@ impl FormatError {
                 Self::Newer { what, found: found.into(), known: codec::FORMAT_VERSION.into() }
             }
             error @ DecodeError::Malformed { .. } => {
-                Self::Damaged { what, reason: error.to_string() }
+                Self::Corrupt { what, reason: error.to_string() }
             }
         }
     }
@@ -137,11 +137,11 @@ pub(crate) fn decode<T: DeserializeOwned>(
 ) -> Result<T, FormatError> {
     match bytes.split_first() {
         Some((&format, value)) if u32::from(format) == FORMAT => postcard::from_bytes(value)
-            .map_err(|error| FormatError::Damaged { what: what(), reason: error.to_string() }),
+            .map_err(|error| FormatError::Corrupt { what: what(), reason: error.to_string() }),
         Some((&format, _)) if u32::from(format) > FORMAT => {
             Err(FormatError::Newer { what: what(), found: format.into(), known: FORMAT })
         }
-        _ => Err(FormatError::Damaged { what: what(), reason: "no format version".into() }),
+        _ => Err(FormatError::Corrupt { what: what(), reason: "no format version".into() }),
     }
 }
 

@@ -30,7 +30,7 @@ pub(crate) struct Identity {
 pub(crate) enum Receiver {
     Exactly(NodeKey),
     /// The controller with this node id, whatever its directory id.
-    AnyDisk(ControllerId),
+    AnyDirectory(ControllerId),
 }
 
 impl Identity {
@@ -42,7 +42,7 @@ impl Identity {
     pub(crate) fn frame_bytes(&self, to: Receiver, payload: Vec<u8>) -> RaftFrame {
         let (to_id, to_directory_id) = match to {
             Receiver::Exactly(key) => (key.id, key.directory_id.to_string()),
-            Receiver::AnyDisk(id) => (id, String::new()),
+            Receiver::AnyDirectory(id) => (id, String::new()),
         };
         RaftFrame {
             format: FORMAT,
@@ -58,7 +58,7 @@ impl Identity {
     /// Checks that the frame is for this controller and its current directory id, and returns the
     /// sender.
     pub(crate) fn check(&self, frame: &RaftFrame) -> Result<NodeKey, Status> {
-        let from = self.check_but_disk(frame)?;
+        let from = self.check_ignoring_directory(frame)?;
         if frame.to_directory_id != self.key.directory_id.to_string() {
             return Err(Status::failed_precondition(format!(
                 "controller {} has directory {}, not {}: if it was reformatted, remove the \
@@ -71,7 +71,7 @@ impl Identity {
 
     /// Checks that the frame is for this controller, ignoring the directory id, and returns the
     /// sender.
-    pub(crate) fn check_but_disk(&self, frame: &RaftFrame) -> Result<NodeKey, Status> {
+    pub(crate) fn check_ignoring_directory(&self, frame: &RaftFrame) -> Result<NodeKey, Status> {
         if frame.format != FORMAT {
             return Err(Status::failed_precondition(format!(
                 "the raft frame has format {}, but controller {} uses {FORMAT}: upgrade the older controller",
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn a_frame_reaches_only_the_disk_it_is_for() {
+    fn a_frame_is_accepted_only_by_its_intended_receiver() {
         let (one, two) = (identity(1, 1), identity(2, 2));
         let frame = one.frame(Receiver::Exactly(two.key), &7u32);
         assert_eq!(two.check(&frame).unwrap(), one.key);
@@ -130,8 +130,8 @@ mod tests {
         assert!(two.check(&RaftFrame { format: FORMAT + 1, ..frame.clone() }).is_err());
         assert!(two.check(&RaftFrame { from_directory_id: "x".into(), ..frame }).is_err());
 
-        let hello = one.frame(Receiver::AnyDisk(2), &());
-        assert!(wiped.check_but_disk(&hello).is_ok());
+        let hello = one.frame(Receiver::AnyDirectory(2), &());
+        assert!(wiped.check_ignoring_directory(&hello).is_ok());
         assert!(wiped.check(&hello).is_err());
     }
 }

@@ -28,10 +28,12 @@ impl Contenders for Quorum {
             self.cluster.stop(leader).await;
             self.cluster.start(leader).await;
         } else {
-            let heir = leader % 3 + 1;
+            let successor = leader % 3 + 1;
             // A successor that was just restarted may decline. Restart the leader to force an
             // election.
-            if let Err(error) = self.cluster.store(leader).transfer_leadership(Some(heir)).await {
+            if let Err(error) =
+                self.cluster.store(leader).transfer_leadership(Some(successor)).await
+            {
                 println!("{leader} stays: {error}");
                 self.cluster.stop(leader).await;
                 self.cluster.start(leader).await;
@@ -48,7 +50,7 @@ impl Contenders for Quorum {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_keeps_the_contract() {
+async fn a_quorum_satisfies_the_store_contract() {
     let cluster = Cluster::started([1, 2, 3], |config| {
         config.snapshot_after_entries = 20;
     })

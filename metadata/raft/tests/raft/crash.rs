@@ -55,7 +55,7 @@ async fn child() {
 }
 
 #[tokio::test]
-async fn what_was_acknowledged_survives_a_kill() {
+async fn acknowledged_commits_survive_a_kill() {
     let directory = tempfile::tempdir().unwrap();
     let (mut acknowledged, mut terms) = (Vec::new(), Vec::new());
     for _ in 0..3 {

@@ -32,8 +32,8 @@ async fn an_isolated_leader_steps_down_and_returns_as_a_follower() {
     let start = Instant::now();
     cluster.isolate(first);
     let lost = [record("orders", "lost")];
-    let refused = eventually(cluster.store(first).commit(old, &lost)).await.unwrap_err();
-    assert!(matches!(refused, CommitError::Unavailable(_)), "{refused}");
+    let rejected = eventually(cluster.store(first).commit(old, &lost)).await.unwrap_err();
+    assert!(matches!(rejected, CommitError::Unavailable(_)), "{rejected}");
     let mut leadership = cluster.store(first).leadership();
     eventually(leadership.wait_for(|it| it.leader != Some(first))).await.unwrap();
     println!("leader {first} stepped down {:?} after it was cut off", start.elapsed());
@@ -54,7 +54,7 @@ async fn an_isolated_leader_steps_down_and_returns_as_a_follower() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_computes_for_long_goes_on_leading() {
+async fn a_busy_leader_keeps_its_leadership() {
     let cluster = Cluster::started([1, 2, 3], |_| {}).await;
     let (leader, epoch) = cluster.leader().await;
     let mut leadership = cluster.store(leader).leadership();
@@ -69,7 +69,7 @@ async fn a_leader_that_computes_for_long_goes_on_leading() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
+async fn a_partitioned_follower_does_not_depose_the_leader() {
     let mut cluster = Cluster::new([1, 2, 3], quick);
     cluster.wire().await;
     cluster.start_all().await;
@@ -90,7 +90,7 @@ async fn a_follower_that_was_cut_off_does_not_depose_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_is_followed_while_its_followers_write() {
+async fn followers_acknowledge_heartbeats_while_their_disks_stall() {
     let mut cluster = Cluster::new([1, 2, 3], quick);
     let stuck = Arc::new(AtomicBool::new(false));
     for id in [1, 2, 3] {
@@ -121,7 +121,7 @@ async fn a_leader_is_followed_while_its_followers_write() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_that_answer_later_than_a_heartbeat_are_connected_again() {
+async fn followers_slower_than_a_heartbeat_interval_are_reconnected() {
     let mut cluster = Cluster::new([1, 2, 3], |_| {});
     cluster.wire().await;
     cluster.start_all().await;
@@ -202,8 +202,8 @@ async fn a_wiped_voter_has_no_vote_until_it_is_added_again() {
 
     // The leader and the wiped controller do not form a majority.
     cluster.kill(other);
-    let refused = cluster.store(leader).commit(epoch, &[record("orders", "lost?")]).await;
-    assert!(matches!(refused, Err(CommitError::Unavailable(_))), "{refused:?}");
+    let rejected = cluster.store(leader).commit(epoch, &[record("orders", "lost?")]).await;
+    assert!(matches!(rejected, Err(CommitError::Unavailable(_))), "{rejected:?}");
     assert!(cluster.store(wiped).describe().members.is_empty());
     cluster.start(other).await;
 
@@ -211,8 +211,8 @@ async fn a_wiped_voter_has_no_vote_until_it_is_added_again() {
     let voter =
         metadata_raft::Voter { id: wiped, endpoint: cluster.endpoint(wiped), directory_id: None };
     let store = cluster.store(leader);
-    let refused = store.add_voter(voter.clone()).await;
-    assert!(matches!(refused, Err(QuorumError::Invalid(_))), "{refused:?}");
+    let rejected = store.add_voter(voter.clone()).await;
+    assert!(matches!(rejected, Err(QuorumError::Invalid(_))), "{rejected:?}");
     store.remove_voter(wiped, before).await.unwrap();
     store.add_voter(voter).await.unwrap();
     cluster.kill(other);
@@ -222,7 +222,7 @@ async fn a_wiped_voter_has_no_vote_until_it_is_added_again() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn wiped_controllers_do_not_found_a_second_cluster() {
+async fn wiped_controllers_do_not_bootstrap_a_second_quorum() {
     let mut cluster = Cluster::new([1, 2, 3], quick);
     cluster.wire().await;
     cluster.start_all().await;
@@ -252,18 +252,18 @@ async fn wiped_controllers_do_not_found_a_second_cluster() {
 async fn leadership_is_handed_over_without_waiting() {
     let mut cluster = Cluster::started([1, 2, 3], |_| {}).await;
     let (first, old) = cluster.leader().await;
-    let heir = [1, 2, 3].into_iter().find(|id| *id != first).unwrap();
+    let successor = [1, 2, 3].into_iter().find(|id| *id != first).unwrap();
     cluster.store(first).commit(old, &[record("orders", 1)]).await.unwrap();
     let members = || cluster.store(first).describe().members;
     until(|| members().iter().all(|it| it.id == first || it.last_contact.is_some())).await;
     let start = Instant::now();
-    cluster.store(first).transfer_leadership(Some(heir)).await.unwrap();
+    cluster.store(first).transfer_leadership(Some(successor)).await.unwrap();
     let (second, new) = cluster.leader_after(old).await;
     println!("handed over in {:?}", start.elapsed());
-    assert_eq!(second, heir);
+    assert_eq!(second, successor);
     assert!(matches!(
         cluster.store(first).transfer_leadership(None).await,
-        Err(QuorumError::NotLeader { leader }) if leader == Some(heir)
+        Err(QuorumError::NotLeader { leader }) if leader == Some(successor)
     ));
     let start = Instant::now();
     cluster.shut_down(second).await;
@@ -291,7 +291,7 @@ async fn the_quorum_grows_and_shrinks() {
     let (_, epoch) = cluster.leader().await;
     cluster.store(1).commit(epoch, &[record("orders", 1)]).await.unwrap();
     for id in [2, 3] {
-        let voter = cluster.newcomer(id, quick);
+        let voter = cluster.configure_new(id, quick);
         cluster.start(id).await;
         cluster.store(1).add_voter(voter).await.unwrap();
     }
@@ -320,7 +320,7 @@ async fn the_quorum_grows_and_shrinks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_change_goes_on_when_nobody_waits_for_it() {
+async fn a_voter_change_completes_after_its_caller_is_cancelled() {
     let cluster = Cluster::started([1, 2, 3], quick).await;
     let (leader, epoch) = cluster.leader().await;
     let store = cluster.store(leader);
@@ -338,7 +338,7 @@ async fn adding_a_voter_waits_until_it_has_opened_the_group() {
     let mut cluster = Cluster::started([1], quick).await;
     let (_, epoch) = cluster.leader().await;
     cluster.store(1).commit(epoch, &[record("orders", 1)]).await.unwrap();
-    let mut voter = cluster.newcomer(2, quick);
+    let mut voter = cluster.configure_new(2, quick);
     cluster.start(2).await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     voter.endpoint = listener.local_addr().unwrap().to_string();
@@ -355,22 +355,22 @@ async fn adding_a_voter_waits_until_it_has_opened_the_group() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_quorum_of_its_own_is_not_taken_in() {
+async fn a_controller_with_its_own_quorum_cannot_be_added() {
     let mut cluster = Cluster::started([1], quick).await;
     let (_, epoch) = cluster.leader().await;
     cluster.store(1).commit(epoch, &[record("orders", 1)]).await.unwrap();
-    let voter = cluster.newcomer(2, quick);
+    let voter = cluster.configure_new(2, quick);
     cluster.configs.get_mut(&2).unwrap().initial_controllers = vec![voter.clone()];
     cluster.start(2).await;
     let mut leadership = cluster.store(2).leadership();
     eventually(leadership.wait_for(|it| it.leader == Some(2))).await.unwrap();
-    let refused = cluster.store(1).add_voter(voter).await;
-    assert!(matches!(refused, Err(QuorumError::Invalid(_))), "{refused:?}");
+    let rejected = cluster.store(1).add_voter(voter).await;
+    assert!(matches!(rejected, Err(QuorumError::Invalid(_))), "{rejected:?}");
     assert_eq!(cluster.store(1).describe().members.len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_that_cannot_be_written_stops_nobody() {
+async fn a_failed_snapshot_write_does_not_stop_raft() {
     let cluster = Cluster::started([1], |config| config.snapshot_after_entries = 20).await;
     let (_, epoch) = cluster.leader().await;
     let store = cluster.store(1);
@@ -456,7 +456,7 @@ async fn a_directory_belongs_to_one_controller() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_who_knows_the_secret_is_heard() {
+async fn a_controller_with_another_secret_cannot_be_added() {
     let secret = |text: &str| grpc::auth::Secret::new(text.as_bytes());
     let mut cluster = Cluster::started([1, 2, 3], |config| {
         quick(config);
@@ -465,10 +465,10 @@ async fn only_who_knows_the_secret_is_heard() {
     .await;
     let (leader, epoch) = cluster.leader().await;
     cluster.store(leader).commit(epoch, &[record("orders", 1)]).await.unwrap();
-    let voter = cluster.newcomer(4, |config| config.secret = secret("that of another one"));
+    let voter = cluster.configure_new(4, |config| config.secret = secret("that of another one"));
     cluster.start(4).await;
-    let refused = cluster.store(leader).add_voter(voter).await;
-    assert!(matches!(refused, Err(QuorumError::Unavailable(_))), "{refused:?}");
+    let rejected = cluster.store(leader).add_voter(voter).await;
+    assert!(matches!(rejected, Err(QuorumError::Unavailable(_))), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -67,7 +67,7 @@ async fn a_silent_leader_is_replaced_by_the_election_timer() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn everything_survives_the_death_of_all() {
+async fn commits_survive_killing_all_controllers() {
     let mut cluster = Cluster::started([1, 2, 3], |_| {}).await;
     let (leader, epoch) = cluster.leader().await;
     for round in 0..20 {
@@ -85,7 +85,7 @@ async fn everything_survives_the_death_of_all() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_controller_alone_is_a_quorum() {
+async fn a_single_controller_is_a_quorum() {
     let mut cluster = Cluster::started([7], |_| {}).await;
     let (leader, epoch) = cluster.leader().await;
     assert_eq!(leader, 7);

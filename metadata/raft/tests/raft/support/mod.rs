@@ -88,7 +88,7 @@ impl Cluster {
     }
 
     pub(crate) fn rejoin(&self, id: i32) {
-        self.wires_of(id).for_each(Wire::mend);
+        self.wires_of(id).for_each(Wire::heal);
     }
 
     /// Delays all traffic to and from a controller by `delay` in each direction.
@@ -142,7 +142,7 @@ impl Cluster {
     }
 
     /// Configures another controller that is not in the quorum.
-    pub(crate) fn newcomer(&mut self, id: i32, change: impl Fn(&mut RaftConfig)) -> Voter {
+    pub(crate) fn configure_new(&mut self, id: i32, change: impl Fn(&mut RaftConfig)) -> Voter {
         let voter = self.reserve(id);
         self.configure(id, Vec::new(), change);
         voter

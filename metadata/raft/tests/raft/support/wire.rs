@@ -72,7 +72,7 @@ impl Wire {
         self.cut.send_replace(true);
     }
 
-    pub(crate) fn mend(&self) {
+    pub(crate) fn heal(&self) {
         self.cut.send_replace(false);
     }
 
