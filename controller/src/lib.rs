@@ -1,6 +1,8 @@
-//! The two quorums that a controller can belong to, and `stores`, which opens whichever is needed.
+//! The raft and ZooKeeper implementations of `Quorum`, and `stores`, which opens the one that is
+//! needed.
 //!
-//! What a controller does is in the library `controller-core` (folder `core`), which knows neither.
+//! The controller's logic is in the library `controller-core` (directory `core`), which depends on
+//! neither.
 
 pub mod raft;
 mod stores;
@@ -11,12 +13,12 @@ use controller_core::quorum::StoreError;
 
 pub use stores::ControllerStores;
 
-/// Why the process ends, by its exit code.
+/// A fatal error, classified by exit code.
 #[derive(Debug)]
 pub enum Failure {
-    /// 2: somebody must change the configuration, or format a directory.
+    /// Exit code 2: the operator must change the configuration or format a directory.
     Configuration(anyhow::Error),
-    /// 1: the system failed.
+    /// Exit code 1: a runtime failure.
     Runtime(anyhow::Error),
 }
 
@@ -41,7 +43,7 @@ impl From<Failure> for StoreError {
     }
 }
 
-/// The value of a key whose check lets nothing negative pass.
+/// Reads a setting whose validation rejects negative values.
 pub fn positive(settings: &Settings, key: &str) -> u64 {
     settings.i64(key).max(0).unsigned_abs()
 }

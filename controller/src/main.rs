@@ -1,5 +1,5 @@
-//! `janus-controller FILE [--override key=value]...`: reads the configuration, opens the store that holds
-//! the metadata now, and runs one controller until it is told to stop.
+//! `janus-controller FILE [--override key=value]...`: reads the configuration, opens the store that
+//! holds the metadata now, and runs one controller until it is told to stop.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -50,12 +50,12 @@ pub(crate) fn main() -> ExitCode {
         Ok(server) => server,
         Err(code) => return code,
     };
-    // One thread: what takes a disk's time, the log's syncs and the snapshots, has others.
+    // One thread is enough, because disk I/O (log syncs and snapshots) runs on other threads.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = match runtime {
         Ok(runtime) => {
             let ended = runtime.block_on(run(&server));
-            // Tasks that still wait for a disk or for the address of a peer must not keep the process from ending.
+            // Tasks that are blocked on disk I/O or name resolution must not delay the exit.
             runtime.shutdown_background();
             ended
         }

@@ -1,4 +1,4 @@
-//! Coordination by a quorum of the controllers' own, which agrees by Raft.
+//! Raft mode, in which the controllers form their own quorum.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -26,7 +26,8 @@ use crate::{Failure, positive};
 const NO_QUORUM_DELAY: Duration = Duration::from_secs(5);
 const NO_QUORUM_INTERVAL: Duration = Duration::from_secs(60);
 
-/// For a controller that is not an initial voter: warns until a quorum adds it, or its store closes.
+/// For a controller that is not an initial voter: warns until a quorum adds it, or its store
+/// closes.
 pub async fn warn_without_quorum(quorum: Weak<dyn Quorum>, me: Controller) {
     let Controller { id, endpoint, .. } = me;
     tokio::time::sleep(NO_QUORUM_DELAY).await;
@@ -41,7 +42,7 @@ pub async fn warn_without_quorum(quorum: Weak<dyn Quorum>, me: Controller) {
     }
 }
 
-/// Opens a store. Its voters found a quorum, or join it.
+/// Opens a raft store. Its voters bootstrap the quorum or join it.
 pub async fn open(config: RaftConfig) -> Result<RaftStore, Failure> {
     RaftStore::open(config).await.map_err(|error| match error {
         OpenError::Corrupt(_) | OpenError::Io(_) => Failure::Runtime(error.into()),
@@ -49,7 +50,7 @@ pub async fn open(config: RaftConfig) -> Result<RaftStore, Failure> {
     })
 }
 
-/// What the store of this controller is told in a cluster that never switched.
+/// Builds the raft configuration for a cluster that has never switched mode.
 pub fn configuration(
     settings: &Settings,
     directory: &FormattedDirectory,
@@ -58,7 +59,7 @@ pub fn configuration(
     addresses: &BTreeMap<ControllerId, String>,
 ) -> Result<RaftConfig, Failure> {
     let election_timeout_ms = positive(settings, "controller.quorum.election.timeout.ms");
-    // Kafka counts bytes; an entry of metadata has some 2 KiB as a rule.
+    // Kafka's setting counts bytes. Convert it to entries, which are typically about 2 KiB.
     let snapshot_bytes = positive(settings, "metadata.log.max.record.bytes.between.snapshots");
     Ok(RaftConfig {
         node_id: me.id,
@@ -78,7 +79,7 @@ pub fn configuration(
     })
 }
 
-/// The voters, of which this controller is one, or wants to be.
+/// The raft quorum that this controller is a member of, or is waiting to join.
 pub struct RaftQuorum(pub Arc<RaftStore>);
 
 #[async_trait]
@@ -157,7 +158,7 @@ fn state(store: &RaftStore) -> QuorumState {
     }
 }
 
-/// The controllers that found the cluster: `controller.quorum.voters`, id@host:port each.
+/// Parses the initial voters from `controller.quorum.voters`, each as `id@host:port`.
 pub fn initial_controllers(settings: &Settings) -> anyhow::Result<Vec<Voter>> {
     let parse = |text: &str| {
         let (id, endpoint) = text.split_once('@')?;

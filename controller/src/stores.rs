@@ -1,8 +1,9 @@
-//! The stores that this controller can open, and `multiplexer.json`, its memory of those that it needs.
+//! Opens this controller's metadata stores, and persists the hint that names them in
+//! `coordination.json`.
 //!
-//! The configuration says where the metadata of a new cluster is. After a switch the file knows better, so a
-//! server starts from its old configuration in the mode that the cluster has now. Only where the ensemble is may
-//! still change in the configuration: its machines are replaced one day.
+//! The configuration names the store of a new cluster. After a mode switch the file takes
+//! precedence, so a server with an old configuration starts in the cluster's current mode. Only the
+//! ensemble's address can still be changed in the configuration, because its hosts may be replaced.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -35,37 +36,38 @@ const FILE: &str = "coordination.json";
 const COPIED_EXTENSION: &str = "copied";
 
 #[derive(Serialize, Deserialize)]
-struct Remembered {
+struct HintFile {
     #[serde(flatten)]
     hint: Hint,
-    /// `zookeeper.connect` of the configuration when this was written. Missing: an earlier version wrote it.
+    /// The configured `zookeeper.connect` when the file was written. Absent in files of earlier
+    /// versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     zookeeper_connect: Option<String>,
 }
 
-/// Everything that a store of this controller is opened with.
+/// Everything that this controller needs to open a store.
 pub struct ControllerStores {
     pub settings: Settings,
     pub directory: Arc<FormattedDirectory>,
     pub me: Controller,
     pub security: Security,
-    /// Where to reach controllers instead of where they say.
+    /// Overrides for the controllers' advertised addresses.
     pub addresses: BTreeMap<ControllerId, String>,
     pub groups: Groups,
 }
 
 impl ControllerStores {
-    /// What was remembered last, or what the configuration says.
+    /// Returns the persisted hint, or derives one from the configuration if there is none.
     pub fn hint(&self) -> Result<Hint, Failure> {
         let path = self.directory.path.join(FILE);
         match fs::read_to_string(&path) {
             Ok(text) => {
-                let remembered: Remembered = serde_json::from_str(&text).map_err(|error| {
+                let hint_file: HintFile = serde_json::from_str(&text).map_err(|error| {
                     let advice =
                         "restore it, or remove this controller's directory and add it to the quorum again";
                     Failure::Configuration(anyhow!("{}: {error}; {advice}", path.display()))
                 })?;
-                Ok(self.with_new_ensemble(remembered))
+                Ok(self.with_new_ensemble(hint_file))
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let home = self.configured().map_err(Failure::Configuration)?;
@@ -77,9 +79,10 @@ impl ControllerStores {
         }
     }
 
-    /// Where the configuration names another ensemble than it did when the hint was written, a person has changed it.
-    fn with_new_ensemble(&self, remembered: Remembered) -> Hint {
-        let Remembered { mut hint, zookeeper_connect } = remembered;
+    /// Updates the hint's ensemble address if the operator has changed `zookeeper.connect` since
+    /// the hint was written.
+    fn with_new_ensemble(&self, hint_file: HintFile) -> Hint {
+        let HintFile { mut hint, zookeeper_connect } = hint_file;
         if zookeeper_connect.is_none()
             && let Err(error) = self.write_hint(&hint)
         {
@@ -94,7 +97,8 @@ impl ControllerStores {
         hint
     }
 
-    /// The users of `janus format --add-scram`. Fails if the first store of the cluster would reject them.
+    /// The users of `janus format --add-scram`. Fails if the first store of the cluster would
+    /// reject them.
     pub fn initial_users(&self, hint: &Hint) -> Result<Vec<InitialUser>, Failure> {
         let users = initial_users::read(&self.directory.path).map_err(Failure::configuration)?;
         let starts_in_zookeeper =
@@ -110,12 +114,12 @@ impl ControllerStores {
 
     /// [`Stores::remember`] for callers that may block.
     pub fn write_hint(&self, hint: &Hint) -> io::Result<()> {
-        write(&self.directory.path, &self.remembered(hint))
+        write(&self.directory.path, &self.hint_file(hint))
     }
 
-    fn remembered(&self, hint: &Hint) -> Remembered {
+    fn hint_file(&self, hint: &Hint) -> HintFile {
         let zookeeper_connect = self.zookeeper_connect().unwrap_or_default().to_owned();
-        Remembered { hint: hint.clone(), zookeeper_connect: Some(zookeeper_connect) }
+        HintFile { hint: hint.clone(), zookeeper_connect: Some(zookeeper_connect) }
     }
 
     fn zookeeper_connect(&self) -> Option<&str> {
@@ -126,12 +130,13 @@ impl ControllerStores {
         if let Some(connect) = self.zookeeper_connect() {
             return Ok(Store::ZooKeeper { connect: connect.to_owned() });
         }
-        let founder = |voter: Voter| InitialVoter { id: voter.id, endpoint: voter.endpoint };
-        let voters = raft::initial_controllers(&self.settings)?.into_iter().map(founder).collect();
+        let initial_voter = |voter: Voter| InitialVoter { id: voter.id, endpoint: voter.endpoint };
+        let voters =
+            raft::initial_controllers(&self.settings)?.into_iter().map(initial_voter).collect();
         Ok(Store::Raft { group: Uuid::nil(), voters })
     }
 
-    /// Opens a store that is to serve under `generation`.
+    /// Opens a store that will serve in `generation`.
     pub async fn open_store(
         &self,
         store: &Store,
@@ -151,7 +156,7 @@ impl ControllerStores {
         }
     }
 
-    /// What the store of a quorum is told that is to serve under `generation`.
+    /// Builds the configuration of a raft group that will serve in `generation`.
     pub fn raft_config(
         &self,
         group: Uuid,
@@ -196,8 +201,8 @@ impl ControllerStores {
         if group.is_nil() { first } else { first.with_file_name(format!("metadata-{group}")) }
     }
 
-    /// What is left of quorums from before the last switch. The first one stays: it belongs to what the
-    /// configuration says.
+    /// Retires the directories of raft groups from before the last switch. The original group is
+    /// kept, because it belongs to the configured quorum.
     pub fn remove_left_groups(&self, opening: Uuid) {
         let Ok(hint) = self.hint() else { return };
         let stores = [Some(hint.home), hint.target];
@@ -255,11 +260,12 @@ fn remove_if_present(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Records what the step from the stored hint to `hint` proves. The target of a switch serves only once its copy is
-/// verified. A recovery means that the copies are lost.
+/// Updates the marker files that prove that a raft log was copied, based on the change from the
+/// stored hint to `hint`. A completed switch adds one, because its target serves only once the copy
+/// is verified. A recovery removes all, because the copies are lost.
 fn update_proofs(directory: &Path, hint: &Hint) -> io::Result<()> {
     let stored = fs::read(directory.join(FILE)).ok();
-    let stored = stored.and_then(|bytes| serde_json::from_slice::<Remembered>(&bytes).ok());
+    let stored = stored.and_then(|bytes| serde_json::from_slice::<HintFile>(&bytes).ok());
     let Some(before) = stored.map(|it| it.hint).filter(|it| it.lost_before == hint.lost_before)
     else {
         let groups = group_directories(directory)?;
@@ -285,8 +291,8 @@ impl Stores for ControllerStores {
     }
 
     fn alone(&self) -> Store {
-        let founder = InitialVoter { id: self.me.id, endpoint: self.me.endpoint.clone() };
-        Store::Raft { group: Uuid::new_v4(), voters: vec![founder] }
+        let initial_voter = InitialVoter { id: self.me.id, endpoint: self.me.endpoint.clone() };
+        Store::Raft { group: Uuid::new_v4(), voters: vec![initial_voter] }
     }
 
     async fn check(&self, store: &Store) -> Result<(), StoreError> {
@@ -319,8 +325,8 @@ impl Stores for ControllerStores {
     }
 
     async fn remember(&self, hint: &Hint) -> Result<(), StoreError> {
-        let (directory, remembered) = (self.directory.path.clone(), self.remembered(hint));
-        let written = tokio::task::spawn_blocking(move || write(&directory, &remembered));
+        let (directory, hint_file) = (self.directory.path.clone(), self.hint_file(hint));
+        let written = tokio::task::spawn_blocking(move || write(&directory, &hint_file));
         let written = written.await.map_err(io::Error::other).flatten();
         written
             .with_context(|| format!("write {FILE}"))
@@ -356,10 +362,10 @@ impl Stores for ControllerStores {
     }
 }
 
-/// All or nothing, and on disk before it returns.
-fn write(directory: &Path, remembered: &Remembered) -> io::Result<()> {
-    update_proofs(directory, &remembered.hint)?;
-    let text = serde_json::to_string_pretty(remembered).expect("a hint is JSON");
+/// Writes the hint file atomically, and syncs it before returning.
+fn write(directory: &Path, hint_file: &HintFile) -> io::Result<()> {
+    update_proofs(directory, &hint_file.hint)?;
+    let text = serde_json::to_string_pretty(hint_file).expect("a hint is JSON");
     let (path, draft) = (directory.join(FILE), directory.join("coordination.json.new"));
     let mut file = fs::File::create(&draft)?;
     file.write_all(text.as_bytes())?;
@@ -374,9 +380,9 @@ mod tests {
 
     use super::*;
 
-    fn stores(folder: &Path, connect: &str) -> ControllerStores {
+    fn stores(root: &Path, connect: &str) -> ControllerStores {
         let text = format!("node.id=101\nzookeeper.connect={connect}\n");
-        let directory = Arc::new(directory::open(folder, 101, None).unwrap());
+        let directory = Arc::new(directory::open(root, 101, None).unwrap());
         let endpoint = "127.0.0.1:1".into();
         ControllerStores {
             settings: Settings::from_text(&text, "test", &[]).unwrap(),
@@ -394,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quorum_log_is_removed_only_after_a_witnessed_switch() {
+    fn a_quorum_log_is_removed_only_after_an_observed_switch() {
         let root = tempfile::tempdir().unwrap();
         let id = ClusterId::from_random_bytes([7; 16]);
         directory::format(root.path(), id, 101, Uuid::nil()).unwrap();
@@ -428,16 +434,16 @@ mod tests {
     }
 
     #[test]
-    fn a_new_place_of_the_ensemble_counts_and_an_old_one_does_not() {
-        let folder = tempfile::tempdir().unwrap();
+    fn only_a_changed_zookeeper_connect_overrides_the_hint() {
+        let root = tempfile::tempdir().unwrap();
         let id = ClusterId::from_random_bytes([7; 16]);
-        directory::format(folder.path(), id, 101, Uuid::nil()).unwrap();
+        directory::format(root.path(), id, 101, Uuid::nil()).unwrap();
         let home = |connect: &str| Store::ZooKeeper { connect: connect.into() };
-        // The cluster came to an ensemble that no file names.
+        // The cluster has switched to an ensemble that the configuration does not name.
         let hint = Hint { generation: 3, home: home("new:2181"), target: None, lost_before: 0 };
-        stores(folder.path(), "old:2181").write_hint(&hint).unwrap();
-        assert_eq!(stores(folder.path(), "old:2181").hint().ok(), Some(hint.clone()));
+        stores(root.path(), "old:2181").write_hint(&hint).unwrap();
+        assert_eq!(stores(root.path(), "old:2181").hint().ok(), Some(hint.clone()));
         let moved = Hint { home: home("newer:2181"), ..hint };
-        assert_eq!(stores(folder.path(), "newer:2181").hint().ok(), Some(moved));
+        assert_eq!(stores(root.path(), "newer:2181").hint().ok(), Some(moved));
     }
 }

@@ -21,7 +21,8 @@ use metadata_zookeeper::{Candidate, OpenError, ZooKeeperConfig, ZooKeeperStore};
 
 use crate::{Failure, positive};
 
-/// Begins a session with the ensemble. One that does not answer is waited for in the background.
+/// Opens a ZooKeeper session. If the ensemble does not respond, connecting continues in the
+/// background.
 pub async fn open(config: ZooKeeperConfig) -> Result<ZooKeeperQuorum, Failure> {
     let (connect, session_timeout_ms) = (config.connect.clone(), config.session_timeout_ms);
     let store = ZooKeeperStore::open(config).await.map_err(failure)?;
@@ -46,7 +47,7 @@ pub(crate) fn failure(error: OpenError) -> Failure {
     }
 }
 
-/// What the store of this controller is told in a cluster that never switched.
+/// Builds the ZooKeeper configuration for a cluster that has never switched mode.
 pub fn configuration(
     settings: &Settings,
     connect: &str,
@@ -83,7 +84,8 @@ pub fn allows_credentials(settings: &Settings) -> bool {
         || settings.bool("janus.zookeeper.allow.unprotected.credentials")
 }
 
-/// The three kinds are adopted together, so ignoring one or pinning a lower level rules out all.
+/// The kinds of Kafka metadata to adopt from ZooKeeper. The three are adopted together, so ignoring
+/// one or pinning a lower level rules out all.
 fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<&'static str> {
     let mut kinds = vec!["acls", "scram-credentials", "quotas"];
     let is_ignored =
@@ -100,7 +102,8 @@ fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<
 pub(crate) async fn remove_credentials(config: &ZooKeeperConfig) {
     const ATTEMPTS: u64 = 5;
     for attempt in 1..=ATTEMPTS {
-        // Also before the first attempt: brokers then have newer metadata than this tree, in case of a recovery.
+        // Wait before the first attempt too, so that brokers have newer metadata than this tree in
+        // case of a recovery.
         tokio::time::sleep(Duration::from_secs(2 * attempt)).await;
         match metadata_zookeeper::remove_credentials(config).await {
             Ok(0) => return,
@@ -129,7 +132,7 @@ pub fn session_timeout_ms(settings: &Settings) -> u32 {
 /// The controllers that have a session with the ensemble.
 pub struct ZooKeeperQuorum {
     pub store: Arc<ZooKeeperStore>,
-    /// Of the sessions that hold the brokers' znodes.
+    /// The timeout of the sessions that hold the brokers' znodes.
     pub session_timeout_ms: u32,
 }
 
@@ -186,7 +189,7 @@ fn state(store: &ZooKeeperStore) -> QuorumState {
         endpoint,
         directory_id: String::new(),
         voter: true,
-        // The metadata is in the ensemble: a controller that does not lead keeps none.
+        // The metadata is in the ensemble, so a standby has no log to report.
         log_end_offset: -1,
         last_fetch_timestamp_ms: -1,
         last_caught_up_timestamp_ms: -1,

@@ -1,5 +1,6 @@
-//! Parity of the stores: one random life of a cluster, written to a store in memory, to raft and to ZooKeeper,
-//! is read from each of them as the same. So it is after the cluster has moved from one to the other and back.
+//! Parity of the stores: the same random cluster history, written to the in-memory, raft and
+//! ZooKeeper stores, reads back identically from each. This also holds after switching stores and
+//! switching back.
 
 #[path = "../../metadata/tests/support/steps.rs"]
 mod steps;
@@ -26,12 +27,12 @@ use tokio::time::timeout;
 
 const CLUSTER: &str = "5L6g3nShT-eMCtK--X86sw";
 const ME: i32 = 101;
-/// Nothing here takes as long, however slow the machine.
+/// A timeout that is not reached even on a slow machine.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
-/// Lives, and the steps of each between two moves.
-const LIVES: usize = 4;
+/// The number of random histories. `STEPS` is the number of steps between two switches.
+const HISTORIES: usize = 4;
 const STEPS: usize = 150;
-/// Stores are read after so many steps.
+/// The stores are compared after this many steps.
 const READ_EVERY: usize = 10;
 
 /// A store that this test leads.
@@ -39,7 +40,7 @@ struct LedStore {
     store: Arc<dyn MetadataStore>,
     epoch: ControllerEpoch,
     name: Store,
-    /// What must be closed in order.
+    /// The concrete store, for closing it cleanly.
     opened: Opened,
 }
 
@@ -65,15 +66,15 @@ impl LedStore {
         Self::lead(store, name, Opened::Memory).await
     }
 
-    /// A new quorum each time, as in a switch.
-    async fn raft(generation: u32, folder: &std::path::Path) -> Self {
+    /// Opens a new raft group each time, as a mode switch does.
+    async fn raft(generation: u32, root: &std::path::Path) -> Self {
         let group = Uuid::from_u128(u128::from(generation));
         let endpoint = String::from("127.0.0.1:1");
         let config = RaftConfig {
             node_id: ME,
             cluster_id: CLUSTER.into(),
             group,
-            directory: folder.join(group.to_string()),
+            directory: root.join(group.to_string()),
             directory_id: Uuid::from_u128(1),
             initial_controllers: vec![Voter { id: ME, endpoint, directory_id: None }],
             election_timeout_ms: 2000,
@@ -91,7 +92,7 @@ impl LedStore {
         Self::lead(store.clone(), name, Opened::Raft(store)).await
     }
 
-    /// The same tree each time.
+    /// Opens the tree at `connect`, which keeps its contents between generations.
     async fn zookeeper(generation: u32, connect: &str) -> Self {
         let config = ZooKeeperConfig {
             connect: connect.into(),
@@ -124,8 +125,8 @@ impl LedStore {
         self.store.load().await.unwrap().1
     }
 
-    /// Writes the difference there, names it as the successor here, and goes.
-    async fn leave_for(self, next: Self) -> Self {
+    /// Copies the delta to `next`, commits the switch in both stores, and closes this one.
+    async fn switch_to(self, next: Self) -> Self {
         let image = self.load().await;
         let about_stores = |it: &Record| matches!(it, Record::Mode(_) | Record::Copied(_));
         let mut records = next.load().await.delta(&image);
@@ -135,8 +136,8 @@ impl LedStore {
         next.commit(&records).await;
         self.commit(&[Record::Mode(mode.clone())]).await;
         next.commit(&[Record::Mode(mode)]).await;
-        let refused = self.store.commit(self.epoch, &[Record::BrokerRemoved(77)]).await;
-        assert!(refused.is_err(), "a store that was left takes nothing");
+        let rejected = self.store.commit(self.epoch, &[Record::BrokerRemoved(77)]).await;
+        assert!(rejected.is_err(), "a store that was left takes nothing");
         self.close().await;
         next
     }
@@ -150,65 +151,65 @@ impl LedStore {
     }
 }
 
-/// Decides on what the first store has, and writes it to all.
-async fn live(script: &mut Script, steps: &[Step], places: &[LedStore]) {
-    let mut image = places[0].load().await;
+/// Decides each step on the first store's image, and commits the records to all stores.
+async fn run_steps(script: &mut Script, steps: &[Step], stores: &[LedStore]) {
+    let mut image = stores[0].load().await;
     for (number, step) in steps.iter().enumerate() {
         let Some(command) = script.command(&image, step) else { continue };
         let Ok(records) = decide(&Defaults::default(), &image, &command) else { continue };
         records.iter().for_each(|record| image.apply(record));
-        for place in places {
-            place.commit(&records).await;
+        for store in stores {
+            store.commit(&records).await;
         }
         if number % READ_EVERY == 0 || number + 1 == steps.len() {
-            compare(&image, places, step).await;
+            compare(&image, stores, step).await;
         }
     }
 }
 
-async fn compare(image: &ClusterImage, places: &[LedStore], step: &Step) {
-    for place in places {
-        let found = place.load().await;
-        assert_eq!(found.hash(), image.hash(), "{:?} after {step:?}", place.name);
-        let anew = ClusterImage::from_records(&found.records());
-        assert_eq!(found.fingerprint, anew.fingerprint, "{:?}", place.name);
+async fn compare(image: &ClusterImage, stores: &[LedStore], step: &Step) {
+    for store in stores {
+        let found = store.load().await;
+        assert_eq!(found.hash(), image.hash(), "{:?} after {step:?}", store.name);
+        let rebuilt = ClusterImage::from_records(&found.records());
+        assert_eq!(found.fingerprint, rebuilt.fingerprint, "{:?}", store.name);
     }
 }
 
 #[tokio::test]
-async fn every_store_tells_the_same_life_also_after_moves_there_and_back() {
+async fn all_stores_hold_the_same_metadata_across_switches() {
     let server = ensemble::Server::new(500);
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let serving = tokio::spawn(server.serve(listener));
-    let folder = tempfile::tempdir().unwrap();
+    let root = tempfile::tempdir().unwrap();
     let mut runner = TestRunner::deterministic();
-    for number in 0..LIVES {
+    for number in 0..HISTORIES {
         let steps = vec(step(), 3 * STEPS).new_tree(&mut runner).unwrap().current();
         let mut steps = steps.chunks(STEPS);
-        let (mut script, folder) = (Script::default(), folder.path().join(number.to_string()));
+        let (mut script, root) = (Script::default(), root.path().join(number.to_string()));
         let [there, back] = ["there", "back"].map(|it| format!("{address}/{number}/{it}"));
-        let mut places = [
+        let mut stores = [
             LedStore::memory().await,
-            LedStore::raft(1, &folder).await,
+            LedStore::raft(1, &root).await,
             LedStore::zookeeper(1, &there).await,
         ];
-        live(&mut script, steps.next().unwrap(), &places).await;
+        run_steps(&mut script, steps.next().unwrap(), &stores).await;
 
-        let [memory, raft, zookeeper] = places;
+        let [memory, raft, zookeeper] = stores;
         let to_zookeeper = LedStore::zookeeper(2, &back).await;
-        let to_raft = LedStore::raft(2, &folder).await;
-        places = [memory, raft.leave_for(to_zookeeper).await, zookeeper.leave_for(to_raft).await];
-        live(&mut script, steps.next().unwrap(), &places).await;
+        let to_raft = LedStore::raft(2, &root).await;
+        stores = [memory, raft.switch_to(to_zookeeper).await, zookeeper.switch_to(to_raft).await];
+        run_steps(&mut script, steps.next().unwrap(), &stores).await;
 
-        // Back to the tree that was left, and to a quorum of its own.
-        let [memory, zookeeper, raft] = places;
+        // Switch back to the original ZooKeeper tree, and to a new raft group.
+        let [memory, zookeeper, raft] = stores;
         let to_zookeeper = LedStore::zookeeper(3, &there).await;
-        let to_raft = LedStore::raft(3, &folder).await;
-        places = [memory, zookeeper.leave_for(to_raft).await, raft.leave_for(to_zookeeper).await];
-        live(&mut script, steps.next().unwrap(), &places).await;
-        for place in &places {
-            place.close().await;
+        let to_raft = LedStore::raft(3, &root).await;
+        stores = [memory, zookeeper.switch_to(to_raft).await, raft.switch_to(to_zookeeper).await];
+        run_steps(&mut script, steps.next().unwrap(), &stores).await;
+        for store in &stores {
+            store.close().await;
         }
     }
     serving.abort();

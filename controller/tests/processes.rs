@@ -19,19 +19,19 @@ use support::{CLUSTER, TestBroker, WAIT_TIMEOUT, create_topic};
 use tokio::time::{sleep, timeout};
 
 const IDS: [i32; 3] = [101, 102, 103];
-/// Between two looks at processes that tell nobody when they are done.
-const PAUSE: Duration = Duration::from_millis(10);
+/// The interval for polling the controller processes.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 struct Cluster {
-    folder: tempfile::TempDir,
+    root: tempfile::TempDir,
     endpoints: Vec<String>,
     processes: Vec<Option<Child>>,
 }
 
 impl Cluster {
     fn format() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        // Taken all at once, so that they differ.
+        let root = tempfile::tempdir().unwrap();
+        // Bind all ports at once, so that they differ.
         let listeners = IDS.map(|_| TcpListener::bind("127.0.0.1:0").unwrap());
         let endpoints: Vec<String> =
             listeners.iter().map(|it| it.local_addr().unwrap().to_string()).collect();
@@ -39,7 +39,7 @@ impl Cluster {
             .map(|(id, endpoint)| format!("{id}@{endpoint}"))
             .collect();
         for (id, endpoint) in std::iter::zip(IDS, &endpoints) {
-            let data = folder.path().join(id.to_string());
+            let data = root.path().join(id.to_string());
             let cluster = ClusterId::parse(CLUSTER).unwrap();
             directory::format(&data, cluster, id, Uuid::new_v4()).unwrap();
             let properties = format!(
@@ -49,13 +49,13 @@ impl Cluster {
                 data.display(),
                 voters.join(",")
             );
-            fs::write(folder.path().join(format!("{id}.properties")), properties).unwrap();
+            fs::write(root.path().join(format!("{id}.properties")), properties).unwrap();
         }
-        Self { folder, endpoints, processes: IDS.map(|_| None).into() }
+        Self { root, endpoints, processes: IDS.map(|_| None).into() }
     }
 
     fn path(&self, id: i32, extension: &str) -> PathBuf {
-        self.folder.path().join(format!("{id}.{extension}"))
+        self.root.path().join(format!("{id}.{extension}"))
     }
 
     fn start(&mut self, index: usize) {
@@ -75,7 +75,7 @@ impl Cluster {
         process.wait().unwrap();
     }
 
-    /// SIGTERM, and how the process ended.
+    /// Sends SIGTERM, and returns the exit status.
     async fn stop(&mut self, index: usize) -> ExitStatus {
         let mut process = self.processes[index].take().unwrap();
         let id = process.id().to_string();
@@ -85,7 +85,7 @@ impl Cluster {
                 if let Some(status) = process.try_wait().unwrap() {
                     return status;
                 }
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         timeout(WAIT_TIMEOUT, ended).await.expect("the process ends")
@@ -112,14 +112,14 @@ impl Cluster {
                         return (index, client);
                     }
                 }
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         timeout(WAIT_TIMEOUT, search).await.expect("a controller is elected")
     }
 
-    /// Connects the broker to the active controller, as often as it takes. Says which one it is, and
-    /// whether it had to send everything.
+    /// Connects the broker to the active controller, retrying as needed. Returns the controller's
+    /// index, and whether it sent a full image.
     async fn reconnect(&self, broker: &mut TestBroker) -> (usize, bool) {
         let connect = async {
             loop {
@@ -129,7 +129,7 @@ impl Cluster {
                 if let Some(update) = broker.update().await {
                     return (index, update.full);
                 }
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         timeout(WAIT_TIMEOUT, connect).await.expect("the controller serves")
@@ -156,7 +156,7 @@ fn has_topics(image: &ClusterImage, topics: &[&str]) -> bool {
 }
 
 #[tokio::test]
-async fn nothing_acknowledged_is_lost_whoever_is_killed() {
+async fn acknowledged_changes_survive_controller_kills() {
     let mut cluster = Cluster::format();
     (0..3).for_each(|index| cluster.start(index));
     let (active, client) = cluster.active().await;
@@ -175,7 +175,7 @@ async fn nothing_acknowledged_is_lost_whoever_is_killed() {
     broker.submit(create_topic("second", vec![1])).await.unwrap();
     broker.until(|image| has_topics(image, &["second"])).await;
 
-    // It returns, and the one that leads now is stopped in order.
+    // The killed controller restarts, and the new active one shuts down gracefully.
     cluster.start(active);
     let status = cluster.stop(next).await;
     assert_eq!((status.code(), status.signal()), (Some(0), None));
@@ -192,7 +192,7 @@ async fn nothing_acknowledged_is_lost_whoever_is_killed() {
     assert!(!broker.beat(false, false).await.fenced);
 }
 
-fn refused(properties: &Path, overrides: &[&str]) -> (Option<i32>, String) {
+fn run_to_failure(properties: &Path, overrides: &[&str]) -> (Option<i32>, String) {
     let mut process = Process::new(env!("CARGO_BIN_EXE_janus-controller"));
     process.arg(properties).args(overrides.iter().flat_map(|it| ["--override", it]));
     let output = process.output().unwrap();
@@ -200,18 +200,18 @@ fn refused(properties: &Path, overrides: &[&str]) -> (Option<i32>, String) {
 }
 
 #[test]
-fn what_cannot_start_says_why() {
+fn a_failed_start_reports_the_reason() {
     let cluster = Cluster::format();
     let properties = cluster.path(101, "properties");
     let expect = |overrides: &[&str], expected: &str| {
-        let (code, error) = refused(&properties, overrides);
+        let (code, error) = run_to_failure(&properties, overrides);
         assert_eq!(code, Some(2), "{error}");
         assert!(error.contains(expected), "{error}");
     };
     expect(&["listeners=CONTROLLER://0.0.0.0:0"], "set janus.cluster.secret.file");
     expect(&["janus.cluster.secret.file=/nonexistent"], "cannot read the cluster secret");
     expect(&["node.id=102"], "belongs to node 101");
-    let empty = cluster.folder.path().join("empty");
+    let empty = cluster.root.path().join("empty");
     expect(&[&format!("metadata.log.dir={}", empty.display())], "janus format");
     expect(&["controller.quorum.voters=101"], "is not in the form ID@HOST:PORT");
     expect(&["janus.peer.address.map=a"], "is not in the form ID=HOST:PORT");
@@ -219,9 +219,9 @@ fn what_cannot_start_says_why() {
     expect(&["controller.quorum.election.timeout.ms=1"], "election timeout");
     expect(&["listeners=PLAINTEXT://127.0.0.1:0"], "no listener is named CONTROLLER");
     expect(&["zookeeper.connect=127.0.0.1"], "has no port");
-    let path = cluster.folder.path().join("101");
+    let path = cluster.root.path().join("101");
     let lock = directory::open(&path, 101, None).unwrap();
     expect(&[], "is in use by another process");
     drop(lock);
-    assert_eq!(refused(Path::new("/nonexistent"), &[]).0, Some(2));
+    assert_eq!(run_to_failure(Path::new("/nonexistent"), &[]).0, Some(2));
 }

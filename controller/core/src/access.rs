@@ -1,4 +1,5 @@
-//! Who may ask the controller for what: roles of peers, and the ACLs and mutation quota of forwarded clients.
+//! Access control on the controller: the roles of peers, and the ACLs and mutation quota of
+//! forwarded clients.
 //!
 //! The forwarding broker has already authorized its client, but its ACLs may be outdated.
 
@@ -22,7 +23,7 @@ use tonic::{Request, Status};
 #[derive(Clone, Debug)]
 pub struct AccessOptions {
     pub authorizer: Option<Authorizer>,
-    /// For how long an idle client saves up its controller mutation quota.
+    /// The window over which an idle client accumulates controller mutation quota.
     pub mutation_burst: Duration,
     /// The users of a new cluster (`janus format --add-scram`).
     pub initial_users: Vec<config::initial_users::InitialUser>,
@@ -93,7 +94,7 @@ impl AccessControl {
         }
     }
 
-    /// Checks that a peer may submit these commands, and that only a broker speaks for a client.
+    /// Checks that a peer may submit these commands, and that only a broker forwards for a client.
     pub(crate) fn check_sender(
         &self,
         peer: Option<Peer>,
@@ -204,7 +205,8 @@ impl AccessControl {
         Ok(())
     }
 
-    /// How many partitions a command would create or delete. One that fails, or that was resent, costs nothing.
+    /// How many partitions a command would create or delete. One that fails, or that was resent,
+    /// costs nothing.
     fn mutated_partitions(&self, image: &ClusterImage, command: &Command) -> usize {
         if !matches!(
             command,

@@ -1,5 +1,5 @@
-//! Requests on their way to one commit: which commands are decided together, and how what they
-//! decided is cut. Pure.
+//! Groups the commands of queued requests into batches, and splits large results into several
+//! commits. No I/O.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,33 +13,35 @@ use metadata::{
     BATCH_BYTES_MAX, ClusterImage, Command, ControlError, ControllerEpoch, Offset, Outcome, Record,
 };
 
-/// Commands decided together and committed as one batch. A broker that returns to 100,000 partitions needs a change
-/// of the ISR in each; deciding 1000 takes a few milliseconds, which is what a commit takes.
+/// The maximum number of commands in one batch. A restarted broker with 100,000 partitions needs an
+/// ISR change for each. Deciding 1000 takes a few milliseconds, about as long as a commit.
 pub const BATCH_COMMANDS_MAX: usize = 1000;
 
-/// A command that decides more than a store takes at once is committed in parts of this size. Brokers hear of each part
-/// while the next one is being committed, so that a death leaves most partitions without a leader for less time.
+/// A command whose records exceed the store's batch limit is committed in parts of this size.
+/// Brokers receive each part while the next is being committed, so most partitions get a new leader
+/// sooner after a broker failure.
 const PART_BYTES: usize = 128 << 10;
 
-/// Commands of one caller, decided in order, each on its own. They may spread over several batches.
+/// The commands of one caller. They are decided in order and independently, and may span several
+/// batches.
 #[derive(Debug)]
 pub struct Request {
     commands: Vec<Command>,
     /// The highest `janus.version` that the caller supports.
     sender: Level,
-    /// For the audit log.
+    /// The caller's name, for the audit log.
     requester: Option<String>,
-    /// Of the commands that have been decided.
+    /// The outcomes of the commands decided so far.
     outcomes: Vec<Outcome>,
-    /// How many of these are final. The others are part of a batch that may still be refused.
+    /// How many outcomes are final. The others belong to a batch that the store may still reject.
     settled: usize,
-    reply: Option<oneshot::Sender<Answer>>,
+    reply: Option<oneshot::Sender<RequestResult>>,
 }
 
-/// What became of a request. A request without an answer (its sender was dropped) met a controller
-/// that is not active any more, and its outcome is unknown.
+/// The result of a request. If the channel closes without a result, the controller is no longer
+/// active and the outcome is unknown.
 #[derive(Debug)]
-pub struct Answer {
+pub struct RequestResult {
     pub epoch: ControllerEpoch,
     /// Offset of an image in which all effects are visible.
     pub offset: Offset,
@@ -48,8 +50,8 @@ pub struct Answer {
 }
 
 impl Request {
-    pub fn new(commands: Vec<Command>) -> (Self, oneshot::Receiver<Answer>) {
-        let (reply, answer) = oneshot::channel();
+    pub fn new(commands: Vec<Command>) -> (Self, oneshot::Receiver<RequestResult>) {
+        let (reply, response) = oneshot::channel();
         (
             Self {
                 commands,
@@ -59,11 +61,11 @@ impl Request {
                 settled: 0,
                 reply: Some(reply),
             },
-            answer,
+            response,
         )
     }
 
-    /// A wish of the controller itself: nobody waits for the answer.
+    /// Creates a request of the controller itself, which gets no response.
     pub fn internal(command: Command) -> Self {
         Self {
             commands: vec![command],
@@ -85,7 +87,7 @@ impl Request {
         Self { requester: Some(requester), ..self }
     }
 
-    /// Whether somebody waits for the answer.
+    /// Whether a caller expects a response.
     pub fn is_awaited(&self) -> bool {
         self.reply.is_some()
     }
@@ -94,7 +96,7 @@ impl Request {
         self.reply.as_ref().is_some_and(oneshot::Sender::is_closed)
     }
 
-    /// What was decided for this request so far is committed.
+    /// Marks the outcomes decided so far as committed.
     pub fn settle(&mut self) {
         self.settled = self.outcomes.len();
     }
@@ -104,7 +106,7 @@ impl Request {
         self.outcomes.len() - self.settled
     }
 
-    /// Answers a request whose effects are committed and published.
+    /// Responds to a request whose effects are committed and published.
     pub fn finish(self, epoch: ControllerEpoch, offset: Offset) {
         let outcomes = self.outcomes;
         if let Some(requester) = &self.requester {
@@ -113,8 +115,8 @@ impl Request {
             }
         }
         match self.reply {
-            // The caller may have gone.
-            Some(reply) => drop(reply.send(Answer { epoch, offset, outcomes })),
+            // The caller may have disconnected.
+            Some(reply) => drop(reply.send(RequestResult { epoch, offset, outcomes })),
             None => outcomes.into_iter().filter_map(Result::err).for_each(|error| {
                 tracing::warn!("An internal controller operation was rejected: {error}");
             }),
@@ -122,7 +124,7 @@ impl Request {
     }
 }
 
-/// Records that a store takes at once, and the image that they lead to.
+/// The records of one store commit, and the resulting image.
 #[derive(Debug)]
 pub struct Commit {
     pub records: Vec<Record>,
@@ -134,17 +136,18 @@ pub struct Commit {
 pub struct Batch {
     /// `None`: there is nothing to commit.
     pub commit: Option<Commit>,
-    /// What is committed after that, part by part.
-    pub rest: Rest,
+    /// The records to commit after `commit`, part by part.
+    pub rest: RemainingRecords,
     /// Requests that are complete with this batch.
     pub finished: Vec<Request>,
 }
 
 impl Batch {
-    /// Decides commands from the front of the queue until the batch is full, and at most `commands_max`.
+    /// Decides commands from the front of the queue until the batch is full or has `commands_max`
+    /// commands.
     ///
-    /// Commands see each other's effects. `decide` returns the records of a command, and the records
-    /// that must precede them and are nobody's outcome.
+    /// Commands see each other's effects. `decide` returns the records that must precede a command
+    /// and are not part of its outcome, and then the outcome.
     pub fn assemble(
         image: &ClusterImage,
         queue: &mut VecDeque<Request>,
@@ -153,7 +156,7 @@ impl Batch {
     ) -> Self {
         let mut next = image.clone();
         let mut records = Vec::new();
-        let mut rest = Rest::default();
+        let mut rest = RemainingRecords::default();
         let mut bytes = BATCH_OVERHEAD_BYTES;
         let mut finished = Vec::new();
         let mut decided = 0;
@@ -167,10 +170,10 @@ impl Batch {
                     break 'full;
                 }
                 let (before, outcome) = within_level(&next, command, request.sender, &mut decide);
-                let mut outcome = outcome.and_then(refuse_what_no_store_takes);
+                let mut outcome = outcome.and_then(reject_oversized_records);
                 let mut wanted = match &mut outcome {
                     Ok(records) if request.is_awaited() => records.clone(),
-                    // Nobody waits for the outcome: the records need not be copied for it.
+                    // No caller needs the outcome, so move the records instead of cloning them.
                     Ok(records) => std::mem::take(records),
                     Err(_) => Vec::new(),
                 };
@@ -179,7 +182,7 @@ impl Batch {
                 if bytes <= BATCH_BYTES_MAX {
                     records.extend(wanted.into_iter().filter(|record| apply(&mut next, record)));
                 } else if records.is_empty() {
-                    rest = Rest(wanted.into_iter());
+                    rest = RemainingRecords(wanted.into_iter());
                 } else {
                     queue.push_front(request);
                     break 'full;
@@ -211,16 +214,17 @@ fn within_level(
     decided.unwrap_or_else(|error| (Vec::new(), Err(error)))
 }
 
-/// The records of a single command that decided more than a store takes at once. Every prefix of them is a valid state.
+/// The remaining records of a single command that exceeds the store's batch limit. Every prefix of
+/// them is a valid state.
 #[derive(Debug, Default)]
-pub struct Rest(std::vec::IntoIter<Record>);
+pub struct RemainingRecords(std::vec::IntoIter<Record>);
 
-impl Rest {
+impl RemainingRecords {
     fn is_empty(&self) -> bool {
         self.0.as_slice().is_empty()
     }
 
-    /// The next part. `image`: what all parts before it led to.
+    /// Returns the next part. `image` is the result of all earlier parts.
     pub fn next(&mut self, image: &ClusterImage) -> Option<Commit> {
         let mut image = image.clone();
         let (mut records, mut bytes) = (Vec::new(), 0);
@@ -235,9 +239,9 @@ impl Rest {
     }
 }
 
-/// Applies a record if it is worth a commit; returns whether it is. All brokers register again with a new controller,
-/// which needs their answers to be quick and has nothing to store for them. And whoever got no answer asks again for a
-/// topic that is there.
+/// Applies a record unless it is a no-op, and returns whether it was applied. No-ops are common and
+/// should not wait for a commit: all brokers register again with a new controller, and a caller
+/// that got no response creates an existing topic again.
 fn apply(image: &mut ClusterImage, record: &Record) -> bool {
     let is_change = match record {
         Record::Broker(it) => image.brokers.get(&it.id).is_none_or(|known| **known != *it),
@@ -251,9 +255,9 @@ fn apply(image: &mut ClusterImage, record: &Record) -> bool {
     is_change
 }
 
-/// Puts the commands of a batch that the store refused back into the queue, to be decided one by one. Where it
-/// was a single one, that one is answered. Returns how many commands are back.
-pub fn take_back(queue: &mut VecDeque<Request>, finished: Vec<Request>, reason: &str) -> usize {
+/// Requeues the commands of a batch that the store rejected, to be decided one at a time. If the
+/// batch had a single command, that command fails instead. Returns the number of requeued commands.
+pub fn requeue(queue: &mut VecDeque<Request>, finished: Vec<Request>, reason: &str) -> usize {
     finished.into_iter().rev().for_each(|request| queue.push_front(request));
     let count: usize = queue.iter().map(Request::unsettled).sum();
     for request in queue.iter_mut().filter(|request| request.unsettled() > 0) {
@@ -266,8 +270,8 @@ pub fn take_back(queue: &mut VecDeque<Request>, finished: Vec<Request>, reason: 
     if count == 1 { 0 } else { count }
 }
 
-/// A record cannot be cut. One that is too large would fail each time that it is tried.
-fn refuse_what_no_store_takes(records: Vec<Record>) -> Outcome {
+/// Rejects a record above the batch limit: it cannot be split, so every attempt would fail.
+fn reject_oversized_records(records: Vec<Record>) -> Outcome {
     let largest = records.iter().map(codec::encoded_len).max().unwrap_or(0);
     if largest + BATCH_OVERHEAD_BYTES > BATCH_BYTES_MAX {
         return Err(ControlError::InvalidRequest(format!(

@@ -1,7 +1,7 @@
 //! The broker ports at which a refused connection indicates that the process has exited.
 //!
-//! A firewall also refuses connections. So a refusal counts only at a port that this controller has connected to
-//! before. Standbys connect in advance, to be ready when they take over.
+//! A firewall also refuses connections. So a refusal counts only at a port that this controller has
+//! connected to before. Standbys connect in advance, to be ready when they take over.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -20,7 +20,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(2);
 /// A broker and one `host:port`.
 type Port = (BrokerId, String);
 
-/// Where brokers are probed.
+/// The addresses at which brokers are probed.
 #[derive(Debug, Default)]
 pub struct BrokerPorts {
     inter_broker_listener: String,
@@ -35,8 +35,8 @@ impl BrokerPorts {
         Self { inter_broker_listener, mapped, ..Self::default() }
     }
 
-    /// Sets the brokers to connect to. One that has just been fenced must be reached again, so that a new firewall rule
-    /// misleads this controller only once.
+    /// Sets the brokers to connect to. One that has just been fenced must be reached again, so that
+    /// a new firewall rule misleads this controller only once.
     pub(crate) fn track(&self, image: &ClusterImage) {
         if *self.brokers.borrow() != image.brokers {
             let before = self.brokers.send_replace(image.brokers.clone());
@@ -49,8 +49,8 @@ impl BrokerPorts {
         }
     }
 
-    /// The addresses that must all refuse connections before the broker counts as dead. Empty if none was ever
-    /// reachable: then only its session decides.
+    /// The addresses that must all refuse connections before the broker counts as dead. Empty if
+    /// none was ever reachable, in which case only session expiry fences the broker.
     pub(crate) fn to_probe(&self, broker: &Broker) -> Vec<String> {
         let (addresses, reached) = (self.addresses(broker), self.reached());
         let is_known = addresses.iter().any(|it| reached.contains(&(broker.id, it.clone())));
@@ -89,8 +89,8 @@ impl BrokerPorts {
         }
     }
 
-    /// The inter-broker listener, or all listeners if its name is unknown: an address that is advertised for clients
-    /// may refuse the controller while the broker runs.
+    /// The inter-broker listener, or all listeners if its name is unknown: an address that is
+    /// advertised for clients may refuse the controller while the broker runs.
     pub(crate) fn listeners<'a>(&self, listeners: &'a [Listener]) -> &'a [Listener] {
         let named = listeners.iter().find(|it| it.name == self.inter_broker_listener);
         named.map_or(listeners, slice::from_ref)

@@ -1,4 +1,5 @@
-//! The response to `/can-stop`. It asks the other controllers, because a standby does not know their state.
+//! The response to `/can-stop`. It asks the other controllers, because a standby does not know
+//! their state.
 
 use std::time::Duration;
 
@@ -17,11 +18,11 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
     let is_raft = state.mode == Some(Mode::Raft);
     let others = peers.others();
     let voters = others.len() + 1;
-    let asked: JoinSet<_> = others
+    let queries: JoinSet<_> = others
         .into_iter()
         .map(|id| timeout(RESPONSE_TIMEOUT, follows_active(peers.clone(), id)))
         .collect();
-    let remaining = asked.join_all().await.into_iter().filter(|it| *it == Ok(true)).count();
+    let remaining = queries.join_all().await.into_iter().filter(|it| *it == Ok(true)).count();
     let has_vote = state.members.iter().any(|it| it.id == peers.me && it.voter);
     let redundancy = match is_raft {
         true if !has_vote => return Ok(()),
@@ -33,7 +34,8 @@ pub(crate) async fn check(peers: Peers, allow_downtime: bool) -> Result<(), Stri
         .map_or(Ok(()), |it| Err(it.to_string()))
 }
 
-/// Whether a controller knows the active one, and has the vote. A replaced disk has no membership in its log.
+/// Whether a controller is a voter and knows the active controller. A controller with a replaced
+/// disk has no membership in its log.
 async fn follows_active(peers: Peers, id: ControllerId) -> bool {
     let Ok(mut client) = peers.connect(id).await else { return false };
     let request =

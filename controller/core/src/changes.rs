@@ -1,5 +1,5 @@
-//! Who changed what, for the log: a line for each change that somebody asked for, and few lines where
-//! thousands come at once.
+//! Audit log lines for requested changes: one line per change, or a summary if a request makes
+//! many.
 
 use std::fmt::Write;
 
@@ -7,13 +7,13 @@ use metadata::control::{AlterConfigs, ConfigOperation, Election};
 use metadata::recovery::Step;
 use metadata::{Command, Outcome, Record};
 
-/// More changes of one kind in one request share a line.
+/// A request with more changes of one kind than this gets a single summary line for them.
 const LINES_MAX: usize = 10;
-/// How many of them such a line names.
+/// How many changes a summary line names.
 const NAMED: usize = 3;
-/// Keys of one configuration that a line names.
+/// The maximum number of configuration keys in one line.
 const KEYS_MAX: usize = 20;
-/// Values of configurations are cut after so many characters.
+/// Configuration values are truncated to this many characters.
 const VALUE_CHARS_MAX: usize = 100;
 
 /// A change in three parts: "created topic", "orders", ", partitions: 3".
@@ -24,7 +24,7 @@ struct Change {
     details: String,
 }
 
-/// The lines about one request. What servers do by themselves has none.
+/// Returns the audit lines for one request. Commands that servers issue on their own produce none.
 pub(crate) fn lines(requester: &str, commands: &[Command], outcomes: &[Outcome]) -> Vec<String> {
     let decided = commands.iter().zip(outcomes);
     let (mut lines, mut changes) = (Vec::new(), Vec::new());
@@ -105,14 +105,14 @@ fn describe(command: &Command, records: &[Record]) -> Option<Change> {
                 _ => None,
             });
             let leader = leader.map_or_else(|| "none".into(), |it| format!("broker {it}"));
-            let price = match election {
+            let caveat = match election {
                 Election::Preferred => "",
                 Election::Unclean => " (unclean election, records may be lost)",
             };
             change(
                 "triggered a leader election for partition",
                 &partition.to_string(),
-                format!(": {leader}{price}"),
+                format!(": {leader}{caveat}"),
             )
         }
         Command::Recover(Step::Restore(it)) => change("restored topic", &it.name, String::new()),
@@ -166,7 +166,7 @@ fn operations(request: &AlterConfigs) -> String {
     text
 }
 
-/// A key that nobody knows may stand for a password, too.
+/// An unknown key counts as secret, because it may hold a password.
 fn is_secret(name: &str) -> bool {
     let of_others = || config::group_keys().chain(config::client_metrics_keys());
     let key = config::server_key(name).or_else(|| config::topic_key(name));
@@ -183,7 +183,7 @@ mod tests {
 
     use super::*;
 
-    const WHO: &str = "User:ANONYMOUS (admin at 127.0.0.1)";
+    const REQUESTER: &str = "User:ANONYMOUS (admin at 127.0.0.1)";
 
     fn create(name: &str) -> Command {
         Command::CreateTopic(CreateTopic {
@@ -197,9 +197,9 @@ mod tests {
         })
     }
 
-    fn said(commands: &[Command], outcomes: &[Outcome]) -> Vec<String> {
-        let lines = lines(WHO, commands, outcomes);
-        lines.iter().map(|it| it.strip_prefix(WHO).unwrap().trim().to_owned()).collect()
+    fn logged(commands: &[Command], outcomes: &[Outcome]) -> Vec<String> {
+        let lines = lines(REQUESTER, commands, outcomes);
+        lines.iter().map(|it| it.strip_prefix(REQUESTER).unwrap().trim().to_owned()).collect()
     }
 
     fn topic(name: &str) -> Record {
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_changed_is_told_and_what_was_refused_or_changed_nothing_is_not() {
+    fn changes_are_logged_but_rejections_and_no_ops_are_not() {
         let alter = Command::AlterConfigs(AlterConfigs {
             resource: ConfigResource::Broker(1),
             replace: false,
@@ -240,7 +240,7 @@ mod tests {
             changed(),
         ];
         assert_eq!(
-            said(&commands, &outcomes),
+            logged(&commands, &outcomes),
             [
                 "created topic orders, partitions: 0",
                 "deleted topic old",
@@ -253,11 +253,11 @@ mod tests {
     }
 
     #[test]
-    fn thousands_at_once_share_lines() {
+    fn many_changes_of_one_kind_share_a_line() {
         let commands: Vec<Command> = (0..60).map(|it| create(&format!("t-{it}"))).collect();
         let outcomes: Vec<Outcome> = commands.iter().map(|_| Ok(vec![topic("any")])).collect();
-        assert_eq!(said(&commands, &outcomes), ["created topic t-0, t-1, t-2 and 57 more"]);
-        assert_eq!(said(&commands[..10], &outcomes[..10]).len(), 10);
+        assert_eq!(logged(&commands, &outcomes), ["created topic t-0, t-1, t-2 and 57 more"]);
+        assert_eq!(logged(&commands[..10], &outcomes[..10]).len(), 10);
     }
 
     #[test]
@@ -273,7 +273,7 @@ mod tests {
         });
         let outcome = decide(&Defaults::default(), &ClusterImage::default(), &alter);
         assert!(outcome.is_err(), "the value is no number");
-        let lines = said(&[alter], &[Ok(vec![topic("any")])]);
+        let lines = logged(&[alter], &[Ok(vec![topic("any")])]);
         assert!(lines.iter().all(|line| !line.contains('\n')), "{lines:?}");
     }
 }

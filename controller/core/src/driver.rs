@@ -1,7 +1,8 @@
-//! When this controller leads, and with which rules.
+//! Runs the active controller whenever this process is elected.
 //!
-//! The driver waits until its store says that this controller is elected, loads the image, and hands
-//! it to a `Term`, which serves until the epoch is over. Nothing survives a term but the store.
+//! The driver waits until the store reports that this controller is elected, loads the image, and
+//! passes it to a `Term`, which serves until the epoch ends. Each term starts from what is in the
+//! store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -31,41 +32,41 @@ use crate::switch::Progress;
 use crate::term::{StepDown, Term};
 use crate::watch::{Connections, Publication, Snapshot};
 
-/// Rest before a store that was unavailable is loaded again.
+/// The backoff before reloading a store that was unavailable.
 const RELOAD_DELAY: Duration = Duration::from_millis(200);
-/// A rejected store is loaded again after this time, and then less often: it may have been repaired.
+/// The initial backoff before reloading a rejected store, which may have been repaired.
 const RECHECK_BACKOFF: Duration = Duration::from_millis(500);
 const RECHECK_BACKOFF_MAX: Duration = Duration::from_secs(4);
 
-/// What the driver is told once, at its start.
+/// The driver's configuration, fixed at startup.
 #[derive(Debug)]
 pub struct Options {
     pub cluster_id: String,
-    /// This process, as it registers.
+    /// The registration of this controller.
     pub me: Controller,
     pub build: Build,
     /// Upper bounds for the feature levels of a new cluster (`janus format --feature`).
     pub pinned_features: Levels,
     pub defaults: Defaults,
     pub access: AccessOptions,
-    /// Probe a broker whose stream broke, and fence it if its port refuses
+    /// Whether to probe a broker whose stream closed, and fence it if its port refuses connections
     /// (`janus.fence.on.process.death`).
     pub fence_on_process_death: bool,
     /// Probe brokers that do not connect to a new controller (`janus.probe.brokers.on.takeover`).
     pub probe_on_takeover: bool,
-    /// `None`: leaderships stay where they are (`auto.leader.rebalance.enable`).
+    /// `None` disables automatic preferred leader elections (`auto.leader.rebalance.enable`).
     pub balance: Option<Balance>,
-    /// How often to look for partitions that have found no leader yet
+    /// How often to retry elections for leaderless partitions
     /// (`unclean.leader.election.interval.ms`).
     pub leaderless_interval: Duration,
-    /// Which listener of a broker is probed; all of them where none has this name
+    /// The broker listener to probe. If none has this name, all are probed
     /// (`inter.broker.listener.name`).
     pub inter_broker_listener: String,
-    /// Where to reach brokers instead of where they say (`janus.peer.address.map`).
+    /// Overrides for the brokers' advertised addresses (`janus.peer.address.map`).
     pub addresses: BTreeMap<BrokerId, String>,
 }
 
-/// Preferred leader elections from time to time.
+/// The settings of periodic preferred leader elections.
 #[derive(Clone, Copy, Debug)]
 pub struct Balance {
     /// `leader.imbalance.check.interval.seconds`
@@ -90,9 +91,9 @@ pub struct Driver {
     pub bootstrap: Bootstrap,
     pub store: Arc<dyn MetadataStore>,
     pub requests: mpsc::Receiver<Request>,
-    /// What heartbeats wait for. It is decided before all other requests.
+    /// Requests from heartbeat handlers, which are decided before all others.
     pub urgent: mpsc::Receiver<Request>,
-    /// The brokers that count as alive, whatever proves it.
+    /// The brokers that count as alive, based on heartbeats and any store leases.
     pub live: watch::Receiver<BTreeSet<BrokerId>>,
     pub heartbeats: Arc<Heartbeats>,
     pub connections: Connections,
@@ -100,13 +101,13 @@ pub struct Driver {
     pub store_guard: Arc<StoreGuard>,
     pub ports: Arc<BrokerPorts>,
     pub metrics: Arc<Metrics>,
-    /// How far the switch to another store is.
+    /// The progress of the mode switch.
     pub switch: Arc<Progress>,
 }
 
 impl Driver {
-    /// Leads in every epoch in which this controller is elected. Ends when the store or everybody
-    /// who could send requests is gone. It is safe to drop it at any time.
+    /// Leads in every epoch in which this controller is elected. Returns when the store or all
+    /// request senders are dropped. Cancellation safe.
     pub async fn run(mut self) -> Result<(), ForeignStore> {
         let mut leadership = self.store.leadership();
         let mut fenced = None;
@@ -142,8 +143,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Waits until this controller leads, in another epoch than the one it was fenced in. Requests
-    /// that still arrive are dropped, which answers them.
+    /// Waits until this controller is elected in an epoch other than `fenced`. Requests that arrive
+    /// meanwhile are dropped, which tells their senders that it is not active.
     async fn elected(
         &mut self,
         leadership: &mut watch::Receiver<Leadership>,
@@ -168,8 +169,8 @@ impl Driver {
         }
     }
 
-    /// Leads in `epoch`. While the store is rejected this controller keeps the leadership without serving, so that no
-    /// controller that knows less takes over.
+    /// Leads in `epoch`. While the store is rejected, this controller keeps the leadership without
+    /// serving, so that a controller that is unaware of the conflict cannot take over.
     async fn lead_when_admitted(
         &mut self,
         epoch: ControllerEpoch,
@@ -186,7 +187,7 @@ impl Driver {
             }
             self.publication.withdraw();
             let StepDown::Rejected(conflict) = &ended else { return ended };
-            // A deposed controller also finds itself behind, so only a repeated finding is reported.
+            // A deposed controller also sees a conflict, so report it only if it occurs again.
             if backoff > RECHECK_BACKOFF {
                 self.store_guard.halt(conflict);
             }
@@ -253,7 +254,7 @@ impl Driver {
 }
 
 impl Driver {
-    /// The records of a command, and those that must precede them.
+    /// Returns the records that must precede a command, and the command's outcome.
     pub(crate) fn decide(&self, image: &ClusterImage, command: &Command) -> (Vec<Record>, Outcome) {
         let defaults = &self.options.defaults;
         let mut before = Vec::new();
@@ -273,8 +274,8 @@ impl Driver {
         (before, decide(defaults, &seen, command))
     }
 
-    /// Whether a registration proves that the process which it replaces is dead: that one has no
-    /// stream any more, and its port belongs to the new one.
+    /// Whether a registration proves that the previous incarnation is dead: the old process has no
+    /// metadata stream, and the new one has the same ports.
     fn is_replaced(&self, old: &Broker, new: &RegisterBroker) -> bool {
         let addresses = |listeners: &[Listener]| -> Vec<(String, u16)> {
             self.ports.listeners(listeners).iter().map(|it| (it.host.clone(), it.port)).collect()
@@ -287,7 +288,8 @@ impl Driver {
     }
 }
 
-/// The store that should serve after a mode switch or a recovery has no record of it.
+/// The conflict for a store that should serve after a mode switch or a recovery, but has no
+/// metadata of that generation.
 fn lacks_generation(epoch: ControllerEpoch) -> Conflict {
     ConflictKind::Empty.because(format!("it has no metadata of generation {}", epoch.generation))
 }

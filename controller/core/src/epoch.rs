@@ -2,7 +2,7 @@
 
 use metadata::ControllerEpoch;
 
-/// A term of 0 means nothing: no controller ever had it.
+/// Returns `None` for term 0, which no controller ever has.
 pub(crate) fn from_wire(epoch: Option<grpc::Epoch>) -> Option<ControllerEpoch> {
     epoch
         .filter(|epoch| epoch.term > 0)

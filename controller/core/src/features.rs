@@ -1,7 +1,8 @@
-//! Which build each server runs: for finalizing feature levels, and for the level of a new cluster.
+//! Tracks the build of each server, to finalize feature levels and to choose those of a new
+//! cluster.
 //!
-//! Builds travel in protobuf fields and stay in memory, because a record of them would itself need a new level.
-//! Every server registers again with each new active controller.
+//! Builds travel in protobuf fields and stay in memory, because a record of them would itself need
+//! a new level. Every server registers again with each new active controller.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -36,7 +37,8 @@ pub(crate) fn from_wire(build: Option<grpc::Build>) -> Build {
 pub struct Bootstrap(pub(crate) Option<Peers>);
 
 impl Bootstrap {
-    /// The first command of a new cluster: the highest levels that all responding quorum members accept.
+    /// The first command of a new cluster: the highest levels that all responding quorum members
+    /// accept.
     pub(crate) async fn command(&self, build: &Build, pinned: &Levels) -> Command {
         let mut level = build.max_level;
         if let Some(peers) = &self.0 {
@@ -87,7 +89,8 @@ impl Builds {
         }
     }
 
-    /// What the running servers support. A stopped server has no report: it may return with another build.
+    /// What the running servers support. A stopped server has no report: it may return with another
+    /// build.
     ///
     /// Controllers are asked directly, because they take part in the quorum before they register.
     pub(crate) async fn reports(

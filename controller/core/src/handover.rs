@@ -1,9 +1,11 @@
-//! Giving leadership away: before this controller stops, and when brokers reach another one only.
+//! Leadership transfer: before this controller stops, and when brokers can reach only another
+//! controller.
 //!
-//! A controller whose links to all brokers are down keeps its quorum, and would lead for ever without being
-//! of use to anybody. It cannot tell this from brokers that are all gone. The other controllers can:
-//! brokers that hear nothing ask all of them who is active. So leadership goes only to a controller that
-//! brokers have asked, and stays where it is while no broker lives.
+//! A controller that is partitioned from all brokers keeps its quorum, and would stay active
+//! indefinitely. It cannot distinguish this from all brokers being down. The other controllers can,
+//! because brokers that get no responses ask every controller which one is active. So leadership
+//! moves only to a controller that brokers have queried, and does not move while all brokers are
+//! down.
 
 use std::time::Duration;
 
@@ -22,8 +24,8 @@ use crate::quorum::StoreError;
 
 /// How long this controller waits for its successor.
 const DEADLINE: Duration = Duration::from_secs(2);
-/// How long another controller has to say whether brokers have asked it.
-const ASK_DEADLINE: Duration = Duration::from_secs(1);
+/// The timeout for asking another controller whether brokers have queried it.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Handover {
     pub(crate) leadership: watch::Receiver<Leadership>,
@@ -31,26 +33,26 @@ pub(crate) struct Handover {
 }
 
 impl Handover {
-    /// For a controller that stops. Does nothing if it does not lead, or is alone.
+    /// Transfers leadership before a shutdown. Does nothing on a standby or the only controller.
     pub(crate) async fn leave(&self) {
         if self.leads() && !self.peers.others().is_empty() {
             self.transfer(None).await;
         }
     }
 
-    /// Hands leadership over whenever this controller hears no broker and another one does. Never ends;
-    /// it is safe to drop it at any time.
+    /// Transfers leadership whenever this controller receives no heartbeats and brokers reach
+    /// another one. Never returns. Cancellation safe.
     pub(crate) async fn follow(&self, heartbeats: &Heartbeats) -> ! {
         loop {
             heartbeats.all_silent().await;
             if self.leads()
                 && !mutants::active(Mutant::ControlWithoutBrokers)
-                && let Some(heir) = self.sought_by_brokers().await
+                && let Some(successor) = self.sought_by_brokers().await
             {
                 warn!(
-                    "No broker heartbeats received; transferring leadership to controller {heir}"
+                    "No broker heartbeats received; transferring leadership to controller {successor}"
                 );
-                self.transfer(Some(heir)).await;
+                self.transfer(Some(successor)).await;
             }
         }
     }
@@ -59,24 +61,24 @@ impl Handover {
         self.leadership.borrow().leader == Some(self.peers.me)
     }
 
-    /// A controller that brokers have asked who is active.
+    /// Finds a controller that brokers have recently queried for the active controller.
     async fn sought_by_brokers(&self) -> Option<ControllerId> {
-        let mut asked = JoinSet::new();
+        let mut queries = JoinSet::new();
         for id in self.peers.others() {
             let peers = self.peers.clone();
-            asked.spawn(async move {
+            queries.spawn(async move {
                 let mut client = peers.connect(id).await.ok()?;
                 let mut request = tonic::Request::new(DescribeQuorumRequest {
                     cluster_id: peers.cluster_id.to_string(),
                     ..Default::default()
                 });
-                request.set_timeout(ASK_DEADLINE);
+                request.set_timeout(QUERY_TIMEOUT);
                 let reply = client.describe_quorum(request).await.ok()?.into_inner();
                 reply.sought_by_brokers.then_some(id)
             });
         }
-        while let Some(answer) = asked.join_next().await {
-            if let Ok(Some(id)) = answer {
+        while let Some(response) = queries.join_next().await {
+            if let Ok(Some(id)) = response {
                 return Some(id);
             }
         }

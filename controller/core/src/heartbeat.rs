@@ -1,5 +1,5 @@
-//! The heartbeat sessions as all tasks share them, and the live set that follows from them and from
-//! whatever else must prove life.
+//! Shared access to the heartbeat sessions, and the live set derived from them and from the store's
+//! broker leases.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -14,19 +14,20 @@ use metadata::{BrokerId, ClusterImage, Offset};
 
 use crate::liveness::{Beat, HeartbeatAction, Sessions};
 
-/// Sessions behind one lock that is never held for long, and the clock that they lack.
+/// Wraps [`Sessions`] with a clock and a lock, which is only held briefly.
 #[derive(Debug)]
 pub struct Heartbeats {
     started: Instant,
     sessions: Mutex<Sessions>,
-    /// Brokers that something else vouches for as well; `None` in a mode that has no such thing.
+    /// The brokers that hold a lease (a znode) in the store, or `None` in a mode without such
+    /// leases.
     witnessed: watch::Receiver<Option<BTreeSet<BrokerId>>>,
     live: watch::Sender<BTreeSet<BrokerId>>,
     all_silent: Notify,
 }
 
 impl Heartbeats {
-    /// A broker is alive only as long as it is in the set `witnessed`, too, where there is one.
+    /// If `witnessed` holds a set, a broker must also be in that set to count as alive.
     pub fn new(
         session_timeout: Duration,
         interval: Duration,
@@ -42,12 +43,12 @@ impl Heartbeats {
         }
     }
 
-    /// The brokers whose sessions have not run out, and that are witnessed.
+    /// The brokers that have an unexpired session and, where required, a store lease.
     pub fn live(&self) -> watch::Receiver<BTreeSet<BrokerId>> {
         self.live.subscribe()
     }
 
-    /// Takes over what changes in the witnessed set, for ever.
+    /// Updates the live set whenever the store's lease holders change. Never returns.
     pub async fn follow(&self) -> ! {
         let mut witnessed = self.witnessed.clone();
         while witnessed.changed().await.is_ok() {
@@ -56,7 +57,7 @@ impl Heartbeats {
         match pending::<Infallible>().await {}
     }
 
-    /// Starts afresh with the image of a new active controller.
+    /// Resets the sessions from the image of a new active controller.
     pub fn begin(&self, image: &ClusterImage, offset: Offset) {
         let mut sessions = self.lock();
         sessions.begin(image, offset, self.now_ms());
@@ -67,7 +68,7 @@ impl Heartbeats {
     /// [`Sessions::beat`].
     pub fn beat(&self, beat: &Beat, offset: Offset) -> Option<u64> {
         let mut sessions = self.lock();
-        let was_exempt = !sessions.must_be_witnessed(beat.id);
+        let was_exempt = !sessions.requires_store_lease(beat.id);
         let revived = sessions.beat(beat, offset, self.now_ms());
         if was_exempt || !self.live.borrow().contains(&beat.id) {
             self.publish(&sessions);
@@ -80,7 +81,7 @@ impl Heartbeats {
         self.lock().decided(id, revival);
     }
 
-    /// Ends the sessions that ran out.
+    /// Ends the expired sessions.
     pub fn expire(&self) {
         let mut sessions = self.lock();
         if sessions.expire(self.now_ms()) {
@@ -89,7 +90,7 @@ impl Heartbeats {
         self.publish(&sessions);
     }
 
-    /// Returns when a session has run out while no broker at all is heard.
+    /// Returns when a session has expired while no broker is sending heartbeats.
     pub async fn all_silent(&self) {
         self.all_silent.notified().await;
     }
@@ -104,16 +105,16 @@ impl Heartbeats {
         self.lock().is_caught_up(id)
     }
 
-    pub fn wish(
+    pub fn action(
         &self,
         beat: &Beat,
         image: &ClusterImage,
         live: &BTreeSet<BrokerId>,
     ) -> HeartbeatAction {
-        self.lock().wish(beat, image, live)
+        self.lock().action(beat, image, live)
     }
 
-    /// The leaderships of the broker have moved in the image at `offset`.
+    /// Records that the broker's leaderships were moved in the image at `offset`.
     pub fn shutdown_began(&self, id: BrokerId, broker_epoch: i64, offset: Offset) {
         self.lock().shutdown_began(id, broker_epoch, offset);
     }
@@ -121,7 +122,7 @@ impl Heartbeats {
     fn publish(&self, sessions: &Sessions) {
         let mut live = sessions.live();
         if let Some(witnessed) = &*self.witnessed.borrow() {
-            live.retain(|id| witnessed.contains(id) || !sessions.must_be_witnessed(*id));
+            live.retain(|id| witnessed.contains(id) || !sessions.requires_store_lease(*id));
         }
         self.live.send_if_modified(|published| {
             let changed = *published != live;

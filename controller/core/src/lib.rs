@@ -1,4 +1,5 @@
-//! The controller: decides every change of cluster metadata while it is active, and tells brokers.
+//! The controller, which decides every change to the cluster metadata while it is active, and
+//! publishes the changes to brokers.
 //!
 //! ```text
 //!   gRPC --> service --> batch::Request --> term ----> MetadataStore::commit
@@ -8,13 +9,13 @@
 //!   liveness --> live set ------------------> +   connections --> probe --> fence
 //! ```
 //!
-//! All of this is the same in both modes. What a mode brings stands behind the trait `quorum::Quorum`;
-//! the program `janus-controller` implements it for raft and ZooKeeper, and chooses.
+//! This code is the same in both modes. Everything that depends on the mode is behind the trait
+//! `quorum::Quorum`, which the program `janus-controller` implements for raft and ZooKeeper.
 //!
-//! Read `term`, `batch`, `driver`, `liveness`, `watch`, `service`, `quorum`, `node`, in this order; then
-//! `switch`, which moves a running cluster from one mode to the other.
-//! `decide`, which makes all decisions, is in the crate `metadata`; what makes them durable is behind
-//! its trait `MetadataStore`.
+//! Read `term`, `batch`, `driver`, `liveness`, `watch`, `service`, `quorum` and `node` in this
+//! order, then `switch`, which moves a running cluster from one mode to the other. The crate
+//! `metadata` has `decide`, which makes all decisions, and the trait `MetadataStore`, which
+//! persists them.
 
 pub mod access;
 pub mod batch;

@@ -1,22 +1,24 @@
-//! Which brokers are alive by their heartbeats, and what a heartbeat asks for. Pure: time comes in.
+//! Broker liveness from heartbeats, and the action that each heartbeat requires. The caller passes
+//! in the time.
 //!
-//! A session belongs to one registration (broker id and epoch). It starts afresh when a controller
-//! takes over, because the time of the last heartbeat died with its predecessor, and it is the only
-//! soft state of a controller: everything else is in the image.
+//! A session belongs to one registration (broker id and epoch). Sessions restart when a controller
+//! takes over, because heartbeat times are not persisted. They are the controller's only soft
+//! state: everything else is in the image.
 //!
-//! When no broker at all is heard, it may be this controller that is cut off. Then sessions that run out
-//! last one heartbeat interval longer, in which another controller may take over (`handover`).
+//! If no broker is sending heartbeats, this controller may be the one that is partitioned. Expiring
+//! sessions are then extended by one heartbeat interval, during which another controller may take
+//! over (`handover`).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use metadata::switch::FIRST_GENERATION;
 use metadata::{Broker, BrokerId, ClusterImage, Offset};
 
-/// A timer that fires this much too late says that this process stood still. Brokers could not be
-/// heard then, and get one more heartbeat interval.
+/// A timer that fires this late indicates that the process was paused. It could not receive
+/// heartbeats then, so brokers get one more heartbeat interval.
 const STALL_MS: u64 = 250;
 
-/// One heartbeat, as far as liveness is concerned.
+/// The fields of a heartbeat that affect liveness.
 #[derive(Clone, Copy, Debug)]
 pub struct Beat {
     pub id: BrokerId,
@@ -27,18 +29,18 @@ pub struct Beat {
     /// The broker is not ready to serve.
     pub want_fence: bool,
     pub want_shutdown: bool,
-    /// Its disk is full, so it should lead only what no other broker can.
+    /// The broker's disk is full, so it should lead only partitions that no other broker can lead.
     pub read_only: bool,
 }
 
-/// What must happen before a heartbeat is answered.
+/// The action that the controller must take before it responds to a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeartbeatAction {
     Nothing,
     Unfence,
     Fence,
     BeginControlledShutdown,
-    /// Leaderships have moved and are known to all: fence the broker and let it go.
+    /// All active brokers have seen the leadership changes: fence the broker and let it shut down.
     Leave,
 }
 
@@ -48,28 +50,30 @@ pub struct Sessions {
     timeout_ms: u64,
     heartbeat_interval_ms: u64,
     sessions: BTreeMap<BrokerId, Session>,
-    /// Sessions that had run out and were renewed.
+    /// The number of times that an expired session was renewed.
     revivals: u64,
-    /// The cluster has switched its mode, so brokers may follow a controller that asked for other proofs.
+    /// Whether the cluster has switched mode. Brokers may then still follow a controller that
+    /// required other leases.
     has_switched: bool,
 }
 
 #[derive(Debug)]
 struct Session {
     broker_epoch: i64,
-    heard_at_ms: u64,
+    last_heartbeat_ms: u64,
     expires_at_ms: u64,
-    /// This controller has heard the broker, not only of it.
-    heard: bool,
-    /// Was given more time, because the broker may be heard again.
+    /// Whether this controller has received a heartbeat in this session.
+    has_heartbeat: bool,
+    /// Whether the session got its one extra heartbeat interval.
     extended: bool,
     alive: bool,
-    /// It had run out, and the broker was heard again: the last time that happened, until a decision has passed since.
+    /// The number of the latest renewal after expiry, until a later batch has completed.
     revived: Option<u64>,
-    /// An image that holds the registration. The broker is caught up once it has applied this one.
+    /// The offset of an image that contains the registration. The broker is caught up once it has
+    /// applied this offset.
     registered_at: Offset,
     applied: Option<Offset>,
-    /// The image in which the broker leads nothing any more.
+    /// The offset at which controlled shutdown moved the broker's leaderships.
     shutdown_at: Option<Offset>,
 }
 
@@ -79,8 +83,7 @@ impl Sessions {
         Self { timeout_ms, heartbeat_interval_ms, sessions, revivals: 0, has_switched: false }
     }
 
-    /// A controller takes over with this image: every broker that counted as alive gets a fresh
-    /// session.
+    /// Starts a new session for every unfenced broker in the image, when a controller takes over.
     pub fn begin(&mut self, image: &ClusterImage, offset: Offset, now_ms: u64) {
         self.has_switched = image.mode.as_ref().is_some_and(|it| it.generation > FIRST_GENERATION);
         self.sessions = image
@@ -97,9 +100,9 @@ impl Sessions {
     fn open(&self, broker_epoch: i64, registered_at: Offset, now_ms: u64) -> Session {
         Session {
             broker_epoch,
-            heard_at_ms: now_ms,
+            last_heartbeat_ms: now_ms,
             expires_at_ms: now_ms + self.timeout_ms,
-            heard: false,
+            has_heartbeat: false,
             extended: false,
             alive: true,
             revived: None,
@@ -109,17 +112,19 @@ impl Sessions {
         }
     }
 
-    /// Renews a session. The caller has checked that the epoch is that of the image at `offset`.
-    /// `Some` if it had run out already: the broker may be about to be fenced for it. Every answer must wait until a
-    /// decision has passed, and then [`Sessions::decided`] is told this number.
+    /// Renews a session. The caller has checked the broker epoch against the image at `offset`.
+    ///
+    /// Returns a revival number if the session had expired, so the broker may be about to be
+    /// fenced. The caller must then wait for pending decisions before it responds, and pass the
+    /// number to [`Sessions::decided`].
     pub fn beat(&mut self, beat: &Beat, offset: Offset, now_ms: u64) -> Option<u64> {
         let known = self.sessions.get(&beat.id).map(|session| session.broker_epoch);
         if known != Some(beat.broker_epoch) {
             self.sessions.insert(beat.id, self.open(beat.broker_epoch, offset, now_ms));
         }
         let session = self.sessions.get_mut(&beat.id).expect("it was just opened");
-        session.heard_at_ms = now_ms;
-        session.heard = true;
+        session.last_heartbeat_ms = now_ms;
+        session.has_heartbeat = true;
         session.expires_at_ms = now_ms + self.timeout_ms;
         session.extended = false;
         session.applied = session.applied.max(beat.applied);
@@ -130,14 +135,15 @@ impl Sessions {
         session.revived
     }
 
-    /// What was decided when a session was renewed is committed.
+    /// Records that the decisions that were pending at `revival` are committed.
     pub fn decided(&mut self, id: BrokerId, revival: u64) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.revived = session.revived.filter(|last| *last != revival);
         }
     }
 
-    /// Ends the sessions that ran out. True if one did while no broker at all is heard.
+    /// Ends the expired sessions. Returns true if one expired while no broker is sending
+    /// heartbeats.
     pub fn expire(&mut self, now_ms: u64) -> bool {
         let all_silent = self.are_all_silent(now_ms);
         let mut expired = false;
@@ -160,15 +166,17 @@ impl Sessions {
     /// Whether every broker has missed more than one heartbeat.
     fn are_all_silent(&self, now_ms: u64) -> bool {
         let mut alive = self.sessions.values().filter(|session| session.alive);
-        alive.all(|session| now_ms - session.heard_at_ms > 2 * self.heartbeat_interval_ms)
+        alive.all(|session| now_ms - session.last_heartbeat_ms > 2 * self.heartbeat_interval_ms)
     }
 
-    /// Whether the broker counts as dead as soon as nothing but heartbeats proves that it lives.
+    /// Whether the broker needs a store lease (a znode), in addition to heartbeats, to count as
+    /// alive.
     ///
-    /// After a switch of the mode it holds that other proof for nobody until it has found this controller:
-    /// its own lease rests on the controller before, and outlives its znode.
-    pub fn must_be_witnessed(&self, id: BrokerId) -> bool {
-        !self.has_switched || self.sessions.get(&id).is_none_or(|session| session.heard)
+    /// After a mode switch, the znode counts only from the broker's first heartbeat to this
+    /// controller. Until then the broker relies on a lease from the previous controller, which can
+    /// outlive its znode.
+    pub fn requires_store_lease(&self, id: BrokerId) -> bool {
+        !self.has_switched || self.sessions.get(&id).is_none_or(|session| session.has_heartbeat)
     }
 
     /// When [`Sessions::expire`] must be called next.
@@ -186,7 +194,7 @@ impl Sessions {
         self.sessions.get(&id).is_some_and(|session| session.applied >= Some(session.registered_at))
     }
 
-    /// The leaderships of the broker have moved in the image at `offset`.
+    /// Records that the broker's leaderships were moved in the image at `offset`.
     pub fn shutdown_began(&mut self, id: BrokerId, broker_epoch: i64, offset: Offset) {
         if let Some(session) = self.sessions.get_mut(&id)
             && session.broker_epoch == broker_epoch
@@ -195,20 +203,20 @@ impl Sessions {
         }
     }
 
-    /// What a heartbeat asks for, given the image and the live set.
-    pub fn wish(
+    /// Returns the action that a heartbeat requires, given the image and the live set.
+    pub fn action(
         &self,
         beat: &Beat,
         image: &ClusterImage,
         live: &BTreeSet<BrokerId>,
     ) -> HeartbeatAction {
         let Some(broker) = image.brokers.get(&beat.id) else { return HeartbeatAction::Nothing };
-        // Where something else counts as well, the broker must hold that, too: it would be fenced again at once.
+        // The broker must also hold any required store lease, or it would be fenced again at once.
         let is_ready = || self.is_caught_up(beat.id) && live.contains(&beat.id);
         match beat {
             Beat { want_shutdown: true, .. } if broker.fenced => HeartbeatAction::Leave,
-            Beat { want_shutdown: true, .. } => self.wish_to_shut_down(broker, image),
-            Beat { read_only: true, .. } => wish_to_read(broker, image, is_ready()),
+            Beat { want_shutdown: true, .. } => self.shutdown_action(broker, image),
+            Beat { read_only: true, .. } => read_only_action(broker, image, is_ready()),
             Beat { want_fence: true, .. } if !broker.fenced => HeartbeatAction::Fence,
             Beat { want_fence: false, .. } if !image.is_active(beat.id) && is_ready() => {
                 HeartbeatAction::Unfence
@@ -217,14 +225,14 @@ impl Sessions {
         }
     }
 
-    fn wish_to_shut_down(&self, broker: &Broker, image: &ClusterImage) -> HeartbeatAction {
+    fn shutdown_action(&self, broker: &Broker, image: &ClusterImage) -> HeartbeatAction {
         if !broker.in_controlled_shutdown || leads_movable(broker.id, image) {
             return HeartbeatAction::BeginControlledShutdown;
         }
         let Some(shutdown_at) = self.sessions.get(&broker.id).and_then(|it| it.shutdown_at) else {
             return HeartbeatAction::BeginControlledShutdown;
         };
-        // Bounded: a broker that does not report is not alive for long.
+        // The wait is bounded, because a broker that stops sending heartbeats loses its session.
         let known_to_all = self
             .sessions
             .iter()
@@ -234,9 +242,10 @@ impl Sessions {
     }
 }
 
-/// The controller fences a broker with a full disk, unless a partition has no other possible leader. It then keeps the
-/// broker in controlled shutdown, where it leads only such partitions, joins no ISR and gets no new replicas.
-fn wish_to_read(broker: &Broker, image: &ClusterImage, is_ready: bool) -> HeartbeatAction {
+/// The controller fences a broker with a full disk, unless a partition has no other possible
+/// leader. It then keeps the broker in controlled shutdown, where it leads only such partitions,
+/// joins no ISR and gets no new replicas.
+fn read_only_action(broker: &Broker, image: &ClusterImage, is_ready: bool) -> HeartbeatAction {
     let id = broker.id;
     if broker.fenced {
         let is_needed = image.partitions_on(id).any(|it| {

@@ -1,7 +1,7 @@
-//! What this controller counts, and how it is watched: under Kafka's names where Kafka has one.
+//! The controller's metrics and health checks. Metrics use Kafka's names where Kafka has one.
 //!
-//! A standby shows 0 for what only the active controller knows, as in Kafka: add them up, or take the
-//! largest.
+//! As in Kafka, a standby reports 0 for values that only the active controller knows, so aggregate
+//! them by sum or maximum.
 
 use std::sync::Arc;
 
@@ -18,12 +18,12 @@ use crate::quorum::Quorum;
 use crate::switch::Progress;
 use crate::watch::{Connections, Publication};
 
-/// Everything that is counted as it happens.
+/// The counters and histograms that are updated as events occur.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// Times that this controller was elected.
+    /// The number of times that this controller was elected.
     pub elections: Counter,
-    /// Batches of commands: how long they took to decide, to commit, and both.
+    /// The time taken to decide a batch. The next two measure its commit, and the sum of both.
     pub deciding: Histogram,
     pub committing: Histogram,
     pub processing: Histogram,
@@ -34,7 +34,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// What one commit changed.
+    /// Counts the leader elections and fenced brokers between two images.
     pub(crate) fn committed(&self, before: &ClusterImage, after: &ClusterImage) {
         for change in before.partitions.diff(&after.partitions) {
             if let DiffItem::Update { old: (_, old), new: (_, new) } = change
@@ -52,14 +52,14 @@ impl Metrics {
     }
 }
 
-/// Only an unclean election sets `recovering`. The earlier ISR alone does not tell, because a reassignment can add a
-/// replica to the ISR and elect it in one commit.
+/// Only an unclean election sets `recovering`. The earlier ISR alone does not tell, because a
+/// reassignment can add a replica to the ISR and elect it in one commit.
 fn is_unclean(old: &Partition, new: &Partition, leader: i32) -> bool {
     let was_eligible = old.isr.contains(&leader) || old.elr.contains(&leader);
     new.recovering && !(old.recovering && was_eligible)
 }
 
-/// What the metrics page and the health checks are made of.
+/// The data sources of the metrics page and the health checks.
 pub(crate) struct Observer {
     pub(crate) id: ControllerId,
     pub(crate) build: Build,
@@ -75,7 +75,7 @@ pub(crate) struct Observer {
 }
 
 impl Observed for Observer {
-    /// Some controller is active, and if it is this one, it serves.
+    /// Ready if a controller is elected and, if it is this one, it has loaded the metadata.
     fn ready(&self) -> Result<(), String> {
         if let Some(conflict) = self.store_guard.conflict() {
             return Err(conflict);
@@ -96,15 +96,15 @@ impl Observed for Observer {
     fn measure(&self, page: &mut Page) {
         self.write_cluster(page);
         self.write_features(page);
-        self.write_work(page);
-        self.write_standing(page);
+        self.write_activity(page);
+        self.write_quorum(page);
         self.process.write_runtime(page);
         self.process.write(page);
     }
 }
 
 impl Observer {
-    /// What the active controller knows of the cluster.
+    /// Writes the cluster metrics, which only the active controller has.
     fn write_cluster(&self, page: &mut Page) {
         let current = self.publication.current();
         let mut gauge = |name: &str, help: &str, value: fn(&ClusterImage) -> usize| {
@@ -154,8 +154,8 @@ impl Observer {
         telemetry::write_build(page, &self.build.id, &supported, level);
     }
 
-    /// What this controller has done.
-    fn write_work(&self, page: &mut Page) {
+    /// Writes this controller's activity counters and timings.
+    fn write_activity(&self, page: &mut Page) {
         let metrics = &self.metrics;
         let prefix = "kafka_controller_controllerstats";
         page.counter(
@@ -184,8 +184,8 @@ impl Observer {
         }
     }
 
-    /// Where this controller stands among the others.
-    fn write_standing(&self, page: &mut Page) {
+    /// Writes the leadership, quorum and mode switch metrics.
+    fn write_quorum(&self, page: &mut Page) {
         let Leadership { epoch, leader } = *self.leadership.borrow();
         let quorum = self.quorum.state();
         for (name, help, value) in [

@@ -1,4 +1,4 @@
-//! One controller process: what runs in it, and how it stops.
+//! Starts and stops the tasks of one controller process.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,17 +25,18 @@ use crate::metrics::{Metrics, Observer};
 use crate::peers::Peers;
 use crate::quorum::Quorum;
 use crate::server;
-use crate::service::{Collection, ControllerService, Sought};
+use crate::service::{BrokerLookups, Collection, ControllerService};
 use crate::standby::Standby;
 use crate::switch::StoreMultiplexer;
 use crate::watch::{Connections, Publication};
 
-/// Requests that wait for a decision. More are refused.
+/// The capacity of the request queue. Further requests are rejected.
 const QUEUE_REQUESTS: usize = 512;
-/// Heartbeats that wait for one. Those of others wait for their next heartbeat.
+/// The capacity of the queue for heartbeat requests. If it is full, the broker's next heartbeat
+/// retries.
 const QUEUE_HEARTBEATS: usize = 512;
 
-/// Settings of the process that are alike in both modes.
+/// The process settings that both modes share.
 pub struct Node {
     pub options: Options,
     /// `broker.heartbeat.interval.ms`
@@ -44,14 +45,14 @@ pub struct Node {
     pub session_timeout: Duration,
     pub secret: Option<Secret>,
     pub tls: grpc::Tls,
-    /// Where it is watched (`janus.metrics.listener`).
+    /// The endpoints for metrics and health checks (`janus.metrics.listener`).
     pub watched: Vec<telemetry::Endpoint>,
     /// `None`: the identity of the store is kept in memory only.
     pub checkpoint: Option<CheckpointFile>,
 }
 
 impl Node {
-    /// [`Node::run_in`] with one store for as long as the process lives.
+    /// Like [`Node::run_in`], with a single store for the lifetime of the process.
     pub fn run(
         self,
         listener: TcpListener,
@@ -96,8 +97,11 @@ impl Node {
             self;
         let me = options.me.clone();
         let cluster_id: Arc<str> = options.cluster_id.as_str().into();
-        let heartbeats =
-            Heartbeats::new(session_timeout, heartbeat_interval, multiplexer.witnesses());
+        let heartbeats = Heartbeats::new(
+            session_timeout,
+            heartbeat_interval,
+            multiplexer.subscribe_lease_holders(),
+        );
         let heartbeats = Arc::new(heartbeats);
         let (connections, publication) = (Connections::default(), Arc::new(Publication::default()));
         let store_guard = Arc::new(StoreGuard::new(publication.clone(), connections.clone()));
@@ -140,7 +144,7 @@ impl Node {
             connections: connections.clone(),
             builds: Builds::new(options.build.clone(), &options.pinned_features, peers.clone()),
             store_guard: store_guard.clone(),
-            sought: Sought::new(session_timeout),
+            broker_lookups: BrokerLookups::new(session_timeout),
             access: AccessControl::new(options.access.clone(), options.defaults.clone()),
             collection: Collection::new(options.defaults.unclean_recovery_timeout),
         };
@@ -199,8 +203,8 @@ impl Node {
                 Err(foreign) => Err(foreign.into()),
             },
             served = server::serve(listener, tls, routes, stopping) => served.context("serve gRPC"),
-            () = multiplexer.show() => Err(anyhow!("the metadata store has stopped")),
-            never = multiplexer.show_prepared() => never,
+            () = multiplexer.publish_leadership() => Err(anyhow!("the metadata store has stopped")),
+            never = multiplexer.publish_prepared() => never,
             never = multiplexer.follow(&peers, &publication) => never,
             never = monitor.maintain() => never,
             never = monitor.follow_leader(&peers, &ports) => never,

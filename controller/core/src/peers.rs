@@ -1,4 +1,4 @@
-//! How a controller reaches the others of its quorum.
+//! Connections to the other controllers of the quorum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ pub(crate) struct Peers {
     pub(crate) cluster_id: Arc<str>,
     pub(crate) quorum: Arc<dyn Quorum>,
     pub(crate) credentials: Credentials,
-    /// Where to reach controllers instead of where they say (`janus.peer.address.map`).
+    /// Overrides for the controllers' advertised addresses (`janus.peer.address.map`).
     pub(crate) addresses: BTreeMap<ControllerId, String>,
 }
 
@@ -88,7 +88,7 @@ impl Peers {
         Ok(connect(endpoint, CONNECT_DEADLINE, self.credentials.clone()).await?)
     }
 
-    /// Where a controller is reached that says that it is at `endpoint`.
+    /// The address to connect to for a controller that advertises `endpoint`.
     pub(crate) fn address(&self, id: ControllerId, endpoint: &str) -> String {
         self.addresses.get(&id).cloned().unwrap_or_else(|| endpoint.to_owned())
     }

@@ -1,7 +1,8 @@
-//! What a mode brings to the controller: a store that elects, and what belongs to it beyond storing.
+//! The interface between the controller and a coordination mode: the metadata store, its elections
+//! and its membership.
 //!
-//! This is all that the library knows of raft and ZooKeeper. The program `janus-controller` implements
-//! it for both, tests for a store in memory.
+//! This library knows nothing else about raft or ZooKeeper. The program `janus-controller`
+//! implements the interface for both, and tests implement it for an in-memory store.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -62,13 +63,13 @@ impl From<StoreError> for Status {
     }
 }
 
-/// The controllers that agree on who is active and on the metadata, as one of them sees it.
+/// One controller's view of the group that elects the active controller and stores the metadata.
 #[async_trait]
 pub trait Quorum: Send + Sync + 'static {
-    /// Where the metadata is, and who is elected.
+    /// The store that holds the metadata and reports the elected leader.
     fn store(&self) -> Arc<dyn MetadataStore>;
 
-    /// The metadata as this controller finds it in the store now, whether or not anybody leads.
+    /// Reads the metadata that this controller currently sees in the store, even without a leader.
     async fn read(&self) -> Result<(Position, ClusterImage), StoreError> {
         let store = self.store();
         let epoch = store.leadership().borrow().epoch;
@@ -78,29 +79,29 @@ pub trait Quorum: Send + Sync + 'static {
 
     fn state(&self) -> QuorumState;
 
-    /// Hands leadership to this controller; `None`: to whichever is best. Returns once that has
-    /// begun. An error says why it cannot be.
+    /// Transfers leadership to `to`, or to the best candidate if it is `None`. Returns once the
+    /// transfer has started.
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError>;
 
-    /// Changes who votes and returns when that is committed. An error says why it cannot be.
+    /// Changes the voter set, and returns once the change is committed.
     async fn change(&self, change: QuorumChange) -> Result<(), StoreError>;
 
-    /// The record that says which store serves, as far as this controller has seen it.
+    /// The latest mode record that this controller has seen, which names the serving store.
     fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         watch::channel(None).1
     }
 
-    /// The brokers that something beside heartbeats proves to be alive, where there is such a thing.
+    /// The brokers that hold a lease (a znode) in this store, or `None` if it has no broker leases.
     fn witnessed(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
         None
     }
 
-    /// Where brokers hold an ephemeral znode.
+    /// The ephemeral znodes that brokers must hold.
     fn znodes(&self) -> Vec<ZnodeLease> {
         Vec::new()
     }
 
-    /// Services between controllers.
+    /// The gRPC services between controllers.
     fn routes(&self) -> Routes {
         Routes::default()
     }
@@ -109,10 +110,10 @@ pub trait Quorum: Send + Sync + 'static {
     async fn close(&self) {}
 }
 
-/// Who belongs to the quorum, and how far each is.
+/// The members of the quorum and their replication progress.
 #[derive(Clone, Debug, Default)]
 pub struct QuorumState {
-    /// `None`: a store in memory, in tests.
+    /// `None` for the in-memory store of tests.
     pub mode: Option<Mode>,
     pub committed_offset: Offset,
     pub members: Vec<QuorumMember>,
@@ -120,18 +121,18 @@ pub struct QuorumState {
 }
 
 impl QuorumState {
-    /// host:port of a controller, as far as it is known.
+    /// The `host:port` of a controller, if it is known.
     pub fn endpoint(&self, id: ControllerId) -> Option<&str> {
         let member = self.members.iter().find(|member| member.id == id)?;
         Some(member.endpoint.as_str()).filter(|endpoint| !endpoint.is_empty())
     }
 }
 
-/// Who votes from now on.
+/// A change to the voter set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumChange {
-    /// The controller that answers at `endpoint`, once it has caught up.
+    /// Adds the controller at `endpoint`, once it has caught up.
     Add { id: ControllerId, endpoint: String },
-    /// Not the controller with this disk.
+    /// Removes the controller with this id and directory id.
     Remove { id: ControllerId, directory_id: Uuid },
 }

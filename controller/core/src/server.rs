@@ -1,4 +1,4 @@
-//! The controller's listener: a bounded number of connections, and dead peers are noticed.
+//! The controller's gRPC listener, which limits the number of connections and detects dead peers.
 
 use std::io;
 use std::net::SocketAddr;
@@ -28,17 +28,17 @@ use crate::service::ControllerService;
 
 const CONNECTIONS_MAX: usize = 1000;
 const HANDSHAKES_MAX: usize = 256;
-/// A connection is closed if no member of the cluster has called on it by then: connections that say nothing
-/// must not take the places of others.
+/// A connection is closed if no cluster member has made a call on it within this time, so that idle
+/// connections cannot use up the connection limit.
 const FIRST_CALL_DEADLINE: Duration = Duration::from_secs(10);
 const STREAMS_PER_CONNECTION_MAX: u32 = 256;
-/// A peer that sends no reset (a machine or a network that went away) is noticed this late.
+/// Keepalives detect a peer that disappears without a TCP reset, as in a host or network failure.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Streams and calls get this long to end once the server stops.
 const DRAIN_DEADLINE: Duration = Duration::from_millis(250);
-/// Rest after `accept` failed, as it does while there are no file descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// The backoff after `accept` fails, for example when file descriptors run out.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// Adds the controller's own service, for members of the cluster only.
 pub fn routes(others: Routes, service: ControllerService, guard: Guard) -> Routes {
@@ -48,7 +48,7 @@ pub fn routes(others: Routes, service: ControllerService, guard: Guard) -> Route
     others.add_service(InterceptedService::new(server, guard))
 }
 
-/// Serves until `stop` resolves, then a moment longer for what is under way.
+/// Serves until `stop` resolves, then briefly drains the calls in progress.
 pub async fn serve(
     listener: TcpListener,
     tls: Tls,
@@ -78,10 +78,12 @@ pub async fn serve(
 type Accepted = (TcpStream, SocketAddr, OwnedSemaphorePermit);
 
 /// Connections that are ready for HTTP/2. TLS handshakes run concurrently.
-fn incoming(listener: TcpListener, tls: Tls) -> impl Stream<Item = io::Result<Limited>> {
+fn incoming(listener: TcpListener, tls: Tls) -> impl Stream<Item = io::Result<LimitedConnection>> {
     let accepted = accept(listener).boxed();
     let Some(acceptor) = tls.acceptor else {
-        return accepted.map(|(socket, _, permit)| Ok(Limited::new(socket.into(), permit))).boxed();
+        return accepted
+            .map(|(socket, _, permit)| Ok(LimitedConnection::new(socket.into(), permit)))
+            .boxed();
     };
     let encryption =
         Arc::new(Encryption { acceptor, is_optional: tls.is_optional, log: LogLimit::default() });
@@ -106,7 +108,7 @@ impl Encryption {
         self: Arc<Self>,
         (socket, address, permit): Accepted,
         slot: Handshake,
-    ) -> Option<Limited> {
+    ) -> Option<LimitedConnection> {
         let handshake = async {
             if self.is_optional && !Acceptor::is_requested(&socket).await? {
                 return Ok(socket.into());
@@ -123,11 +125,12 @@ impl Encryption {
         {
             self.log.warn(format_args!("TLS handshake with {address} failed: {error}"));
         }
-        Some(Limited::new(result.ok()?, permit))
+        Some(LimitedConnection::new(result.ok()?, permit))
     }
 }
 
-/// At the connection limit, clients wait in the kernel's backlog. A failed `accept` must not end the server.
+/// At the connection limit, clients wait in the kernel's backlog. A failed `accept` must not end
+/// the server.
 fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
     // The other half of the descriptors is for the metadata store and outgoing connections.
     let share = procinfo::open_file_limit().map_or(usize::MAX, |limit| limit / 2);
@@ -137,29 +140,30 @@ fn accept(listener: TcpListener) -> impl Stream<Item = Accepted> {
         loop {
             match listener.accept().await {
                 Ok((socket, address)) => {
-                    // Fails where the peer has gone already, as reading will tell.
+                    // This fails if the peer has already disconnected, which the first read
+                    // reports.
                     socket.set_nodelay(true).ok();
                     return Some(((socket, address, permit), (listener, permits)));
                 }
                 Err(error) => {
                     warn!("Cannot accept a connection: {error}");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_BACKOFF).await;
                 }
             }
         }
     })
 }
 
-/// A connection that counts until it is dropped.
-struct Limited {
+/// A connection that counts against the connection limit until it is dropped.
+struct LimitedConnection {
     socket: tls::Stream,
     admission: Admission,
-    /// Its end, unless somebody is admitted before.
+    /// The deadline at which the connection is closed unless a call has been authenticated.
     first_call: Pin<Box<Sleep>>,
     _permit: OwnedSemaphorePermit,
 }
 
-impl Limited {
+impl LimitedConnection {
     fn new(socket: tls::Stream, permit: OwnedSemaphorePermit) -> Self {
         Self {
             socket,
@@ -170,8 +174,8 @@ impl Limited {
     }
 }
 
-impl Connected for Limited {
-    /// Every request carries it to the guard.
+impl Connected for LimitedConnection {
+    /// Attached to every request, so that the guard can mark the connection as authenticated.
     type ConnectInfo = Admission;
 
     fn connect_info(&self) -> Admission {
@@ -179,7 +183,7 @@ impl Connected for Limited {
     }
 }
 
-impl AsyncRead for Limited {
+impl AsyncRead for LimitedConnection {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -192,7 +196,7 @@ impl AsyncRead for Limited {
     }
 }
 
-impl AsyncWrite for Limited {
+impl AsyncWrite for LimitedConnection {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! What a controller does while another one is active: it makes itself known there.
+//! The standby's task, which registers this controller with the active one.
 
 use std::convert::Infallible;
 use std::future::pending;
@@ -44,7 +44,7 @@ pub(crate) struct Standby {
 }
 
 impl Standby {
-    /// Never ends. It is safe to drop it at any time.
+    /// Never returns. Cancellation safe.
     pub(crate) async fn run(&self) -> ! {
         let mut leadership = self.leadership.clone();
         loop {
@@ -60,7 +60,8 @@ impl Standby {
         }
     }
 
-    /// Tries until it succeeds. The active controller registers itself.
+    /// Retries until the leader accepts the registration or rejects the version. The active
+    /// controller registers itself.
     async fn register(&self, leader: Option<ControllerId>) {
         let Some(leader) = leader.filter(|leader| *leader != self.me.id) else { return };
         let mut backoff = BACKOFF_MIN;

@@ -1,9 +1,10 @@
-//! One epoch of one active controller: requests in, committed images out.
+//! The event loop of the active controller for one epoch: it processes requests and publishes
+//! committed images.
 //!
-//! One batch is in flight at a time. It is decided on a clone of the image; if its commit fails,
-//! dropping the clone is the rollback, and dropping the requests tells their senders to look for
-//! the new controller. While a commit is under way requests wait in their bounded queue and are
-//! decided together afterwards: that is all there is to group commit.
+//! One batch is in flight at a time. It is decided on a clone of the image. If its commit fails,
+//! dropping the clone rolls it back, and dropping the requests makes their senders look for the new
+//! controller. During a commit, new requests wait in a bounded queue and are then decided together,
+//! which provides group commit.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,7 +26,7 @@ use metadata::{
     Record, TermStart,
 };
 
-use crate::batch::{self, BATCH_COMMANDS_MAX, Batch, Commit, Request, Rest};
+use crate::batch::{self, BATCH_COMMANDS_MAX, Batch, Commit, RemainingRecords, Request};
 use crate::driver::{Balance, Driver, ForeignStore};
 use crate::switch::freeze::Freeze;
 use crate::switch::progress::{Leaving, State, Step};
@@ -33,45 +34,45 @@ use crate::watch::{Change, Snapshot};
 
 /// How long a new controller waits for brokers to connect before it probes them.
 const TAKEOVER_GRACE: Duration = Duration::from_millis(50);
-/// Kafka's delay of the first check of leader imbalance.
+/// The delay before the first leader imbalance check, as in Kafka.
 const FIRST_BALANCE: Duration = Duration::from_secs(5);
-/// Partitions that one check of leader imbalance moves at most.
+/// The maximum number of leaders that one imbalance check moves.
 const BALANCE_LIMIT: usize = 1000;
 
-/// Everything that can happen to an active controller.
+/// An event in the active controller's loop.
 enum Event {
     /// Requests have been received.
     Submitted,
-    /// A heartbeat waits for a decision.
+    /// A heartbeat has submitted a request that takes priority over all others.
     Urgent(Request),
-    /// The store has answered.
+    /// The store has completed or failed a commit.
     Committed(Committed),
-    /// A broker has appeared in the live set, or left it.
+    /// A broker has joined or left the live set.
     LiveChanged,
-    /// A broker has connected its stream, or lost it.
+    /// A broker's metadata stream has opened or closed.
     ConnectionsChanged,
-    /// Every port refuses at which a broker was probed.
+    /// Every probed port of a broker refused the connection.
     Probed(Probe),
-    /// A server has seen metadata that this term does not continue.
+    /// A server has reported metadata history that this term's image does not continue.
     Disputed,
     /// The next deadline has passed.
     Timer,
-    /// The store knows of another leadership.
+    /// The store has reported a change of leader or epoch.
     LeadershipChanged,
-    /// More is known of the store that is being prepared.
+    /// The state of the mode switch has changed.
     SwitchChanged,
-    /// Nobody is left who could ask for anything.
+    /// An input channel has closed, so the controller is shutting down.
     Shutdown,
 }
 
-/// A probe that was refused everywhere.
+/// The result of a probe in which every port refused the connection.
 struct Probe {
     id: BrokerId,
     broker_epoch: i64,
 }
 
-/// A probe that goes on.
-struct Probing {
+/// A running probe.
+struct RunningProbe {
     broker_epoch: i64,
     task: AbortHandle,
 }
@@ -79,7 +80,7 @@ struct Probing {
 /// Why a term ended.
 pub(crate) enum StepDown {
     Lost,
-    /// The store names its successor.
+    /// The commit record of a mode switch was committed, so the target store takes over.
     Left(ModeRecord),
     Store(CommitError),
     Foreign(ForeignStore),
@@ -94,15 +95,15 @@ impl From<CommitError> for StepDown {
     }
 }
 
-/// One part of a batch that the store was asked to commit.
+/// The result of committing one part of a batch.
 struct Committed {
     result: Result<Offset, CommitError>,
     records: Vec<Record>,
-    /// What the records led to.
+    /// The image after applying `records`.
     image: Arc<ClusterImage>,
-    /// The next part, and what comes after that.
+    /// The next part to commit. `rest` holds the records after it.
     next: Option<Commit>,
-    rest: Rest,
+    rest: RemainingRecords,
 }
 
 /// The batch that is being committed, part by part.
@@ -117,23 +118,23 @@ struct InFlight {
     decided_at: Instant,
 }
 
-/// One epoch of one active controller.
+/// The state of the active controller during one epoch.
 pub(crate) struct Term<'a> {
     driver: &'a mut Driver,
     committed: Snapshot,
     start: TermStart,
-    /// The store must be reviewed before the next batch.
+    /// Whether the store's identity must be checked again before the next batch.
     disputed: bool,
     received: Vec<Request>,
     queue: VecDeque<Request>,
     in_flight: Option<InFlight>,
-    /// So many commands are decided one by one, because the store refused something among them.
-    singly: usize,
-    /// Registrations to fence with the next batch, and why.
+    /// How many commands to decide one at a time, because the store rejected their batch.
+    unbatched_commands: usize,
+    /// The brokers to fence in the next batch, each with its broker epoch and the reason.
     to_fence: BTreeMap<BrokerId, (i64, &'static str)>,
     probes: JoinSet<Probe>,
-    /// Registrations without a stream that are being probed.
-    probing: BTreeMap<BrokerId, Probing>,
+    /// The running probes of brokers that have no metadata stream.
+    probing: BTreeMap<BrokerId, RunningProbe>,
     probe_absent_at: Option<Instant>,
     balance_at: Option<Instant>,
     leaderless_at: Instant,
@@ -151,7 +152,8 @@ impl<'a> Term<'a> {
         let mut queue = VecDeque::from_iter(features.map(Request::internal));
         let options = &driver.options;
         if committed.image.cluster_id.is_none() {
-            // Before the cluster id, so that an interrupted bootstrap creates them again.
+            // Create the users before the cluster id, so that an interrupted bootstrap creates them
+            // again.
             queue.extend(options.access.create_initial_users().map(Request::internal));
             let cluster_id = options.cluster_id.clone();
             queue.push_back(Request::internal(Command::FormCluster { cluster_id }));
@@ -163,9 +165,9 @@ impl<'a> Term<'a> {
         let balance_at = options.balance.map(|_| now + FIRST_BALANCE);
         let leaderless_at = now + options.leaderless_interval;
 
-        // What it said when it left another store is no news any more.
+        // Clear the state left over from an earlier mode switch.
         driver.switch.set_leaving(Leaving::No);
-        // Before anybody can send a heartbeat to this term.
+        // Reset the sessions before publishing the image, which lets heartbeats reach this term.
         driver.heartbeats.begin(&committed.image, committed.offset);
         driver.connections.begin();
         driver.ports.track(&committed.image);
@@ -174,12 +176,12 @@ impl<'a> Term<'a> {
             driver,
             committed,
             start,
-            // Reports may have arrived since the store was admitted.
+            // Other servers may have reported conflicting metadata since the store was checked.
             disputed: true,
             received: Vec::with_capacity(BATCH_COMMANDS_MAX),
             queue,
             in_flight: None,
-            singly: 0,
+            unbatched_commands: 0,
             to_fence: BTreeMap::new(),
             probes: JoinSet::new(),
             probing: BTreeMap::new(),
@@ -211,8 +213,8 @@ impl<'a> Term<'a> {
             let idle = self.in_flight.is_none() && !self.freeze.is_on();
             let commit = OptionFuture::from(self.in_flight.as_mut().map(|it| it.commit.as_mut()));
             let event = tokio::select! {
-                // In this order: what ends the term, what waits for an answer, then new work. New
-                // work cannot hold up a deadline.
+                // Poll in priority order: events that end the term, work in progress, then new
+                // requests. New requests therefore cannot delay a deadline.
                 biased;
                 changed = leadership.changed() => match changed {
                     Ok(()) => Event::LeadershipChanged,
@@ -260,7 +262,7 @@ impl<'a> Term<'a> {
             Event::Probed(probe) => self.probed(probe),
             Event::Disputed => self.disputed = true,
             Event::Timer => self.timer(),
-            // Looked at before the next batch.
+            // The top of the loop checks the switch state before the next batch.
             Event::SwitchChanged => {}
             Event::LeadershipChanged => {
                 let Leadership { epoch, leader } = *leadership.borrow_and_update();
@@ -273,15 +275,15 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// The record with which this controller must leave its store now.
+    /// Returns the commit record of the mode switch if it is time to write it.
     fn successor(&mut self, switch: &mut watch::Receiver<State>) -> Option<ModeRecord> {
         let idle = self.in_flight.is_none();
         let state = switch.borrow_and_update();
         self.freeze.next(&self.committed, idle, &state, Instant::now(), unix_ms())
     }
 
-    /// Leaves the store to its successor. Until the outcome is known this controller neither decides nor
-    /// vouches for anybody: the successor may serve already.
+    /// Writes the commit record of a mode switch. Until the outcome is known, this controller makes
+    /// no decisions and renews no leases, because its successor may already be serving.
     async fn leave(self, mode: ModeRecord) -> StepDown {
         let Driver { switch, publication, store, requests, .. } = &*self.driver;
         switch.set_leaving(Leaving::Unknown);
@@ -298,7 +300,8 @@ impl<'a> Term<'a> {
         StepDown::Left(mode)
     }
 
-    /// Decides what is queued, unless a batch is in flight, or the store is about to be left.
+    /// Decides the queued requests, unless a batch is in flight or a mode switch has paused
+    /// changes.
     fn start_batch(&mut self) {
         if self.in_flight.is_some() || self.freeze.is_on() {
             return;
@@ -306,15 +309,15 @@ impl<'a> Term<'a> {
         while let Ok(request) = self.driver.urgent.try_recv() {
             self.queue.push_front(request);
         }
-        // The answer to a heartbeat vouches for its broker. So fences stand in front even of these.
+        // A heartbeat response renews the broker's lease, so fencing goes ahead of heartbeats too.
         if self.driver.live.has_changed().unwrap_or(false) {
             self.fence_absent();
         }
         self.queue_fences();
         while !self.queue.is_empty() {
             let (started, driver) = (Instant::now(), &*self.driver);
-            let commands_max = if self.singly > 0 { 1 } else { BATCH_COMMANDS_MAX };
-            self.singly = self.singly.saturating_sub(1);
+            let commands_max = if self.unbatched_commands > 0 { 1 } else { BATCH_COMMANDS_MAX };
+            self.unbatched_commands = self.unbatched_commands.saturating_sub(1);
             let (image, queue) = (&self.committed.image, &mut self.queue);
             let Batch { commit, rest, finished } =
                 Batch::assemble(image, queue, commands_max, |image, command| {
@@ -324,7 +327,7 @@ impl<'a> Term<'a> {
                 });
             let Some(commit) = commit else {
                 self.settle();
-                self.answer(finished);
+                self.respond(finished);
                 continue;
             };
             let decided_at = Instant::now();
@@ -340,11 +343,11 @@ impl<'a> Term<'a> {
         }
     }
 
-    /// Asks the store to commit a part of a batch, and makes the next one meanwhile.
+    /// Commits one part of a batch, and builds the next part concurrently.
     fn commit(
         &self,
         Commit { records, image }: Commit,
-        mut rest: Rest,
+        mut rest: RemainingRecords,
     ) -> BoxFuture<'static, Committed> {
         let (store, epoch) = (self.driver.store.clone(), self.committed.epoch);
         async move {
@@ -355,27 +358,28 @@ impl<'a> Term<'a> {
         .boxed()
     }
 
-    /// A request that did not fit into the last batch waits in the queue: what was decided of it is final now.
+    /// Marks the outcomes of partly decided requests in the queue as final. Such a request did not
+    /// fit into the last batch.
     fn settle(&mut self) {
         self.queue.iter_mut().for_each(Request::settle);
     }
 
-    /// The store will never take this batch, and nothing has changed. The command that asked for too much is
-    /// answered, the others are decided again.
-    fn refused(&mut self, reason: String) -> Result<(), StepDown> {
+    /// Handles a batch that the store rejected permanently, without writing anything. The offending
+    /// command gets an error, and the others are decided again.
+    fn handle_rejection(&mut self, reason: String) -> Result<(), StepDown> {
         let batch = self.in_flight.take().expect("only a batch in flight can be refused");
         if batch.records > 0 {
             // A part of the batch is committed already, so its commands cannot be decided again.
             return Err(CommitError::Unavailable(reason).into());
         }
-        self.singly = batch::take_back(&mut self.queue, batch.finished, &reason);
+        self.unbatched_commands = batch::requeue(&mut self.queue, batch.finished, &reason);
         Ok(())
     }
 
     fn committed(&mut self, committed: Committed) -> Result<(), StepDown> {
         let Committed { result, records, image, next, rest } = committed;
         let offset = match result {
-            Err(CommitError::Refused(reason)) => return self.refused(reason),
+            Err(CommitError::Refused(reason)) => return self.handle_rejection(reason),
             result => result?,
         };
         let mut batch = self.in_flight.take().expect("only a batch in flight can be committed");
@@ -394,14 +398,15 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// All of a batch is committed and published.
+    /// Completes a batch after all its parts are committed and published.
     fn finished(&mut self, batch: InFlight) {
         self.settle();
         let InFlight { before, finished, records, deciding, decided_at, .. } = batch;
         let (committing, offset) = (decided_at.elapsed(), self.committed.offset);
-        self.answer(finished);
+        self.respond(finished);
         if before.level() < self.committed.image.level() {
-            // The lineage starts with the next command.
+            // The feature level was raised. Queue a command so that the lineage record gets
+            // written.
             self.queue.push_back(Request::internal(Command::Reconcile));
         }
         let metrics = &self.driver.metrics;
@@ -409,8 +414,8 @@ impl<'a> Term<'a> {
         metrics.committing.record(committing);
         metrics.processing.record(deciding + committing);
         metrics.records.add(records as u64);
-        // A task of its own counts the elections. After a broker's death that takes long, and the other brokers must
-        // hear of their new leaderships first.
+        // Count the elections in a separate task. That is slow after a broker failure, and must not
+        // delay sending the new leaders to the other brokers.
         let (counting, from, to) = (metrics.clone(), before.clone(), self.committed.image.clone());
         tokio::spawn(async move { counting.committed(&from, &to) });
         let timing = format_args!(
@@ -431,11 +436,11 @@ impl<'a> Term<'a> {
         }
     }
 
-    fn answer(&self, finished: Vec<Request>) {
+    fn respond(&self, finished: Vec<Request>) {
         let Snapshot { epoch, offset, image } = &self.committed;
         let (epoch, offset) = (*epoch, *offset);
         if finished.iter().any(Request::is_awaited) {
-            self.driver.switch.note_answer(image.mode.as_deref(), unix_ms());
+            self.driver.switch.record_response(image.mode.as_deref(), unix_ms());
         }
         finished.into_iter().for_each(|request| request.finish(epoch, offset));
     }
@@ -455,7 +460,7 @@ impl<'a> Term<'a> {
         self.committed.image.brokers.values().filter(|broker| !broker.fenced)
     }
 
-    /// Brokers that the live set lacks are dead.
+    /// Schedules fencing of the unfenced brokers that are not in the live set.
     fn fence_absent(&mut self) {
         let live = self.driver.live.borrow_and_update().clone();
         let dead: Vec<_> = self
@@ -468,7 +473,7 @@ impl<'a> Term<'a> {
         }
     }
 
-    /// Probes brokers that had a stream to this controller and lost it; ends the probes that are over.
+    /// Probes brokers that have lost their metadata stream, and cancels obsolete probes.
     fn probe_disconnected(&mut self) {
         self.end_probes();
         if self.driver.options.fence_on_process_death {
@@ -476,8 +481,9 @@ impl<'a> Term<'a> {
         }
     }
 
-    /// Probes the unfenced brokers whose number of streams (`None`: never connected) says so, until
-    /// they are connected or fenced: a process may die some time after its stream.
+    /// Probes the unfenced brokers whose stream count (`None`: never connected) satisfies `wanted`.
+    /// A probe runs until the broker connects or is fenced, because a process may exit some time
+    /// after its stream closes.
     fn probe_where(&mut self, wanted: impl Fn(Option<usize>) -> bool) {
         let unfenced: Vec<_> = self.unfenced().cloned().collect();
         for broker in unfenced {
@@ -490,26 +496,26 @@ impl<'a> Term<'a> {
             let addresses = self.driver.ports.to_probe(&broker);
             if !addresses.is_empty() {
                 let task = self.probes.spawn(probe_ports(id, broker_epoch, addresses));
-                self.probing.insert(id, Probing { broker_epoch, task });
+                self.probing.insert(id, RunningProbe { broker_epoch, task });
             }
         }
     }
 
-    /// Ends the probes of brokers that are connected, fenced or registered anew.
+    /// Cancels the probes of brokers that have connected, been fenced or registered again.
     fn end_probes(&mut self) {
         let (brokers, connections) = (&self.committed.image.brokers, &self.driver.connections);
-        self.probing.retain(|id, Probing { broker_epoch, task }| {
+        self.probing.retain(|id, RunningProbe { broker_epoch, task }| {
             let broker = brokers.get(id);
-            let goes_on = broker.is_some_and(|it| !it.fenced && it.epoch == *broker_epoch)
+            let is_needed = broker.is_some_and(|it| !it.fenced && it.epoch == *broker_epoch)
                 && !connections.is_connected(*id, *broker_epoch);
-            if !goes_on {
+            if !is_needed {
                 task.abort();
             }
-            goes_on
+            is_needed
         });
     }
 
-    /// All ports refused. A stream that is open nevertheless has the better word.
+    /// Schedules fencing of a broker whose ports all refused the probe, unless it has reconnected.
     fn probed(&mut self, Probe { id, broker_epoch }: Probe) {
         if self.probing.get(&id).is_some_and(|it| it.broker_epoch == broker_epoch) {
             self.probing.remove(&id);
@@ -553,14 +559,16 @@ impl<'a> Term<'a> {
     }
 }
 
-/// The record that must precede every other change of a term, unless the image has it already.
+/// Returns the lineage record that must precede all other changes of a term, unless the image
+/// already has it.
 fn lineage_record(image: &ClusterImage, start: TermStart) -> Option<Record> {
     let lineage = image.lineage.as_deref();
     let is_due = image.level() >= DATA_SAFETY && lineage.is_none_or(|it| !it.ends_with(&start));
     is_due.then(|| Record::Lineage(Lineage::extended(lineage, start)))
 }
 
-/// Returns when the process of a broker has ended. Its ports go on refusing then, so one is asked after the other.
+/// Returns when the broker's process has exited. The ports of an exited process keep refusing
+/// connections, so they can be probed one at a time.
 async fn probe_ports(id: BrokerId, broker_epoch: i64, addresses: Vec<String>) -> Probe {
     for address in &addresses {
         probe::until_refused(address, || {
@@ -576,7 +584,7 @@ fn unix_ms() -> i64 {
     now.as_millis().try_into().unwrap_or(i64::MAX)
 }
 
-/// Says what became of the brokers.
+/// Logs the changes to broker registrations.
 fn log_brokers(before: &ClusterImage, after: &ClusterImage) {
     for change in before.brokers.diff(&after.brokers) {
         match change {

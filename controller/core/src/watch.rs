@@ -1,8 +1,8 @@
-//! Committed images on their way to the brokers.
+//! Publishes committed images to the brokers' metadata streams.
 //!
-//! Publication is level-triggered: a stream remembers the image that it sent last and, when it may
-//! send again, sends the difference to the newest one. A slow broker is therefore coalesced, never
-//! queued for. A short ring of recent images serves brokers that reconnect.
+//! Publication is level-triggered: a stream remembers the last image that it sent and, when it can
+//! send again, sends the delta to the newest one. Updates for a slow broker are therefore
+//! coalesced, never queued. A short ring of recent images serves brokers that reconnect.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
@@ -25,7 +25,7 @@ use mutants::Mutant;
 
 use crate::epoch;
 
-/// Images kept for brokers that reconnect. They share everything that did not change.
+/// The number of images kept for brokers that reconnect. The images share all unchanged data.
 const RING_IMAGES: usize = 64;
 
 /// One committed image.
@@ -36,7 +36,8 @@ pub struct Snapshot {
     pub image: Arc<ClusterImage>,
 }
 
-/// Names one committed state, whoever committed it: every generation has a store of its own, which counts anew.
+/// Identifies a committed state by generation and offset, regardless of the term. Each generation
+/// has its own store, with its own offsets.
 type StateId = (u32, Offset);
 
 impl Snapshot {
@@ -56,17 +57,18 @@ pub struct Change {
     pub records: Vec<Record>,
 }
 
-/// The newest image, with its encodings as far as a stream has asked for them: most brokers need
-/// the same one, so it is made once for all of them.
+/// The newest image, with its lazily computed encodings. Most brokers need the same encoding, so it
+/// is computed once and shared.
 #[derive(Debug)]
 pub struct Published {
     snapshot: Snapshot,
     change: Option<Change>,
-    /// Decided in this term, at a feature level that cannot store them. By offset and sequence.
+    /// The deletion proofs of this term that the feature level cannot store, by offset and
+    /// sequence.
     deletion_proofs: OrdMap<(Offset, u64), DeletionProof>,
     full: OnceLock<Arc<[Bytes]>>,
-    /// The difference from the image of this [`Snapshot::state`].
-    difference: OnceLock<(StateId, Arc<[Bytes]>)>,
+    /// The encoded delta from the image with this [`Snapshot::state`].
+    cached_delta: OnceLock<(StateId, Arc<[Bytes]>)>,
 }
 
 impl Deref for Published {
@@ -78,7 +80,7 @@ impl Deref for Published {
 }
 
 impl Published {
-    /// The unstored tombstones once `change` has led from this image to `next`.
+    /// Returns the unstored deletion proofs after `change` has turned this image into `next`.
     fn deletion_proofs_after(
         &self,
         change: &Change,
@@ -116,7 +118,7 @@ impl Published {
             Some(change) => chunks(&change.records),
             None => chunks(&before.image.delta(&self.image)),
         };
-        let (state, cached) = self.difference.get_or_init(|| (before.state(), encode()));
+        let (state, cached) = self.cached_delta.get_or_init(|| (before.state(), encode()));
         let is_same = *state == before.state() || mutants::active(Mutant::ShareEveryDifference);
         if is_same { cached.clone() } else { encode() }
     }
@@ -139,11 +141,12 @@ pub struct Publication {
 }
 
 impl Publication {
-    /// Makes a committed image visible to all streams and requests. `change` are the records that led to it, where the
-    /// caller has them: streams that have the image before it are sent these, and the two images are not compared.
+    /// Makes a committed image visible to all streams and requests. `change` holds the records that
+    /// produced it, if the caller has them. Streams at the previous image then send those records
+    /// instead of computing a delta.
     pub fn publish(&self, snapshot: Snapshot, change: Option<Change>) {
         self.remember(snapshot.clone());
-        let (full, difference) = (OnceLock::new(), OnceLock::new());
+        let (full, cached_delta) = (OnceLock::new(), OnceLock::new());
         let deletion_proofs = match (self.current(), &change) {
             (Some(before), Some(change))
                 if (before.epoch, before.offset) == (snapshot.epoch, change.after) =>
@@ -152,11 +155,11 @@ impl Publication {
             }
             _ => OrdMap::new(),
         };
-        let published = Published { snapshot, change, deletion_proofs, full, difference };
+        let published = Published { snapshot, change, deletion_proofs, full, cached_delta };
         self.current.send_replace(Some(Arc::new(published)));
     }
 
-    /// Keeps a committed image for brokers that have it already.
+    /// Caches a committed image, so that brokers that have it need only a delta.
     pub fn remember(&self, snapshot: Snapshot) {
         let mut ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         if ring.len() == RING_IMAGES {
@@ -171,8 +174,8 @@ impl Publication {
         ring.iter().max_by_key(|it| (it.epoch, it.offset)).cloned()
     }
 
-    /// This controller is no longer active: all streams end. The ring stays: what was committed is
-    /// true under the next controller too.
+    /// Ends all streams, because this controller is no longer active. The ring is kept, since
+    /// committed images stay valid under the next controller.
     pub fn withdraw(&self) {
         self.current.send_replace(None);
     }
@@ -186,14 +189,15 @@ impl Publication {
         self.current.borrow().clone()
     }
 
-    /// The image that a broker says it has.
+    /// Looks up the cached image at the position that a server reports.
     pub(crate) fn find(&self, generation: u32, offset: Offset) -> Option<Snapshot> {
         let ring = self.ring.lock().unwrap_or_else(PoisonError::into_inner);
         ring.iter().rev().find(|it| it.state() == (generation, offset)).cloned()
     }
 
-    /// The changes after the image that the receiver has, for as long as this controller is active in the present
-    /// epoch. Ends at once when it is not active. `leases` says what a broker with an image is to hold.
+    /// Streams the changes after the image that the receiver has, while this controller is active
+    /// in the current epoch. Ends at once if it is not active. `leases` returns the leases that a
+    /// broker must hold for an image.
     pub fn stream(
         &self,
         has: Option<(ControllerEpoch, Offset)>,
@@ -202,7 +206,8 @@ impl Publication {
     ) -> impl Stream<Item = Result<MetadataBatch, Status>> + Send + 'static {
         let mut current = self.subscribe();
         let epoch = current.borrow_and_update().as_ref().map(|it| it.epoch);
-        // A recovery skips a generation. Images from before it may be of a rejected store that used the same offsets.
+        // A recovery skips a generation. Images from before it may be of a rejected store that used
+        // the same offsets.
         let oldest = epoch.map_or(0, |it| it.generation.saturating_sub(1));
         let has = has.filter(|(epoch, _)| epoch.generation >= oldest);
         let sent = has.and_then(|(epoch, offset)| self.find(epoch.generation, offset));
@@ -230,12 +235,12 @@ struct Sending {
     current: watch::Receiver<Option<Arc<Published>>>,
     epoch: Option<ControllerEpoch>,
     sent: Option<Snapshot>,
-    /// The tombstones of earlier offsets were sent on this stream.
+    /// The deletion proofs before this offset were already sent on this stream.
     deletion_proofs_from: Offset,
     queue: VecDeque<MetadataBatch>,
-    /// What a broker with an image is to hold.
+    /// Returns the leases that a broker must hold for an image.
     leases: Box<dyn Fn(&ClusterImage) -> Leases + Send + Sync>,
-    /// Says that the broker is connected for as long as the stream lives.
+    /// Marks the broker as connected for the lifetime of the stream.
     _connection: Option<ConnectionGuard>,
 }
 
@@ -282,15 +287,15 @@ impl Sending {
     }
 }
 
-/// The streams of one registration.
+/// The metadata streams of one broker registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Connection {
     pub broker_epoch: i64,
-    /// 0: it was connected, and is not any more.
+    /// The number of open streams. 0 means that the broker was connected earlier.
     pub streams: usize,
 }
 
-/// Which brokers hold a metadata stream to this controller. A value to watch, like the live set.
+/// Tracks which brokers have a metadata stream to this controller. Tasks can watch it for changes.
 #[derive(Clone, Debug, Default)]
 pub struct Connections(Arc<watch::Sender<BTreeMap<BrokerId, Connection>>>);
 
@@ -311,17 +316,18 @@ impl Connections {
         self.streams(id, broker_epoch).is_some_and(|streams| streams > 0)
     }
 
-    /// How many streams there are.
+    /// The total number of open streams.
     pub fn count(&self) -> usize {
         self.0.borrow().values().map(|connection| connection.streams).sum()
     }
 
-    /// Forgets the brokers that are gone: what they did under an earlier epoch says nothing now.
+    /// Forgets disconnected brokers when a term begins: a disconnect in an earlier epoch is not
+    /// relevant.
     pub fn begin(&self) {
         self.0.send_modify(|connections| connections.retain(|_, it| it.streams > 0));
     }
 
-    /// Counts a stream in until the guard is dropped.
+    /// Counts a stream as open until the guard is dropped.
     pub fn open(&self, id: BrokerId, broker_epoch: i64) -> ConnectionGuard {
         self.0.send_modify(|connections| {
             let opened = Connection { broker_epoch, streams: 0 };

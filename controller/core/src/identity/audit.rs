@@ -1,7 +1,7 @@
 //! Compares ZooKeeper with the active controller's image in the background.
 //!
-//! The active controller serves from memory, so an edit does no harm until the next election rejects the store. The
-//! audit lets the operator undo it before then.
+//! The active controller serves from memory, so an edit does no harm until the next election
+//! rejects the store. The audit lets the operator undo it before then.
 
 use std::time::Duration;
 

@@ -16,13 +16,13 @@ const FILE: &str = "janus-store-checkpoint";
 /// The contents of the file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    /// `None` until this controller has seen a store serve a broker.
+    /// `None` until this controller has seen a broker accept the store.
     pub(super) mark: Option<Mark>,
     pub(super) rejected: Option<RejectedState>,
 }
 
-/// A state of the store that another server proved wrong. Without a lineage, the commits made before that proof
-/// arrived would hide the conflict from the next term.
+/// A state of the store that another server proved wrong. Without a lineage, the commits made
+/// before that proof arrived would hide the conflict from the next term.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct RejectedState {
     pub(super) generation: u32,
@@ -66,7 +66,7 @@ impl CheckpointFile {
         self.directory.join(FILE)
     }
 
-    /// An unreadable file still proves that this controller has served.
+    /// Reads the checkpoint. An unreadable file still proves that this controller has served.
     pub(super) fn read(&self) -> Checkpoint {
         let decode =
             |bytes: Vec<u8>| frame::decode(&bytes).map(|it| it.0).map_err(io::Error::other);

@@ -1,4 +1,5 @@
-//! Decides from the marks of all servers whether a store may serve. No IO.
+//! Decides whether a store may serve, based on the marks (last seen metadata positions) of all
+//! servers. No I/O.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use metadata::identity::{Conflict, Mark, StoreState, check, digest};
 
 use super::checkpoint::{Checkpoint, RejectedState};
 
-/// A server that rejects the store repeats its report much more often.
+/// How long a report is kept. A server that rejects the store repeats its report much more often.
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 const REPORTS_MAX: usize = 1024;
 
@@ -31,12 +32,12 @@ impl Report {
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     pub(super) checkpoint: Checkpoint,
-    /// By node id.
+    /// The latest report of each server, by node id.
     pub(super) reports: BTreeMap<i32, Report>,
 }
 
 impl Evidence {
-    /// Replaces the report of a server. `None`: it has seen no store.
+    /// Replaces the report of a server. `None` means that the server has not seen any store.
     pub(super) fn record(&mut self, id: i32, report: Option<Report>) {
         self.reports.remove(&id);
         if self.reports.len() < REPORTS_MAX {
@@ -56,7 +57,7 @@ impl Evidence {
                 return Err(rejected.conflict.clone());
             }
             match check(mark, store) {
-                // It is this controller that has the wrong disk.
+                // Most brokers accept the store, so this controller is the one with the wrong disk.
                 Err(conflict) if conflict.kind.is_unrelated() && self.is_confirmed(store) => {}
                 result => result?,
             }
@@ -73,11 +74,12 @@ impl Evidence {
         !store.image.topics.is_empty() && accepting * 2 > store.image.brokers.len()
     }
 
-    /// Checks a store against the reports. `connected`: the brokers that follow it.
+    /// Checks a store against the reports. `connected` is the number of brokers that follow it.
     ///
-    /// One server that shares its history and has seen more is proof, and remains so after that server stops. A server
-    /// with an unrelated history may have the wrong disk, so it stops the store only if the store has no topics or
-    /// such servers outnumber its brokers.
+    /// One server that shares the store's history and has seen newer metadata is enough to reject
+    /// the store, even after that server stops. A server with an unrelated history may have the
+    /// wrong disk, so it causes a rejection only if the store has no topics or such servers
+    /// outnumber its brokers.
     pub(super) fn review(
         &mut self,
         store: StoreState<'_>,

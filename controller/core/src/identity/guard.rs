@@ -1,4 +1,5 @@
-//! The verdict on the metadata store, shared by the driver, the gRPC service and the health checks.
+//! The result of the store identity check, shared by the driver, the gRPC service and the health
+//! checks.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -29,7 +30,7 @@ pub struct StoreGuard {
 #[derive(Debug, Default)]
 struct State {
     evidence: Evidence,
-    /// Of this controller's latest term.
+    /// The start of this controller's latest term.
     start: Option<TermStart>,
     conflict: Option<StoreConflict>,
     /// The store was edited during the latest term.
@@ -51,12 +52,13 @@ impl StoreGuard {
         Ok(())
     }
 
-    /// Returns when a server has reported a mark that the published metadata does not continue.
+    /// Returns when a server reports a mark that conflicts with the published metadata.
     pub(crate) async fn disputed(&self) {
         self.disputed.notified().await;
     }
 
-    /// Decides whether a disputed term must end. No commit may be in flight.
+    /// Decides whether the term must end after a server reported a conflict. No commit may be in
+    /// flight.
     pub(crate) fn review(&self, committed: &Snapshot) -> Result<(), Conflict> {
         let mut state = self.lock();
         let start = state.start;
@@ -66,8 +68,8 @@ impl StoreGuard {
 
     /// Advances this controller's mark to the published metadata.
     ///
-    /// A controller binds itself only to a store that a broker has accepted. Otherwise a first start with a wrong
-    /// chroot would make it reject the right one.
+    /// A controller binds itself only to a store that a broker has accepted. Otherwise a first
+    /// start with a wrong chroot would make it reject the right one.
     pub(crate) fn advance(&self) {
         let Some(current) = self.publication.current() else { return };
         let mut state = self.lock();
@@ -93,8 +95,8 @@ impl StoreGuard {
             .or_else(|| edited.then(|| EDITED.into()))
     }
 
-    /// Records the mark in a request and adds the verdict to the response. A server whose mark fails is told that no
-    /// controller is active, so it does not register.
+    /// Records the mark in a request and adds the result of its check to the response. A server
+    /// whose mark conflicts is told that no controller is active, so it does not register.
     pub(crate) fn respond(&self, request: &DescribeQuorumRequest, reply: &mut DescribeQuorumReply) {
         let is_standby = request.report.is_some() && !request.seeks_active;
         if is_standby {
@@ -129,7 +131,8 @@ impl StoreGuard {
         if let Some(conflict) = reports.get(&sent.node_id).and_then(conflict) {
             self.disputed.notify_one();
             reply.active_id = -1;
-            // Any other conflict may only mean that this controller was deposed. The driver finds out.
+            // Any other conflict may only mean that this controller was deposed. The driver checks
+            // that.
             if conflict.kind.is_unrelated() {
                 let message = conflict.to_string();
                 reply.store_conflict = Some(StoreConflict { message, halted: false });

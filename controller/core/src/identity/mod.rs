@@ -1,7 +1,9 @@
-//! Keeps this controller from serving a metadata store that is empty, outdated, forked, foreign or edited.
+//! Keeps this controller from serving a metadata store that is empty, outdated, forked, foreign or
+//! edited.
 //!
-//! `metadata::identity` compares one server's mark with a store. Here, `evidence` weighs the marks of all servers,
-//! `guard` shares the result between tasks, `monitor` keeps it current, and `checkpoint` persists it.
+//! `metadata::identity` compares one server's mark with a store. Here, `evidence` evaluates the
+//! marks of all servers, `guard` shares the result between tasks, `monitor` keeps it current, and
+//! `checkpoint` persists it.
 
 mod audit;
 mod checkpoint;

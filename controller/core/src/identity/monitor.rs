@@ -1,4 +1,5 @@
-//! Background work of the guard: persists its checkpoint and, on a standby, exchanges marks with the leader.
+//! Background work of the guard: persists its checkpoint and, on a standby, exchanges marks with
+//! the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +26,7 @@ pub(crate) struct Monitor {
     guard: Arc<StoreGuard>,
     multiplexer: StoreMultiplexer,
     file: Option<CheckpointFile>,
-    /// What the file holds; `None` after a failed write.
+    /// The checkpoint that is on disk, or `None` after a failed write.
     written: Mutex<Option<Checkpoint>>,
 }
 
@@ -51,12 +52,14 @@ impl Monitor {
             if std::mem::replace(&mut generation, hint.generation) != hint.generation {
                 self.guard.set_conflict(None);
             }
-            // The operator has abandoned that history, and may have recovered from any copy.
+            // The operator has abandoned the mark's generation, and may have recovered from any
+            // copy.
             let mark = self.guard.checkpoint().mark;
             if mark.is_some_and(|it| it.position.epoch.generation < hint.lost_before) {
                 self.guard.set_checkpoint(Checkpoint::default());
             }
-            // A store that cannot be opened elects no leader to report it. Edits are the leader's to report.
+            // A store that cannot be opened elects no leader, so report its conflict here. Only the
+            // leader reports edits.
             let unopened = self.multiplexer.conflict().filter(|it| it.kind != ConflictKind::Edited);
             if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
                 self.guard.halt(&conflict);
@@ -84,7 +87,7 @@ impl Monitor {
         }
     }
 
-    /// Polls whichever other controller leads.
+    /// Polls the leader whenever it is another controller.
     pub(crate) async fn follow_leader(&self, peers: &Peers, ports: &BrokerPorts) -> ! {
         let mut leadership = self.multiplexer.leadership();
         loop {
@@ -103,7 +106,7 @@ impl Monitor {
         }
     }
 
-    /// Returns, after a backoff, when the connection fails.
+    /// Polls the leader until the connection fails, then returns after a backoff.
     async fn poll(&self, leader: ControllerId, peers: &Peers, ports: &BrokerPorts) {
         match peers.connect(leader).await {
             Ok(mut client) => {

@@ -1,4 +1,5 @@
-//! What brokers have sent to this controller for a recovery. It is kept in memory only: they send it again.
+//! The metadata copies and log reports that brokers send for a recovery. They are kept in memory
+//! only, because brokers resend them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +10,7 @@ use metadata::{BrokerId, ControllerEpoch};
 use metadata_copy::{ImageCopy, Origin};
 use tokio::time::Instant;
 
-/// Two for each broker of a very large cluster.
+/// Allows two copies for each broker of a very large cluster.
 const COPIES_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -53,7 +54,7 @@ impl Collection {
         self.round().as_ref().map(|it| it.id)
     }
 
-    /// False if no round is open.
+    /// Adds a copy. Returns false if no round is open or the round is full.
     pub(super) fn add(&self, mut copy: ImageCopy) -> bool {
         let mut round = self.round();
         let Some(round) = round.as_mut().filter(|it| it.copies.len() < COPIES_MAX) else {
@@ -86,7 +87,8 @@ impl Collection {
         reports.latest.clone()
     }
 
-    /// Whether the unverified replicas of a broker have waited long enough for brokers that are down.
+    /// Whether the unverified replicas of a broker have waited long enough for brokers that are
+    /// down.
     pub(super) fn has_timed_out(&self, broker: BrokerId) -> bool {
         self.reports().since.get(&broker).is_some_and(|it| it.elapsed() >= self.timeout)
     }

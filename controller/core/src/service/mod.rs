@@ -1,4 +1,5 @@
-//! The gRPC service: what brokers and tools ask of a controller, translated for the driver.
+//! The controller's gRPC service, which turns calls from brokers and tools into requests to the
+//! driver.
 
 mod collection;
 mod mode;
@@ -32,7 +33,7 @@ use metadata::{BrokerId, ClusterImage, Command, ControlError, ControllerId, Lead
 pub(crate) use collection::Collection;
 
 use crate::access::AccessControl;
-use crate::batch::{Answer, Request as Queued};
+use crate::batch::{Request as Queued, RequestResult};
 use crate::epoch;
 use crate::features::{self, Builds};
 use crate::heartbeat::Heartbeats;
@@ -43,14 +44,14 @@ use crate::quorum::{Quorum, QuorumChange, QuorumState};
 use crate::switch::StoreMultiplexer;
 use crate::watch::{Connections, Publication};
 
-/// Serves the controller's service. Every field is shared with the driver or fixed.
+/// Implements the gRPC service. Every field is shared with the driver or fixed.
 pub struct ControllerService {
     pub id: ControllerId,
     pub cluster_id: Arc<str>,
-    /// Without znodes: which ones depends on the stores.
+    /// The lease settings without the znodes, which depend on the open stores.
     pub leases: Leases,
     pub requests: mpsc::Sender<Queued>,
-    /// For what heartbeats wait for.
+    /// The priority queue for the requests of heartbeat handlers.
     pub urgent: mpsc::Sender<Queued>,
     pub leadership: watch::Receiver<Leadership>,
     pub multiplexer: StoreMultiplexer,
@@ -61,19 +62,20 @@ pub struct ControllerService {
     pub connections: Connections,
     pub(crate) builds: Builds,
     pub store_guard: Arc<StoreGuard>,
-    pub sought: Sought,
+    pub broker_lookups: BrokerLookups,
     pub(crate) collection: Collection,
     pub(crate) access: AccessControl,
 }
 
-/// When a broker last asked this controller which one is active. Brokers do so when they hear from none.
+/// Tracks when a broker last asked this controller which one is active. Brokers ask when they get
+/// no responses from an active controller.
 #[derive(Debug)]
-pub struct Sought {
+pub struct BrokerLookups {
     remembered_for: Duration,
     at: Mutex<Option<Instant>>,
 }
 
-impl Sought {
+impl BrokerLookups {
     pub fn new(remembered_for: Duration) -> Self {
         Self { remembered_for, at: Mutex::default() }
     }
@@ -91,8 +93,8 @@ impl Sought {
     }
 }
 
-/// Why the driver has no answer.
-pub(crate) enum Unanswered {
+/// Why the driver returned no result for a request.
+pub(crate) enum RequestError {
     NotActive,
     /// The queue is full.
     Busy,
@@ -113,9 +115,9 @@ impl ControllerService {
         &self,
         queue: &mpsc::Sender<Queued>,
         commands: Vec<Command>,
-    ) -> Result<Answer, Unanswered> {
-        let (request, answer) = Queued::new(commands);
-        enqueue(queue, request, answer).await
+    ) -> Result<RequestResult, RequestError> {
+        let (request, response) = Queued::new(commands);
+        enqueue(queue, request, response).await
     }
 
     /// Rejects a new voter that could not apply the log.
@@ -146,14 +148,14 @@ impl ControllerService {
 async fn enqueue(
     queue: &mpsc::Sender<Queued>,
     request: Queued,
-    answer: oneshot::Receiver<Answer>,
-) -> Result<Answer, Unanswered> {
+    response: oneshot::Receiver<RequestResult>,
+) -> Result<RequestResult, RequestError> {
     queue.try_send(request).map_err(|error| match error {
-        mpsc::error::TrySendError::Full(_) => Unanswered::Busy,
-        mpsc::error::TrySendError::Closed(_) => Unanswered::NotActive,
+        mpsc::error::TrySendError::Full(_) => RequestError::Busy,
+        mpsc::error::TrySendError::Closed(_) => RequestError::NotActive,
     })?;
-    // A request that is dropped met a controller that stepped down.
-    answer.await.map_err(|_| Unanswered::NotActive)
+    // The driver drops the request if the controller is not active or steps down.
+    response.await.map_err(|_| RequestError::NotActive)
 }
 
 fn not_active(
@@ -169,7 +171,7 @@ fn not_active(
     }
 }
 
-/// A broker that has proved who it is speaks for nobody else.
+/// Checks that an authenticated broker acts only under its own id.
 fn check_peer<T>(request: &Request<T>, broker_id: BrokerId) -> Result<(), Status> {
     match request.extensions().get::<Peer>() {
         Some(Peer { role: Role::Broker, node_id }) if *node_id != broker_id => {
@@ -229,9 +231,10 @@ impl grpc::controller_server::Controller for ControllerService {
         let publication = self.publication.clone();
         let is_broker = request.broker_id >= 0;
         let end = stream::once(async move {
-            // Brokers look for the next controller at once. The leader of a copy waits for the last record.
+            // Brokers look for the next controller at once. The leader of a switch's target waits
+            // for the commit record.
             let left = if is_broker { None } else { multiplexer.progress().left().await };
-            // The leader of the copy compares its image with the last one that was published.
+            // The target's leader compares its copy with the last published image.
             let last = left.as_ref().and_then(|_| publication.newest());
             let fingerprint = last.map(|last| last.image.fingerprint.value());
             let left = left.map(|mode| serde_json::to_string(&mode).expect("a record is JSON"));
@@ -248,15 +251,15 @@ impl grpc::controller_server::Controller for ControllerService {
     ) -> Result<Response<DescribeQuorumReply>, Status> {
         let request = request.into_inner();
         let DescribeQuorumRequest { ref cluster_id, seeks_active, .. } = request;
-        // A tool that asks which cluster this is cannot name it.
+        // The cluster id is empty when a tool calls to discover it.
         if !cluster_id.is_empty() {
             self.check_cluster(cluster_id)?;
         }
         if seeks_active {
-            self.sought.note();
+            self.broker_lookups.note();
         }
         let Leadership { epoch, leader } = *self.leadership.borrow();
-        // A controller that is elected and still loads cannot serve brokers yet.
+        // An elected controller cannot serve brokers until it has loaded the metadata.
         let serves = leader != Some(self.id) || self.publication.current().is_some();
         let QuorumState { mode, committed_offset, members, zookeeper_connect } =
             self.multiplexer.state();
@@ -274,7 +277,7 @@ impl grpc::controller_server::Controller for ControllerService {
             members,
             zookeeper_connect,
             answered_by: self.id,
-            sought_by_brokers: self.sought.is_recent(),
+            sought_by_brokers: self.broker_lookups.is_recent(),
             collection: self.collection.id(),
             collects_beyond: self.collection.id().map(|_| Default::default()),
             ..Default::default()
@@ -419,7 +422,7 @@ impl grpc::controller_server::Controller for ControllerService {
         request: Request<GiveUpStoresRequest>,
     ) -> Result<Response<GiveUpStoresReply>, Status> {
         self.access.require_role(&request, "GiveUpStores", &[Role::Tool])?;
-        self.give_up(request).await?;
+        self.abandon_stores(request).await?;
         Ok(Response::new(GiveUpStoresReply {}))
     }
 
@@ -434,7 +437,7 @@ impl grpc::controller_server::Controller for ControllerService {
 }
 
 impl ControllerService {
-    /// `None`: this controller is not active.
+    /// Handles a heartbeat. Returns `None` if this controller is not active.
     async fn beat(&self, request: HeartbeatRequest) -> Option<HeartbeatReply> {
         let (id, epoch) = (request.broker_id, request.broker_epoch);
         let published = self.publication.current()?;
@@ -451,13 +454,13 @@ impl ControllerService {
             read_only: request.read_only,
         };
         if let Some(revival) = self.heartbeats.beat(&beat, published.offset) {
-            // The answer vouches for the broker up to the offset that it names. If the broker is
-            // being fenced, that must include it: wait behind whatever is decided now.
+            // The response renews the broker's lease as of the offset that it carries. That offset
+            // must include any pending fencing of the broker, so wait for the current decisions.
             self.decide(&self.urgent, Vec::new()).await.ok()?;
             self.heartbeats.decided(id, revival);
         }
-        let wish = self.heartbeats.wish(&beat, &published.image, &self.live.borrow());
-        match wish {
+        let action = self.heartbeats.action(&beat, &published.image, &self.live.borrow());
+        match action {
             HeartbeatAction::Nothing => {}
             HeartbeatAction::Unfence => {
                 self.apply(Command::UnfenceBroker { id, epoch }).await?;
@@ -480,22 +483,22 @@ impl ControllerService {
         self.reply(id, epoch, false)
     }
 
-    /// Has one command of a broker decided and committed. `None`: this controller is not active;
-    /// an inner `None`: the command was refused, or must wait for the next heartbeat.
+    /// Decides and commits one command for a heartbeat. Returns `None` if this controller is not
+    /// active, and `Some(None)` if the command was rejected or must wait for the next heartbeat.
     async fn apply(&self, command: Command) -> Option<Option<Offset>> {
         let name = format!("{command:?}");
         match self.decide(&self.urgent, vec![command]).await {
-            Ok(Answer { offset, outcomes, .. }) => match outcomes.into_iter().next() {
+            Ok(RequestResult { offset, outcomes, .. }) => match outcomes.into_iter().next() {
                 Some(Ok(_)) => Some(Some(offset)),
-                // Another incarnation has registered meanwhile, as the reply will say.
+                // Another incarnation has registered meanwhile, which the response will report.
                 Some(Err(ControlError::StaleBrokerEpoch { .. })) | None => Some(None),
                 Some(Err(error)) => {
                     warn!("Rejected {name}: {error}");
                     Some(None)
                 }
             },
-            Err(Unanswered::NotActive) => None,
-            Err(Unanswered::Busy) => Some(None),
+            Err(RequestError::NotActive) => None,
+            Err(RequestError::Busy) => Some(None),
         }
     }
 

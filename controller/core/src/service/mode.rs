@@ -1,4 +1,5 @@
-//! What people ask about the mode: where the metadata is, whether it can move, and that it does.
+//! The mode switch API: describes the mode, checks the preconditions of a switch, and starts or
+//! aborts one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,19 +16,19 @@ use grpc::{
     ConfirmCopyRequest, DescribeModeReply, Precondition,
 };
 
-use super::{ControllerService, Unanswered};
+use super::{ControllerService, RequestError};
 use crate::epoch;
 use crate::peers::Peers;
 use crate::quorum::StoreError;
 use crate::switch::Stores;
-use crate::switch::copy::ask_hint;
+use crate::switch::copy::fetch_hint;
 use crate::switch::freeze::unprepared;
 use crate::switch::progress::{Prepared, Step};
 
-/// How long a store may take to show that a cluster could move there.
+/// The timeout for checking a target store.
 const CHECK_DEADLINE: Duration = Duration::from_secs(10);
-/// How much later another controller may say so.
-const ANSWER_DEADLINE: Duration = Duration::from_secs(2);
+/// The extra time that another controller gets to return the result of its check.
+const RESPONSE_MARGIN: Duration = Duration::from_secs(2);
 pub(super) const ONE_STORE: &str = "this controller does not support changing its metadata store";
 
 impl ControllerService {
@@ -61,7 +62,8 @@ impl ControllerService {
         }
     }
 
-    /// The target elects no leader if it is unreachable, has lost its majority, or has lost its data.
+    /// The target elects no leader if it is unreachable, has lost its majority, or has lost its
+    /// data.
     fn leaderless_target(&self) -> Option<String> {
         let leader = self.multiplexer.target()?.quorum.store().leadership().borrow().leader;
         leader.is_none().then(|| {
@@ -71,16 +73,17 @@ impl ControllerService {
         })
     }
 
-    /// Checks whether the cluster can move, and has it begin unless it was only asked to check.
+    /// Checks the preconditions and, unless this is a dry run, starts the switch. An empty target
+    /// aborts the current switch.
     pub(crate) async fn change_mode_reply(
         &self,
         request: ChangeModeRequest,
     ) -> Result<ChangeModeReply, Status> {
-        let refused =
+        let redirect =
             || ChangeModeReply { not_active: Some(self.not_active()), preconditions: Vec::new() };
-        let Some(published) = self.publication.current() else { return Ok(refused()) };
+        let Some(published) = self.publication.current() else { return Ok(redirect()) };
         let image = &published.image;
-        let mode = self.present_mode(image);
+        let mode = self.current_mode(image);
         let (next, preconditions) = if request.to.is_empty() {
             (None, Vec::new())
         } else {
@@ -95,15 +98,15 @@ impl ControllerService {
             self.multiplexer.progress().report().problem.clear();
             let command = Command::ChangeMode(ModeRecord { next, ..mode });
             match self.decide(&self.requests, vec![command]).await {
-                Ok(answer) => {
-                    let outcome = answer.outcomes.into_iter().next();
+                Ok(response) => {
+                    let outcome = response.outcomes.into_iter().next();
                     if let Some(Err(error)) = outcome {
                         return Err(Status::failed_precondition(error.to_string()));
                     }
                     planned.inspect(|generation| Step::Planned.reached(*generation));
                 }
-                Err(Unanswered::NotActive) => return Ok(refused()),
-                Err(Unanswered::Busy) => {
+                Err(RequestError::NotActive) => return Ok(redirect()),
+                Err(RequestError::Busy) => {
                     return Err(Status::resource_exhausted("the controller's queue is full"));
                 }
             }
@@ -111,8 +114,8 @@ impl ControllerService {
         Ok(ChangeModeReply { not_active: None, preconditions })
     }
 
-    /// The store's own record, or what it would say in a cluster that never switched.
-    fn present_mode(&self, image: &ClusterImage) -> ModeRecord {
+    /// The stored mode record, or the implied one if the cluster has never switched.
+    fn current_mode(&self, image: &ClusterImage) -> ModeRecord {
         image.mode.as_deref().cloned().unwrap_or_else(|| ModeRecord {
             generation: FIRST_GENERATION,
             serves: self.multiplexer.hint().home,
@@ -142,17 +145,17 @@ impl ControllerService {
         let mut preconditions = vec![
             check("another mode", here),
             check("no other switch", busy),
-            check("controllers", self.silent_controllers(image).await),
+            check("controllers", self.unresponsive_controllers(image).await),
             check(
                 "metadata",
                 stores.fits(next, image.clone()).await.err().map(|it| it.to_string()),
             ),
         ];
         if *next != (Store::ZooKeeper { connect: String::new() }) {
-            // Each of them will have to open it.
+            // Every controller will have to open the target, so all of them check it.
             let (here, elsewhere) = tokio::join!(
                 self.check_target(&**stores, next, image),
-                self.out_of_reach(next, image)
+                self.check_target_on_peers(next, image)
             );
             preconditions.push(check(
                 &next.mode().to_string(),
@@ -178,8 +181,8 @@ impl ControllerService {
         Ok(target::check_unused(image, &found)?)
     }
 
-    /// What the other controllers that answer say against a store.
-    async fn out_of_reach(&self, store: &Store, image: &ClusterImage) -> Option<String> {
+    /// Returns the problems that the other reachable controllers report with a store.
+    async fn check_target_on_peers(&self, store: &Store, image: &ClusterImage) -> Option<String> {
         let store = serde_json::to_string(store).expect("the name of a store is JSON");
         let ask = |peers: Peers, controller: Arc<Controller>| {
             let store = store.clone();
@@ -188,7 +191,7 @@ impl ControllerService {
                 let mut client = peers.connect_at(controller.id, &endpoint).await.ok()?;
                 let cluster_id = peers.cluster_id.to_string();
                 let mut request = tonic::Request::new(CheckStoreRequest { cluster_id, store });
-                request.set_timeout(CHECK_DEADLINE + ANSWER_DEADLINE);
+                request.set_timeout(CHECK_DEADLINE + RESPONSE_MARGIN);
                 let problem = match client.check_store(request).await {
                     Ok(reply) => reply.into_inner().problem,
                     Err(status) => status.message().to_owned(),
@@ -196,7 +199,7 @@ impl ControllerService {
                 (!problem.is_empty()).then(|| format!("controller {}: {problem}", controller.id))
             }
         };
-        let problems = self.ask_others(image, ask).await;
+        let problems = self.query_peers(image, ask).await;
         (!problems.is_empty()).then(|| problems.join("; "))
     }
 
@@ -215,16 +218,16 @@ impl ControllerService {
         Ok(CheckStoreReply { problem })
     }
 
-    /// The controllers that could not follow.
-    async fn silent_controllers(&self, image: &ClusterImage) -> Option<String> {
+    /// Names the controllers that do not respond, and so could not follow a switch.
+    async fn unresponsive_controllers(&self, image: &ClusterImage) -> Option<String> {
         let ask = |peers: Peers, controller: Arc<Controller>| async move {
             let endpoint = peers.address(controller.id, &controller.endpoint);
-            // Another one may listen there by now.
-            let answers =
-                ask_hint(&peers, &endpoint).await.is_some_and(|(id, _)| id == controller.id);
-            (!answers).then(|| format!("controller {} at {endpoint}", controller.id))
+            // Check the id, because another controller may now listen at that address.
+            let responds =
+                fetch_hint(&peers, &endpoint).await.is_some_and(|(id, _)| id == controller.id);
+            (!responds).then(|| format!("controller {} at {endpoint}", controller.id))
         };
-        let silent = self.ask_others(image, ask).await;
+        let silent = self.query_peers(image, ask).await;
         (!silent.is_empty()).then(|| {
             format!(
                 "no response from {}: start or upgrade it, or remove it permanently with `janus quorum remove ID`",
@@ -233,20 +236,20 @@ impl ControllerService {
         })
     }
 
-    /// Asks all other controllers at once. What they have to say comes sorted.
-    async fn ask_others<Asked>(
+    /// Queries all other controllers concurrently, and returns the sorted results.
+    async fn query_peers<Query>(
         &self,
         image: &ClusterImage,
-        ask: impl Fn(Peers, Arc<Controller>) -> Asked,
+        ask: impl Fn(Peers, Arc<Controller>) -> Query,
     ) -> Vec<String>
     where
-        Asked: Future<Output = Option<String>> + Send + 'static,
+        Query: Future<Output = Option<String>> + Send + 'static,
     {
         let others = image.controllers.values().filter(|it| it.id != self.id);
-        let asked: JoinSet<_> = others.map(|it| ask(self.peers.clone(), it.clone())).collect();
-        let mut answers: Vec<String> = asked.join_all().await.into_iter().flatten().collect();
-        answers.sort();
-        answers
+        let queries: JoinSet<_> = others.map(|it| ask(self.peers.clone(), it.clone())).collect();
+        let mut responses: Vec<String> = queries.join_all().await.into_iter().flatten().collect();
+        responses.sort();
+        responses
     }
 
     pub(crate) fn confirm_copy_reply(
@@ -282,7 +285,7 @@ fn parse_store(name: &str) -> Result<Store, Status> {
         .map_err(|error| Status::invalid_argument(format!("invalid store name: {error}")))
 }
 
-/// The brokers that a switch waits for, and what to do about them.
+/// Describes the brokers that block a switch, and the remedy.
 fn absent_brokers(image: &ClusterImage, prepared: &Prepared) -> Option<String> {
     let next = image.mode.as_ref()?.next.as_ref()?;
     let absent = unprepared(image, prepared).filter(|brokers| !brokers.is_empty())?;
@@ -295,16 +298,17 @@ fn absent_brokers(image: &ClusterImage, prepared: &Prepared) -> Option<String> {
     ))
 }
 
-/// The store that is asked for. A quorum is a new one each time: the last one may have lost its majority.
+/// The requested target store. A raft target is always a new group, because the previous one may
+/// have lost its majority.
 fn next_store(request: &ChangeModeRequest, image: &ClusterImage) -> Result<Store, Status> {
     match request.to.as_str() {
         "raft" => {
-            let founder =
+            let voter =
                 |id: i32, endpoint: &str| InitialVoter { id, endpoint: endpoint.to_owned() };
-            let voters = image.controllers.values().map(|it| founder(it.id, &it.endpoint));
+            let voters = image.controllers.values().map(|it| voter(it.id, &it.endpoint));
             Ok(Store::Raft { group: Uuid::new_v4(), voters: voters.collect() })
         }
-        // A dry run may come before there is an ensemble.
+        // A dry run is allowed before an ensemble exists.
         "zookeeper" if request.zookeeper_connect.is_empty() && !request.plan => {
             Err(Status::invalid_argument("specify the ensemble with --zookeeper HOST:PORT,..."))
         }

@@ -1,5 +1,5 @@
-//! The controller's side of a recovery: it collects copies, abandons the old store, bootstraps a new quorum, and
-//! elects leaders from log ends. The crate `recovery` drives these steps.
+//! The controller's side of a recovery: it collects copies, abandons the old store, bootstraps a
+//! new quorum, and elects leaders from log ends. The crate `recovery` drives these steps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -28,21 +28,21 @@ use crate::quorum::{Quorum, StoreError};
 use crate::switch::multiplexer::{Opened, StoreMultiplexer};
 use crate::watch::Snapshot;
 
-/// A lost ensemble never responds.
+/// The timeout for reading a store, since a lost ensemble never responds.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The longest collection that ReadMetadata waits for.
 const COLLECT_MAX: Duration = Duration::from_secs(30);
 /// A collection ends this long after the tool last asked for its results.
 const COLLECTION_LEASE: Duration = Duration::from_secs(10);
-/// For writing the hint to disk.
+/// The timeout for writing the hint to disk.
 const HINT_TIMEOUT: Duration = Duration::from_secs(5);
-/// For a new quorum to elect its only controller and commit the recovered records.
+/// The timeout for a new quorum to elect its only controller and commit the recovered records.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) type Copies = BoxStream<'static, Result<MetadataCopy, Status>>;
 
 impl ControllerService {
-    /// All metadata that this controller finds.
+    /// Returns every copy of the metadata that this controller can find.
     pub(super) async fn copies(&self, request: &ReadMetadataRequest) -> Copies {
         let (home, target, broker) = tokio::join!(
             self.read(Origin::Store, Some(self.multiplexer.home())),
@@ -82,7 +82,7 @@ impl ControllerService {
         Some(ImageCopy::new(Origin::Memory, self.id, published.position(), published.image))
     }
 
-    /// For tools of earlier releases.
+    /// Collects the brokers' copies and returns the newest one, for tools of earlier releases.
     async fn newest_broker_copy(&self, duration: Duration) -> Option<ImageCopy> {
         if duration.is_zero() {
             return None;
@@ -115,7 +115,8 @@ impl ControllerService {
         }
     }
 
-    /// Elects a leader for each partition of which this was the last missing report.
+    /// Records a broker's log report, and elects a leader for each partition that now has all its
+    /// reports.
     pub(super) async fn take_log_report(
         &self,
         request: Request<Streaming<MetadataCopy>>,
@@ -205,7 +206,7 @@ impl ControllerService {
     }
 
     /// Makes this controller reject every store of an older generation.
-    pub(super) async fn give_up(
+    pub(super) async fn abandon_stores(
         &self,
         request: Request<GiveUpStoresRequest>,
     ) -> Result<(), Status> {
@@ -215,7 +216,8 @@ impl ControllerService {
             return Err(Status::failed_precondition(ONE_STORE));
         }
         warn!("Abandoning every metadata store older than generation {before_generation}");
-        let written = timeout(HINT_TIMEOUT, self.multiplexer.give_up(before_generation)).await;
+        let written =
+            timeout(HINT_TIMEOUT, self.multiplexer.abandon_stores(before_generation)).await;
         written.map_err(|_| Status::unavailable("timed out writing coordination.json"))
     }
 
@@ -259,10 +261,10 @@ async fn bootstrap(
     records.push(Record::Mode(ModeRecord { generation, serves, next: None, left_at_ms: 0 }));
     let quorum = stores.open(&home, generation).await?;
     let written = timeout(BOOTSTRAP_TIMEOUT, write(&*quorum, &records)).await;
-    // It is reopened like any other store once it is complete.
+    // Close the new store. The multiplexer reopens it like any other.
     quorum.close().await;
     written.map_err(|_| StoreError::unavailable("timed out waiting for the new quorum"))??;
-    multiplexer.go(Hint { generation, home, target: None, lost_before: generation });
+    multiplexer.move_to(Hint { generation, home, target: None, lost_before: generation });
     Ok(())
 }
 

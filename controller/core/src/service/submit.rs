@@ -10,11 +10,11 @@ use metadata::control::Server;
 use metadata::features::{JANUS_VERSION, LATEST, Level};
 use metadata::{ClusterImage, Command, ControlError, Outcome, Record};
 
-use super::{ControllerService, Unanswered, enqueue};
-use crate::batch::{Answer, Request};
+use super::{ControllerService, RequestError, enqueue};
+use crate::batch::{Request, RequestResult};
 use crate::{epoch, features};
 
-/// Commands of one Submit.
+/// The maximum number of commands in one Submit request.
 const COMMANDS_MAX: usize = 1000;
 
 impl ControllerService {
@@ -58,14 +58,14 @@ impl ControllerService {
             true => request.principal,
             false => format!("{} ({})", request.principal, request.client),
         };
-        let (queued, answer) = Request::new(commands);
-        let answer =
-            enqueue(&self.requests, queued.sent_by(build.max_level).audited(requester), answer)
+        let (queued, response) = Request::new(commands);
+        let response =
+            enqueue(&self.requests, queued.sent_by(build.max_level).audited(requester), response)
                 .await;
-        let Answer { epoch, offset, mut outcomes } = match answer {
-            Ok(answer) => answer,
-            Err(Unanswered::NotActive) => return Ok(redirect()),
-            Err(Unanswered::Busy) => {
+        let RequestResult { epoch, offset, mut outcomes } = match response {
+            Ok(response) => response,
+            Err(RequestError::NotActive) => return Ok(redirect()),
+            Err(RequestError::Busy) => {
                 return Err(Status::resource_exhausted(
                     "the controller's queue is full; retry later",
                 ));
@@ -109,8 +109,8 @@ impl ControllerService {
     }
 }
 
-/// Encodes an outcome with only its first partition, since all of them may not fit into a message, and without
-/// ACLs, credentials, and records that the sender cannot decode.
+/// Encodes an outcome with only its first partition, since all of them may not fit into a message,
+/// and without ACLs, credentials, and records that the sender cannot decode.
 fn brief(outcome: Outcome, sender: Level) -> Bytes {
     let outcome = outcome.map(|mut records| {
         let mut partitions = 0;

@@ -1,9 +1,10 @@
-//! The leader of a store that is being prepared: it writes what the active controller decides, and lets the
-//! copy serve once its source has been left.
+//! The leader of the target store in a mode switch. It replicates the active controller's metadata,
+//! and makes the target serve once the source has the commit record.
 //!
-//! It learns everything from the active controller's stream, as brokers do. What it wrote is compared with
-//! the source by the fingerprint, and confirmed there. A confirmation may be outdated by the time the source is
-//! left, so the copy is compared once more before it serves, and rewritten from the source if it differs.
+//! It reads the active controller's metadata stream, as brokers do, compares the fingerprints of
+//! the copy and the source, and confirms the copy to the active controller. A confirmation may be
+//! outdated by the commit point, so the copy is compared once more before it serves, and is
+//! rewritten from the source if it differs.
 
 use std::future::pending;
 use std::pin::pin;
@@ -34,19 +35,19 @@ use crate::peers::Peers;
 use crate::watch::{Publication, Snapshot};
 
 const CALL_DEADLINE: Duration = Duration::from_secs(2);
-/// Rest before the active controller is looked for again.
-const PAUSE: Duration = Duration::from_millis(20);
-/// Rest before a store that failed is loaded again.
-const STORE_PAUSE: Duration = Duration::from_millis(200);
-/// Rest before a copy that ended too early begins again.
-const RESTART_PAUSE: Duration = Duration::from_millis(500);
-/// How long the last record of a copy may take to be noted.
-const ENDS_WITHIN: Duration = Duration::from_secs(1);
-/// How long to wait for the active controller's last message once the source is seen to be left. The
-/// fingerprint in that message saves reading the whole source.
+/// The backoff before reconnecting to the active controller.
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(20);
+/// The backoff before reloading the target store after a failure.
+const RELOAD_BACKOFF: Duration = Duration::from_millis(200);
+/// The backoff before restarting a copy task that ended early.
+const RESTART_BACKOFF: Duration = Duration::from_millis(500);
+/// How long to wait for the copy task to finish once the target serves.
+const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for the active controller's last message after seeing the commit record in the
+/// source. The fingerprint in that message saves reading the whole source.
 const LAST_MESSAGE_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// One term of the leader of a copy.
+/// The task that copies the metadata during one term of the target store's leader.
 pub(super) struct Copy {
     pub(super) target: Arc<Opened>,
     pub(super) epoch: ControllerEpoch,
@@ -64,27 +65,27 @@ pub(super) struct Copy {
 #[derive(Clone, Copy, PartialEq)]
 enum Verified {
     Nothing,
-    /// Its previous contents may be overwritten.
+    /// The target's previous contents may be overwritten.
     Ownership,
     /// A complete copy was read back.
     Copy,
 }
 
-/// What has arrived from the active controller.
+/// The result of reading the available batches from the active controller's stream.
 struct Received {
-    /// An update of its image has come as a whole.
+    /// Whether at least one complete image update was received.
     completed: bool,
     stopped: Option<Stopped>,
 }
 
-/// Why the copy is not followed any further in this connection.
+/// Why replication over the current connection stopped.
 enum Stopped {
-    /// Look for the active controller again.
+    /// The stream failed or ended. The task must reconnect to the active controller.
     Ended(String),
-    /// The source names this store. The active controller said so, or the source itself did.
-    /// Only the former also tells the fingerprint of the final image.
+    /// The source has the commit record, as reported by the active controller or by the source
+    /// itself. Only the active controller also sends the fingerprint of the final image.
     Left(ModeRecord, Option<u64>),
-    /// What the copy holds must be read again.
+    /// A store operation failed, so the target must be reloaded.
     Store(CommitError),
 }
 
@@ -101,8 +102,7 @@ impl From<tonic::Status> for Stopped {
 }
 
 impl Copy {
-    /// Ends when the copy serves, or when this controller does not lead it any more. It is safe to drop it
-    /// at any time.
+    /// Runs until the target serves or this controller loses its leadership. Cancellation safe.
     async fn run(self) {
         loop {
             let error = match self.target.quorum.store().load().await {
@@ -116,30 +116,31 @@ impl Copy {
             match error {
                 CommitError::Fenced { .. } => return debug!("Stopped copying: {error}"),
                 CommitError::Refused(reason) => {
-                    self.progress.object(format!("{reason}; cancel with `janus mode abort`"));
+                    self.progress
+                        .report_problem(format!("{reason}; cancel with `janus mode abort`"));
                 }
                 CommitError::Unavailable(reason) => debug!("Reloading the target store: {reason}"),
             }
-            sleep(STORE_PAUSE).await;
+            sleep(RELOAD_BACKOFF).await;
         }
     }
 
     fn serves(&self, copy: &ClusterImage) -> bool {
-        // A record of an earlier life of this store says nothing.
+        // Ignore a mode record from an earlier generation of this store.
         let now = |mode: &Arc<ModeRecord>| mode.generation == self.target.generation;
         copy.mode.as_ref().is_some_and(|mode| now(mode) && mode.serves.is(&self.target.store))
     }
 
-    /// Whether `mode` is the record with which the source was left in this switch.
+    /// Whether `mode` is the commit record of this switch.
     fn is_successor(&self, copy: &ClusterImage, mode: &ModeRecord) -> bool {
         mode.generation == self.target.generation
             && takes_over(&self.target.store, copy.mode.as_deref(), mode)
     }
 
-    /// Follows one active controller after the other, until the source is left.
+    /// Replicates from each successive active controller until the switch commits.
     async fn follow(&self, mut copy: ClusterImage) -> Result<(), CommitError> {
         Step::Copying.reached(self.target.generation);
-        // What the active controller has sent so far; whole images are large.
+        // Keep the received image across connections, because a full image is large.
         let mut sent = SourceImage::default();
         let mut verified = Verified::Nothing;
         loop {
@@ -153,7 +154,7 @@ impl Copy {
                 Stopped::Store(error) => return Err(error),
                 Stopped::Ended(reason) => debug!("Lost the active controller: {reason}"),
             }
-            sleep(PAUSE).await;
+            sleep(RECONNECT_BACKOFF).await;
         }
     }
 
@@ -196,8 +197,8 @@ impl Copy {
                 batch = stream.message() => batch,
                 mode = &mut left_silently => return Stopped::Left(mode, None),
             };
-            // What has arrived is written at once. One commit for each decision would never catch up
-            // with a source that commits faster.
+            // Write all received updates together. With one commit per update, the copy would never
+            // catch up with a source that commits faster.
             let received = self.receive(batch, &mut stream, copy, sent);
             if received.completed
                 && let Err(stopped) = self.catch_up(copy, sent, verified, &mut client).await
@@ -210,7 +211,7 @@ impl Copy {
         }
     }
 
-    /// The metadata stream of the active controller.
+    /// Opens the metadata stream of the active controller.
     async fn open(
         &self,
         sent: &SourceImage,
@@ -232,7 +233,7 @@ impl Copy {
         Ok((client, stream.into_inner()))
     }
 
-    /// Takes this batch, and those that follow it and have arrived already.
+    /// Applies `batch` and all further batches that have already arrived.
     fn receive(
         &self,
         mut batch: Result<Option<MetadataBatch>, tonic::Status>,
@@ -266,7 +267,7 @@ impl Copy {
         }
     }
 
-    /// Brings the copy to what was sent, and tells the active controller.
+    /// Writes the received image to the target, and confirms it to the active controller.
     async fn catch_up(
         &self,
         copy: &mut ClusterImage,
@@ -289,12 +290,13 @@ impl Copy {
         }
         if copy.fingerprint != sent.image.fingerprint {
             let reason = "the target store contains metadata that the source does not; cancel with `janus mode abort`";
-            self.progress.object(reason.into());
-            // If it were confirmed, the active controller would stop deciding again and again, in vain.
+            self.progress.report_problem(reason.into());
+            // Do not confirm, or the active controller would repeatedly pause changes for a switch
+            // that cannot complete.
             return Ok(());
         }
         if *verified != Verified::Copy {
-            // Before the first confirmation, while the source still accepts changes.
+            // Verify before the first confirmation, while the source still accepts changes.
             self.read_back(copy).await?;
             *verified = Verified::Copy;
             Step::Copied.reached(self.target.generation);
@@ -313,7 +315,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Brings the copy to what was sent, unless that is older or meant for another store.
+    /// Writes the received image to the target, unless it is older than the copy or names another
+    /// target.
     async fn write(&self, copy: &mut ClusterImage, sent: &SourceImage) -> Result<(), CommitError> {
         let Some(mode) = sent.image.mode.as_deref() else { return Ok(()) };
         let copied = copy.copied.unwrap_or_default();
@@ -334,8 +337,8 @@ impl Copy {
         image: &ClusterImage,
         position: Position,
     ) -> Result<(), CommitError> {
-        // The copy itself must say first that it does not serve. Its position comes last: half a
-        // difference is no progress.
+        // Write the mode record first, so that the target is marked as not serving. Write the
+        // source position last, so that a partly written delta does not count as progress.
         let (first, rest): (Vec<_>, Vec<_>) = copy
             .delta(image)
             .into_iter()
@@ -363,8 +366,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Compares the copy with the source, which was left with the record `last`, and rewrites the copy
-    /// if they differ.
+    /// Compares the copy with the source, whose commit record is `last`, and rewrites the copy if
+    /// they differ.
     async fn complete_from_source(
         &self,
         copy: &mut ClusterImage,
@@ -384,8 +387,8 @@ impl Copy {
         if finished.fingerprint == source.fingerprint {
             return Ok(());
         }
-        // Znodes can be edited and a raft log cannot. If the copy has every commit but the last record,
-        // the difference is an edit of the source.
+        // Znodes can be edited and a raft log cannot. If the copy has every commit but the last
+        // record, the difference is an edit of the source.
         let is_complete = copy.copied.is_some_and(|copied| copied.offset + 1 == position.offset);
         if is_complete && matches!(self.target.store, Store::Raft { .. }) {
             warn!("Ignoring changes that another client made to the source store");
@@ -409,15 +412,15 @@ impl Copy {
         self.read_back(&source).await
     }
 
-    /// If the target served before it lost its data, the source lacks the changes of that time. Any
-    /// controller may be the only one that knows.
+    /// Checks that the target never served: otherwise the source lacks the changes made in that
+    /// time. All controllers must confirm this, because any of them may be the only one that knows.
     async fn check_never_served(&self, source: &ClusterImage) -> Result<(), CommitError> {
         for controller in source.controllers.values() {
             if controller.id == self.peers.me {
                 continue;
             }
             let endpoint = self.peers.address(controller.id, &controller.endpoint);
-            let response = ask_hint(&self.peers, &endpoint).await;
+            let response = fetch_hint(&self.peers, &endpoint).await;
             if !response.is_some_and(|(id, hint)| {
                 id == controller.id && hint.generation < self.target.generation
             }) {
@@ -433,11 +436,11 @@ impl Copy {
 
     /// Reports a problem in `janus mode status`. The returned error makes the copy start over.
     fn blocked(&self, problem: String) -> CommitError {
-        self.progress.object(problem.clone());
+        self.progress.report_problem(problem.clone());
         CommitError::Unavailable(problem)
     }
 
-    /// The last record of the source is the last of the copy, too: with it this store serves.
+    /// Writes the source's commit record to the target, which makes the target serve.
     async fn take_over(&self, mut copy: ClusterImage, mode: ModeRecord) -> Result<(), CommitError> {
         let generation = mode.generation;
         let mut records = vec![Record::Mode(mode)];
@@ -454,7 +457,7 @@ impl Copy {
     }
 }
 
-/// The task that writes the copy, while this controller leads it.
+/// The handle of the copy task, which runs while this controller leads the target store.
 #[derive(Default)]
 pub(super) struct Copying {
     epoch: Option<ControllerEpoch>,
@@ -477,17 +480,17 @@ impl Copying {
         }
     }
 
-    /// Returns when the task has ended too early.
+    /// Returns, after a backoff, if the task ends before it is stopped.
     pub(super) async fn failed(&mut self) {
         if self.task.join_next().await.is_none() {
             pending::<()>().await;
         }
-        sleep(RESTART_PAUSE).await;
+        sleep(RESTART_BACKOFF).await;
     }
 
-    /// The copy serves. Waits until its task has noted that, too.
+    /// Waits for the task to finish after the target has started serving.
     pub(super) async fn finish(&mut self) {
-        if timeout(ENDS_WITHIN, self.task.join_next()).await.is_err() {
+        if timeout(FINISH_TIMEOUT, self.task.join_next()).await.is_err() {
             warn!("The target store is serving, but the copy task has not finished");
         }
         self.stop().await;
@@ -499,8 +502,8 @@ impl Copying {
     }
 }
 
-/// What a controller remembers of the mode; `None`: it does not say.
-pub(crate) async fn ask_hint(peers: &Peers, endpoint: &str) -> Option<(ControllerId, Hint)> {
+/// Fetches a controller's id and hint. Returns `None` if there is no valid response.
+pub(crate) async fn fetch_hint(peers: &Peers, endpoint: &str) -> Option<(ControllerId, Hint)> {
     let mut client = peers.connect_to(endpoint).await.ok()?;
     let cluster_id = peers.cluster_id.to_string();
     let mut request = tonic::Request::new(DescribeModeRequest { cluster_id });

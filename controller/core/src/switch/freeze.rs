@@ -1,4 +1,5 @@
-//! When the active controller stops deciding, so that the copy of its store can become complete.
+//! Decides when the active controller pauses metadata changes (a freeze), so that the target of a
+//! mode switch can catch up.
 
 use std::time::Duration;
 
@@ -9,28 +10,29 @@ use tokio::time::Instant;
 use super::progress::{Prepared, State, Step};
 use crate::watch::Snapshot;
 
-/// The longest time without decisions. Then the controller goes on, and tries again later.
-const LONGEST: Duration = Duration::from_secs(1);
-/// Longest rest after a freeze in vain. It doubles up to this: a store that is away holds up few commands.
-const PAUSE_MAX: Duration = Duration::from_secs(10);
-/// How far behind the copy may be when a freeze begins, in commits. It catches up with all of them in one write;
-/// a busy source commits this often while a slow ensemble writes once.
-const CLOSE_COMMITS: u64 = 100;
+/// The maximum length of a freeze. After it, the controller resumes changes and retries later.
+const FREEZE_TIMEOUT: Duration = Duration::from_secs(1);
+/// The maximum backoff after a freeze times out. The backoff doubles up to this limit, so that an
+/// unavailable target delays few commands.
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// The maximum lag of the copy, in commits, at which a freeze begins. The copy catches up on them
+/// in one write. A busy source makes this many commits during one write to a slow ensemble.
+const LAG_COMMITS_MAX: u64 = 100;
 
-/// Whether the controller decides.
+/// Tracks whether metadata changes are paused for a mode switch.
 #[derive(Debug, Default)]
 pub(crate) struct Freeze {
-    began: Option<Began>,
-    /// After one that was in vain.
+    began: Option<FreezeStart>,
+    /// The earliest start of the next freeze, after one has timed out.
     not_before: Option<Instant>,
-    /// The last rest after one in vain.
-    pause: Duration,
+    /// The most recent backoff after a freeze timed out.
+    backoff: Duration,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Began {
+struct FreezeStart {
     at: Instant,
-    /// Milliseconds since 1970.
+    /// The start time in milliseconds since the Unix epoch.
     wall_ms: i64,
 }
 
@@ -39,13 +41,13 @@ impl Freeze {
         self.began.is_some()
     }
 
-    /// When [`Freeze::next`] must be asked again, whatever happens.
+    /// When [`Freeze::next`] must be called again, even if no event occurs.
     pub(crate) fn deadline(&self) -> Option<Instant> {
-        self.began.map(|began| began.at + LONGEST).or(self.not_before)
+        self.began.map(|began| began.at + FREEZE_TIMEOUT).or(self.not_before)
     }
 
-    /// Begins or ends the freeze. Returns the record with which the controller leaves its store, once the
-    /// copy holds everything that was `committed`. `idle`: nothing else is being committed.
+    /// Starts or ends the freeze. Returns the commit record of the switch once the copy holds
+    /// everything in `committed`. `idle` means that no other commit is in flight.
     pub(crate) fn next(
         &mut self,
         committed: &Snapshot,
@@ -59,7 +61,7 @@ impl Freeze {
             *self = Self::default();
             return None;
         };
-        // The leader of a copy that was given up may still speak of that one.
+        // Ignore a late confirmation for the target of an aborted switch.
         let confirmed =
             state.confirmed.as_ref().filter(|it| mode.next.as_ref() == Some(&it.target));
         let position = Position { epoch: committed.epoch, offset: committed.offset };
@@ -68,15 +70,15 @@ impl Freeze {
             None if self.not_before.is_some() => return None,
             None if is_close(confirmed, position, &committed.image, &state.prepared) => {
                 Step::Frozen.reached(mode.generation + 1);
-                self.began = Some(Began { at: now, wall_ms });
+                self.began = Some(FreezeStart { at: now, wall_ms });
             }
             None => return None,
-            Some(began) if now >= began.at + LONGEST => {
+            Some(began) if now >= began.at + FREEZE_TIMEOUT => {
                 tracing::warn!(
-                    "The target store did not catch up within {LONGEST:?}; resuming metadata changes"
+                    "The target store did not catch up within {FREEZE_TIMEOUT:?}; resuming metadata changes"
                 );
-                let pause = (self.pause * 2).clamp(LONGEST, PAUSE_MAX);
-                *self = Self { began: None, not_before: Some(now + pause), pause };
+                let backoff = (self.backoff * 2).clamp(FREEZE_TIMEOUT, BACKOFF_MAX);
+                *self = Self { began: None, not_before: Some(now + backoff), backoff };
                 return None;
             }
             Some(_) => {}
@@ -87,7 +89,8 @@ impl Freeze {
     }
 }
 
-/// The brokers that work now, and would be taken for dead if the next store served. `None`: it is not open here yet.
+/// Returns the unfenced brokers that would count as dead if the target served now, or `None` if
+/// this controller has not opened the target yet.
 pub(crate) fn unprepared(image: &ClusterImage, prepared: &Prepared) -> Option<Vec<BrokerId>> {
     let unfenced = image.brokers.values().filter(|broker| !broker.fenced).map(|broker| broker.id);
     match prepared {
@@ -97,7 +100,7 @@ pub(crate) fn unprepared(image: &ClusterImage, prepared: &Prepared) -> Option<Ve
     }
 }
 
-/// Whether the copy can be complete in a moment, and every broker is ready for its store.
+/// Whether the copy has nearly caught up, and every broker is ready for the target store.
 fn is_close(
     confirmed: Option<&Confirmation>,
     position: Position,
@@ -107,6 +110,6 @@ fn is_close(
     let Some(confirmed) = confirmed else { return false };
     let (copied, _) = confirmed.holds;
     copied.epoch == position.epoch
-        && position.offset - copied.offset.min(position.offset) <= CLOSE_COMMITS
+        && position.offset - copied.offset.min(position.offset) <= LAG_COMMITS_MAX
         && unprepared(image, prepared).is_some_and(|brokers| brokers.is_empty())
 }

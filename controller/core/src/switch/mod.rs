@@ -1,14 +1,15 @@
-//! The live switch of a running cluster from one store of metadata to another.
+//! The live switch of a running cluster from one metadata store to another.
 //!
-//! `metadata::switch` decides; here is what acts upon it:
+//! `metadata::switch` makes the decisions, and these modules carry them out:
 //!
-//! - `multiplexer` shows whichever store serves as one [`Quorum`], opens the next one and closes the last.
-//! - `copy` is the leader of a store that is being prepared: it follows the active controller as brokers do.
+//! - `multiplexer` presents the serving store as one [`Quorum`], opens the target and closes the
+//!   source.
+//! - `copy` is the leader of the target: it follows the active controller as brokers do.
 //! - `source_image` assembles the updates that the copy receives.
-//! - `freeze` is when the active controller stops deciding, and leaves its store.
-//! - `progress` is what these tell each other, and people.
+//! - `freeze` decides when the active controller pauses changes and commits the switch.
+//! - `progress` holds the state that these modules share and report to operators.
 //!
-//! `service::mode` answers those who ask for a switch.
+//! `service::mode` handles requests for a switch.
 //!
 //! `docs/internals/mode-switch.md` explains the protocol.
 
@@ -33,36 +34,36 @@ use crate::quorum::{Quorum, StoreError};
 pub use multiplexer::StoreMultiplexer;
 pub use progress::Progress;
 
-/// The stores that a controller can open, and its memory of those that it needs.
+/// Opens metadata stores, and persists the hint that names the stores that a controller needs.
 #[async_trait]
 pub trait Stores: Send + Sync + 'static {
-    /// Opens a store that is to serve under `generation`. An error says why it cannot be, and what to do.
+    /// Opens a store that will serve in `generation`. An error gives the cause and the remedy.
     async fn open(&self, store: &Store, generation: u32) -> Result<Arc<dyn Quorum>, StoreError>;
 
-    /// The name of a new quorum that this controller founds alone.
+    /// Names a new raft quorum whose only voter is this controller.
     fn alone(&self) -> Store;
 
-    /// Whether a cluster could move to this store. Changes nothing there.
+    /// Checks that a cluster could switch to this store, without modifying it.
     async fn check(&self, store: &Store) -> Result<(), StoreError>;
 
-    /// What a store contains, without opening or changing it.
+    /// Reads the contents of a store without opening or modifying it.
     async fn inspect(&self, store: &Store) -> Result<Contents, StoreError>;
 
-    /// Whether a store of this kind can hold all that a cluster knows about itself.
+    /// Checks that a store of this kind can hold all the metadata in `image`.
     async fn fits(&self, store: &Store, image: Arc<ClusterImage>) -> Result<(), StoreError>;
 
-    /// Cleans up a store that the cluster has left, once the store of `generation` serves.
+    /// Removes the credentials from the previous store, once the store of `generation` serves.
     async fn remove_credentials(&self, _left: &Store, _generation: u32) {}
 
-    /// Keeps the hint for the next start. It is on disk before this returns.
+    /// Persists the hint for the next start. It is on disk before this returns.
     async fn remember(&self, hint: &Hint) -> Result<(), StoreError>;
 
-    /// Where brokers hold an ephemeral znode while this store serves.
+    /// The ephemeral znodes that brokers must hold while this store serves.
     fn znodes(&self, store: &Store) -> Vec<ZnodeLease>;
 
-    /// Services between controllers, whichever stores are open.
+    /// The gRPC services between controllers, which do not depend on which stores are open.
     fn routes(&self) -> Routes;
 
-    /// host:port of the controllers that the configuration names.
+    /// The `host:port` of each controller in the configuration.
     fn controllers(&self) -> Vec<String>;
 }

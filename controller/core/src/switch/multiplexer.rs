@@ -1,4 +1,4 @@
-//! The store that serves, whichever it is, as the rest of the controller sees it.
+//! Presents the store that currently serves as the only store to the rest of the controller.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -32,46 +32,48 @@ use crate::peers::Peers;
 use crate::quorum::{Quorum, QuorumChange, QuorumState, StoreError};
 use crate::watch::Publication;
 
-/// Rest before a failed step is tried again.
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// A controller that knows of no active one asks the others where the metadata is, so often.
+/// The backoff before retrying a failed step.
+const RETRY_BACKOFF: Duration = Duration::from_millis(500);
+/// How often a controller asks its peers for their hints while no active controller is known.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// The same while it knows of one. All others may have left that store: then it hears of no other.
-const DOUBT_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a controller that starts waits for the others' answer before it serves.
-const ASKED_WITHIN: Duration = Duration::from_secs(1);
+/// How often a controller asks its peers for their hints while an active controller is known. If
+/// all peers have switched to another store, it would not find out otherwise.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// How long a starting controller waits for its peers' hints before it serves.
+const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Every store that this controller has open, as one. Clones share them.
+/// Presents all stores that this controller has open as one. Clones share the stores.
 #[derive(Clone)]
 pub struct StoreMultiplexer(Arc<Inner>);
 
 struct Inner {
     me: ControllerId,
-    /// `None`: there is one store for as long as the process lives.
+    /// `None` if the process uses a single store for its whole lifetime.
     stores: Option<Arc<dyn Stores>>,
     hint: watch::Sender<Hint>,
-    /// The hint is on disk, too: a process that starts again finds the store.
-    remembered: AtomicBool,
+    /// Whether the current hint is on disk, so that the store is found after a restart.
+    hint_persisted: AtomicBool,
     home: watch::Sender<Arc<Opened>>,
     target: watch::Sender<Option<Arc<Opened>>>,
     leadership: watch::Sender<Leadership>,
     witnessed: watch::Sender<Option<BTreeSet<BrokerId>>>,
     progress: Arc<Progress>,
-    /// Whether the others have been asked since this process began where the metadata is.
-    asked: watch::Sender<bool>,
-    /// What a person said of it last.
-    told: watch::Sender<Option<Hint>>,
+    /// Whether the peers have been asked for their hints since this process started.
+    peers_queried: watch::Sender<bool>,
+    /// The hint that an operator last requested, as part of a recovery.
+    requested_hint: watch::Sender<Option<Hint>>,
 }
 
-/// A store that is open.
+/// An open metadata store.
 pub(crate) struct Opened {
     pub(crate) store: Store,
-    /// Under which it serves, or is to.
+    /// The generation in which the store serves or will serve.
     pub(crate) generation: u32,
     pub(crate) quorum: Arc<dyn Quorum>,
-    /// What the leader of the copy wrote last. If it becomes the active controller, it need not read that again.
+    /// The final image that this controller wrote as the target's leader. It saves loading the
+    /// store when this controller becomes active.
     pub(super) written: Mutex<Option<(ControllerEpoch, Offset, ClusterImage)>>,
-    /// Its end is meant.
+    /// Whether the store is being closed deliberately, as opposed to having failed.
     closing: AtomicBool,
 }
 
@@ -92,7 +94,7 @@ impl Opened {
 }
 
 impl StoreMultiplexer {
-    /// One store for as long as the process lives.
+    /// Creates a multiplexer that uses a single store for the lifetime of the process.
     pub fn fixed(me: ControllerId, quorum: Arc<dyn Quorum>) -> Self {
         let home = Store::Raft { group: Uuid::nil(), voters: Vec::new() };
         let generation = quorum.store().leadership().borrow().epoch.generation;
@@ -100,7 +102,8 @@ impl StoreMultiplexer {
         Self::start(me, None, hint, quorum)
     }
 
-    /// Goes with the cluster from store to store. `home` is the one that the hint names, open already.
+    /// Creates a multiplexer that follows mode switches. `home` is the already open store that the
+    /// hint names.
     pub fn new(
         me: ControllerId,
         stores: Arc<dyn Stores>,
@@ -123,14 +126,14 @@ impl StoreMultiplexer {
             me,
             stores,
             hint: watch::Sender::new(hint),
-            remembered: AtomicBool::new(true),
+            hint_persisted: AtomicBool::new(true),
             home: watch::Sender::new(home),
             target: watch::Sender::default(),
             leadership: watch::Sender::new(leadership),
             witnessed: watch::Sender::new(witnessed),
             progress: Arc::default(),
-            asked: watch::Sender::default(),
-            told: watch::Sender::default(),
+            peers_queried: watch::Sender::default(),
+            requested_hint: watch::Sender::default(),
         }))
     }
 
@@ -146,13 +149,14 @@ impl StoreMultiplexer {
         self.0.hint.borrow().clone()
     }
 
-    /// The brokers that something beside heartbeats proves to be alive; `None`: nothing does.
-    pub(crate) fn witnesses(&self) -> watch::Receiver<Option<BTreeSet<BrokerId>>> {
+    /// The brokers that hold a lease (a znode) in the serving store, or `None` if the store has no
+    /// leases.
+    pub(crate) fn subscribe_lease_holders(&self) -> watch::Receiver<Option<BTreeSet<BrokerId>>> {
         self.0.witnessed.subscribe()
     }
 
-    /// What brokers hold, given the newest metadata: `base`, what the store that serves wants, and what the
-    /// next one will.
+    /// The leases that brokers must hold for `image`: `base`, the znodes of the serving store, and
+    /// those of the target of a switch.
     pub(crate) fn leases(&self, base: &Leases, image: &ClusterImage) -> Leases {
         let mut leases = Leases { znodes: self.znodes(), ..base.clone() };
         let next = image.mode.as_ref().and_then(|mode| mode.next.as_ref());
@@ -171,24 +175,25 @@ impl StoreMultiplexer {
         self.0.target.borrow().clone()
     }
 
-    /// Leaves every store that is open, for one that nobody else knows of yet.
-    pub(crate) fn go(&self, hint: Hint) {
-        self.0.told.send_replace(Some(hint));
+    /// Requests a move to the stores in `hint`, which the other controllers do not know of yet.
+    pub(crate) fn move_to(&self, hint: Hint) {
+        self.0.requested_hint.send_replace(Some(hint));
     }
 
-    /// Lets no store of an older generation serve here any more. It is on disk before this returns.
-    pub(crate) async fn give_up(&self, lost_before: u32) {
+    /// Prevents stores older than generation `lost_before` from serving on this controller. The
+    /// change is on disk before this returns.
+    pub(crate) async fn abandon_stores(&self, lost_before: u32) {
         let mut hints = self.0.hint.subscribe();
-        self.go(Hint { lost_before, ..self.hint() });
+        self.move_to(Hint { lost_before, ..self.hint() });
         hints
             .wait_for(|hint| hint.lost_before >= lost_before)
             .await
             .expect("this holds its sender");
     }
 
-    /// Shows the leadership of the store that serves, and the brokers that it sees. Ends when that store
-    /// has stopped.
-    pub(crate) async fn show(&self) {
+    /// Publishes the leadership and the lease holders of the serving store. Returns if that store
+    /// stops unexpectedly.
+    pub(crate) async fn publish_leadership(&self) {
         let (mut homes, mut hints) = (self.0.home.subscribe(), self.0.hint.subscribe());
         loop {
             let home = homes.borrow_and_update().clone();
@@ -197,10 +202,11 @@ impl StoreMultiplexer {
             loop {
                 let mut now = *leadership.borrow_and_update();
                 if home.generation < hints.borrow_and_update().lost_before {
-                    // The store has come back, and whoever leads it does not know that it was given up.
+                    // An abandoned store has come back, and its leader does not know that it was
+                    // abandoned.
                     now.leader = None;
                 }
-                // The brokers first: a controller that has just been elected acts upon them.
+                // Publish the brokers first, because a newly elected controller acts on them.
                 let live = witnessed.as_mut().map(|live| live.borrow_and_update().clone());
                 self.0.witnessed.send_if_modified(|known| replace(known, live));
                 self.0.leadership.send_if_modified(|known| replace(known, now));
@@ -222,8 +228,8 @@ impl StoreMultiplexer {
         }
     }
 
-    /// Shows the brokers that the store sees which is being prepared. Never ends.
-    pub(crate) async fn show_prepared(&self) -> ! {
+    /// Publishes the brokers that are ready for the target store. Never returns.
+    pub(crate) async fn publish_prepared(&self) -> ! {
         let mut targets = self.0.target.subscribe();
         loop {
             let target = targets.borrow_and_update().clone();
@@ -244,14 +250,14 @@ impl StoreMultiplexer {
         }
     }
 
-    /// Goes where the metadata goes: opens and closes stores, and prepares the next one while this
-    /// controller leads it. Never ends.
+    /// Opens and closes stores as the metadata moves, and runs the copy task while this controller
+    /// leads the target. Never returns.
     pub(crate) async fn follow(&self, peers: &Peers, publication: &Arc<Publication>) -> ! {
         let Some(stores) = &self.0.stores else { forever().await };
         let mut copying = Copying::default();
-        let (mut heard, mut told) = (None, self.0.told.subscribe());
-        // It goes on whatever else happens here: a controller that is busy in a store which the others have left
-        // would never get to ask.
+        let (mut peer_hint, mut requested_hint) = (None, self.0.requested_hint.subscribe());
+        // The search outlives the loop's iterations. Otherwise frequent events in a store that the
+        // peers have left would keep restarting it.
         let mut search = pin!(self.search(peers, publication, Duration::ZERO));
         loop {
             let (home, target) = (self.home(), self.target());
@@ -264,25 +270,25 @@ impl StoreMultiplexer {
             hint = seen.map_or(hint.clone(), |mode| hint.learn(Seen::Home(&mode)));
             let seen = target_mode.as_mut().and_then(|mode| mode.borrow_and_update().clone());
             hint = seen.map_or(hint.clone(), |mode| hint.learn(Seen::Target(&mode)));
-            // It is kept: a disk that refuses the new hint now may take it later.
-            hint = heard.as_ref().map_or(hint.clone(), |peer| hint.learn(Seen::Peer(peer)));
-            let said = told.borrow_and_update().clone();
-            hint = said.map_or(hint.clone(), |said| hint.learn(Seen::Peer(&said)));
-            match self.settle(&**stores, &hint, &mut copying).await {
+            // Keep the peer's hint, so that it is applied again if writing it to disk fails.
+            hint = peer_hint.as_ref().map_or(hint.clone(), |peer| hint.learn(Seen::Peer(peer)));
+            let requested = requested_hint.borrow_and_update().clone();
+            hint = requested.map_or(hint.clone(), |requested| hint.learn(Seen::Peer(&requested)));
+            match self.reconcile_stores(&**stores, &hint, &mut copying).await {
                 Ok(true) => {
-                    // What stood in the way of an earlier switch says nothing about this one.
+                    // The stores have changed, so the last reported problem is obsolete.
                     self.0.progress.report().problem.clear();
                     continue;
                 }
                 Ok(false) => {}
                 Err(reason) => {
-                    self.0.progress.object(reason.to_string());
+                    self.0.progress.report_problem(reason.to_string());
                     tokio::select! {
-                        () = sleep(RETRY_PAUSE) => {}
-                        Ok(()) = told.changed() => {}
+                        () = sleep(RETRY_BACKOFF) => {}
+                        Ok(()) = requested_hint.changed() => {}
                         hint = &mut search => {
-                            heard = Some(hint);
-                            search.set(self.search(peers, publication, RETRY_PAUSE));
+                            peer_hint = Some(hint);
+                            search.set(self.search(peers, publication, RETRY_BACKOFF));
                         }
                     }
                     continue;
@@ -308,16 +314,16 @@ impl StoreMultiplexer {
                 () = next(&mut leadership) => {}
                 () = copying.failed() => {}
                 hint = &mut search => {
-                    heard = Some(hint);
-                    search.set(self.search(peers, publication, RETRY_PAUSE));
+                    peer_hint = Some(hint);
+                    search.set(self.search(peers, publication, RETRY_BACKOFF));
                 }
-                Ok(()) = told.changed() => {}
+                Ok(()) = requested_hint.changed() => {}
             }
         }
     }
 
-    /// Has exactly those stores open that the hint names. True: something has changed.
-    async fn settle(
+    /// Opens and closes stores to match the hint. Returns whether anything changed.
+    async fn reconcile_stores(
         &self,
         stores: &dyn Stores,
         hint: &Hint,
@@ -325,7 +331,8 @@ impl StoreMultiplexer {
     ) -> Result<bool, StoreError> {
         let (home, target) = (self.home(), self.target());
         let next_generation = hint.generation + 1;
-        let (mut told, mut home_mode) = (self.0.told.subscribe(), home.quorum.mode());
+        let (mut requested_hint, mut home_mode) =
+            (self.0.requested_hint.subscribe(), home.quorum.mode());
         let wanted = |opened: &Arc<Opened>| {
             let next = hint.target.as_ref().is_some_and(|it| opened.is(it, next_generation));
             opened.is(&hint.home, hint.generation) || next
@@ -335,12 +342,13 @@ impl StoreMultiplexer {
             (Some(target), Some(next)) => target.is(next, next_generation),
             (target, next) => target.is_none() && next.is_none(),
         };
-        let remembered = self.0.remembered.load(Ordering::Relaxed);
-        if home_stays && target_stays && *hint == self.hint() && remembered {
+        let hint_persisted = self.0.hint_persisted.load(Ordering::Relaxed);
+        if home_stays && target_stays && *hint == self.hint() && hint_persisted {
             return Ok(false);
         }
 
-        // The store that was prepared serves. It is open, so nobody waits for a disk.
+        // The target now serves. It is already open, so switch to it before writing the hint to
+        // disk.
         if let Some(opened) = target.clone().filter(|it| it.is(&hint.home, hint.generation)) {
             copying.finish().await;
             info!(
@@ -362,7 +370,7 @@ impl StoreMultiplexer {
             return Ok(true);
         }
 
-        // Its name first: after a crash it is found again.
+        // Persist the hint before opening a store, so that the store is found after a crash.
         self.remember(stores, hint).await?;
         self.0.hint.send_replace(hint.clone());
         if let Some(opened) = target.filter(|it| !wanted(it)) {
@@ -377,7 +385,7 @@ impl StoreMultiplexer {
                 describe(&hint.home),
                 hint.generation
             );
-            // What is left of the earlier session there must be gone before the next one begins.
+            // Close the old store first: its session must end before a new one begins.
             home.close().await;
             let quorum = stores.open(&hint.home_to_open(), hint.generation).await?;
             self.0.home.send_replace(Opened::new(hint.home.clone(), hint.generation, quorum));
@@ -387,7 +395,7 @@ impl StoreMultiplexer {
             tokio::select! {
                 biased;
                 checked = self.check_target(stores, next) => checked?,
-                Ok(()) = told.changed() => return Ok(true),
+                Ok(()) = requested_hint.changed() => return Ok(true),
                 Ok(()) = home_mode.changed() => return Ok(true),
             }
             info!("Preparing {} for generation {next_generation}", describe(next));
@@ -397,8 +405,8 @@ impl StoreMultiplexer {
         Ok(true)
     }
 
-    /// Checks that a target belongs to no other cluster. Opening it joins its election, and it may have
-    /// changed since the switch was planned.
+    /// Checks that a target belongs to no other cluster. Opening it joins its election, and it may
+    /// have changed since the switch was planned.
     async fn check_target(&self, stores: &dyn Stores, target: &Store) -> Result<(), StoreError> {
         let found = stores.inspect(target).await?.image;
         if !is_empty(&found) {
@@ -408,25 +416,27 @@ impl StoreMultiplexer {
         Ok(())
     }
 
-    /// Writes the hint to the disk. Where that fails, [`Self::settle`] does it again.
+    /// Writes the hint to disk. If that fails, [`Self::reconcile_stores`] retries.
     async fn remember(&self, stores: &dyn Stores, hint: &Hint) -> Result<(), StoreError> {
-        self.0.remembered.store(false, Ordering::Relaxed);
+        self.0.hint_persisted.store(false, Ordering::Relaxed);
         stores.remember(hint).await?;
-        self.0.remembered.store(true, Ordering::Relaxed);
+        self.0.hint_persisted.store(true, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Asks the other controllers where the metadata is, until one knows a newer generation, or that a store is
-    /// lost. The leader of a store asks, too: all others may have left an ensemble, which then elects the
-    /// controller that comes back to it.
-    /// `rest` comes first: what was found may not have been taken over, and would be found again at once.
-    async fn search(&self, peers: &Peers, publication: &Publication, rest: Duration) -> Hint {
-        sleep(rest).await;
+    /// Polls the other controllers for their hints until one reports a newer generation or a lost
+    /// store. The leader of a store polls too: an ensemble that all other controllers have left
+    /// elects whichever controller returns to it.
+    ///
+    /// Waits for `delay` first, because a hint that could not be applied would be found again
+    /// immediately.
+    async fn search(&self, peers: &Peers, publication: &Publication, delay: Duration) -> Hint {
+        sleep(delay).await;
         loop {
-            if *self.0.asked.borrow() {
+            if *self.0.peers_queried.borrow() {
                 let other = self.0.leadership.borrow().leader.is_some_and(|it| it != self.0.me);
-                let believes = other || publication.current().is_some();
-                sleep(if believes { DOUBT_INTERVAL } else { SEARCH_INTERVAL }).await;
+                let has_active = other || publication.current().is_some();
+                sleep(if has_active { RECHECK_INTERVAL } else { SEARCH_INTERVAL }).await;
             }
             let known = self.hint();
             let mut endpoints: BTreeSet<String> =
@@ -437,24 +447,24 @@ impl StoreMultiplexer {
                     endpoints.extend(others.map(|it| peers.address(it.id, &it.endpoint)));
                 }
             }
-            let mut asked = JoinSet::new();
+            let mut queries = JoinSet::new();
             for endpoint in endpoints {
                 let peers = peers.clone();
-                asked.spawn(async move { copy::ask_hint(&peers, &endpoint).await });
+                queries.spawn(async move { copy::fetch_hint(&peers, &endpoint).await });
             }
-            while let Some(answer) = asked.join_next().await {
-                if let Ok(Some((_, hint))) = answer
+            while let Some(response) = queries.join_next().await {
+                if let Ok(Some((_, hint))) = response
                     && (hint.generation > known.generation || hint.lost_before > known.lost_before)
                 {
                     return hint;
                 }
             }
-            self.0.asked.send_replace(true);
+            self.0.peers_queried.send_replace(true);
         }
     }
 }
 
-/// `raft`, or the ensemble's address.
+/// Describes a store for the log.
 fn describe(store: &Store) -> String {
     match store {
         Store::Raft { group, .. } if group.is_nil() => "the first raft quorum".into(),
@@ -467,7 +477,7 @@ async fn forever() -> ! {
     match pending::<Infallible>().await {}
 }
 
-/// Returns when the value changes; never if there is none, or nobody can change it any more.
+/// Returns when the value changes. Never returns if there is no receiver or the sender is gone.
 async fn next<T>(value: &mut Option<watch::Receiver<T>>) {
     if let Some(value) = value
         && value.changed().await.is_ok()
@@ -491,9 +501,12 @@ impl MetadataStore for StoreMultiplexer {
 
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
         if self.0.stores.is_some() {
-            // A quorum that was given up for lost may be back, and does not know that it was replaced.
-            let mut asked = self.0.asked.subscribe();
-            timeout(ASKED_WITHIN, asked.wait_for(|asked| *asked)).await.ok();
+            // Wait for the peers' hints: an abandoned quorum may be back without knowing that it
+            // was replaced.
+            let mut peers_queried = self.0.peers_queried.subscribe();
+            timeout(PEER_QUERY_TIMEOUT, peers_queried.wait_for(|peers_queried| *peers_queried))
+                .await
+                .ok();
         }
         let home = self.home();
         let led = home.quorum.store().leadership().borrow().epoch;

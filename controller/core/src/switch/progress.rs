@@ -1,4 +1,4 @@
-//! What the parts of a controller know of a switch that goes on, and of the last one.
+//! The shared state of the current or most recent mode switch.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,7 +7,7 @@ use metadata::switch::Confirmation;
 use metadata::{BrokerId, ModeRecord};
 use tokio::sync::watch;
 
-/// What a switch has reached. The log says so in words that `janus lab` knows, which kills servers there.
+/// A step of a mode switch. `janus lab` matches the log messages to kill servers at a given step.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
     Planned,
@@ -19,7 +19,7 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    /// Says it of the switch to `generation`.
+    /// Logs that the switch to `generation` has reached this step.
     pub(crate) fn reached(self, generation: u32) {
         let what = match self {
             Self::Planned => "planned: every controller opens the target store",
@@ -35,55 +35,56 @@ impl Step {
     }
 }
 
-/// Shared by the driver, the service, and the leader of the copy.
+/// The progress of a switch, shared by the driver, the gRPC service and the copy task.
 #[derive(Debug, Default)]
 pub struct Progress {
     state: watch::Sender<State>,
     report: Mutex<Report>,
 }
 
-/// What the active controller acts upon.
+/// The part of the progress that the active controller acts on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
-    /// What the leader of the store that is being prepared said last.
+    /// The latest confirmation from the leader of the target store.
     pub(crate) confirmed: Option<Confirmation>,
     pub(crate) prepared: Prepared,
     pub(crate) leaving: Leaving,
 }
 
-/// The brokers that could go on if the store that is being prepared served now.
+/// The brokers that would stay alive if the target store served now.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Prepared {
-    /// It is not open here yet.
+    /// This controller has not opened the target yet.
     #[default]
     Unknown,
-    /// It does not look at them.
+    /// The target has no broker leases, so all brokers are ready.
     All,
-    /// Those that it sees alive.
+    /// Only these brokers hold a lease in the target.
     Only(BTreeSet<BrokerId>),
 }
 
-/// Whether this controller has left the store that it led.
+/// Whether this controller has written the commit record of a switch to the source store.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Leaving {
     #[default]
     No,
-    /// The record is on its way.
+    /// The commit is in flight.
     Unknown,
-    /// The store holds it.
+    /// The record is committed.
     Left(ModeRecord),
 }
 
-/// For people.
+/// The status of a switch, for operators.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Report {
     pub(crate) records_copied: u64,
     pub(crate) problem: String,
-    /// The generation that this controller has begun, until it answers the first command.
+    /// The generation that this controller has taken over, until it responds to its first command.
     taken_over: Option<u32>,
-    /// Of the last switch, if the new side is here: its generation, and how long nobody decided.
+    /// The generation of the last switch and the length of its pause in milliseconds, if this
+    /// controller took over.
     pub(crate) freeze: Option<(u32, i64)>,
-    /// Commands that waited when this controller left.
+    /// The number of requests that were queued when this controller committed the switch.
     pub(crate) queued: usize,
 }
 
@@ -106,7 +107,8 @@ impl Progress {
         self.state.send_modify(|state| state.leaving = leaving);
     }
 
-    /// The record with which this controller has left its store, once it is known whether it has.
+    /// Waits for the outcome of an in-flight commit record, and returns the record if this
+    /// controller committed one.
     pub(crate) async fn left(&self) -> Option<ModeRecord> {
         let mut state = self.subscribe();
         let known = state.wait_for(|state| !matches!(state.leaving, Leaving::Unknown)).await;
@@ -120,13 +122,14 @@ impl Progress {
         self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This controller has let its copy serve. The next answer ends the time in which nobody decided.
+    /// Records that this controller has made the target serve. Its next response ends the measured
+    /// pause.
     pub(crate) fn take_over(&self, generation: u32) {
         self.report().taken_over = Some(generation);
     }
 
-    /// A command has been answered.
-    pub(crate) fn note_answer(&self, mode: Option<&ModeRecord>, unix_ms: i64) {
+    /// Records a response to a command. The first one after a takeover ends the measured pause.
+    pub(crate) fn record_response(&self, mode: Option<&ModeRecord>, unix_ms: i64) {
         let mut report = self.report();
         if let Some(mode) = mode.filter(|mode| report.taken_over == Some(mode.generation)) {
             let frozen_ms = (unix_ms - mode.left_at_ms).max(0);
@@ -136,8 +139,8 @@ impl Progress {
         }
     }
 
-    /// Says what a switch waits for; in the log, too, unless it was said before.
-    pub(crate) fn object(&self, problem: String) {
+    /// Records what blocks the switch, and logs it if it has changed.
+    pub(crate) fn report_problem(&self, problem: String) {
         let mut report = self.report();
         if report.problem != problem {
             tracing::warn!("The mode switch is blocked: {problem}");

@@ -21,7 +21,7 @@ pub(super) enum StreamError {
 pub(super) struct SourceImage {
     pub(super) image: ClusterImage,
     pub(super) position: Position,
-    /// Of an incomplete update.
+    /// The records received so far of an incomplete update.
     records: Vec<Record>,
     full: bool,
 }
@@ -33,7 +33,7 @@ impl SourceImage {
         self.full = false;
     }
 
-    /// Whether the batch completes an update.
+    /// Adds a batch, and returns whether it completes an update.
     pub(super) fn take(&mut self, batch: &MetadataBatch) -> Result<bool, StreamError> {
         self.full |= batch.full;
         self.records.extend(codec::decode_records(&batch.records)?);

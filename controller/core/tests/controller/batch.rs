@@ -1,4 +1,4 @@
-//! Which commands are decided together, and how what they decided is cut.
+//! Tests how commands are grouped into batches, and how large results are split.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -24,8 +24,8 @@ fn name(command: &Command) -> Arc<str> {
     }
 }
 
-/// `NAME` raises the feature by one; `NAME*N` makes N records of that name with a suffix each;
-/// `!` is refused.
+/// `NAME` raises that feature by one, `NAME*N` produces N records with numbered names, and `!` is
+/// rejected.
 fn decide(image: &ClusterImage, command: &Command) -> (Vec<Record>, Outcome) {
     let name = name(command);
     let outcome = match name.split_once('*') {
@@ -54,8 +54,8 @@ fn size(records: &[Record]) -> usize {
 
 #[test]
 fn commands_see_each_others_effects() {
-    let (first, mut first_answer) = Request::new(vec![command("a"), command("!"), command("a")]);
-    let (second, mut second_answer) = Request::new(vec![command("a")]);
+    let (first, mut first_response) = Request::new(vec![command("a"), command("!"), command("a")]);
+    let (second, mut second_response) = Request::new(vec![command("a")]);
     let mut queue = VecDeque::from([first, second]);
     let mut batch =
         Batch::assemble(&ClusterImage::default(), &mut queue, BATCH_COMMANDS_MAX, decide);
@@ -63,21 +63,21 @@ fn commands_see_each_others_effects() {
     assert_eq!(parts[0].image.features["a"].level, 3);
     assert_eq!(parts.len(), 1);
 
-    assert!(first_answer.try_recv().is_err());
+    assert!(first_response.try_recv().is_err());
     batch.finished.into_iter().for_each(|request| request.finish(EPOCH, 7));
-    let answer = first_answer.try_recv().unwrap();
-    assert_eq!((answer.epoch, answer.offset), (EPOCH, 7));
-    assert_eq!(answer.outcomes.len(), 3);
-    assert_eq!(answer.outcomes[1], Err(ControlError::NotController));
+    let response = first_response.try_recv().unwrap();
+    assert_eq!((response.epoch, response.offset), (EPOCH, 7));
+    assert_eq!(response.outcomes.len(), 3);
+    assert_eq!(response.outcomes[1], Err(ControlError::NotController));
     let level = |level| Ok(vec![Record::Feature(Feature { name: "a".into(), level })]);
-    assert_eq!(answer.outcomes[2], level(2));
-    assert_eq!(second_answer.try_recv().unwrap().outcomes, [level(3)]);
+    assert_eq!(response.outcomes[2], level(2));
+    assert_eq!(second_response.try_recv().unwrap().outcomes, [level(3)]);
 }
 
 #[test]
-fn a_long_request_spreads_over_batches_and_is_answered_at_its_end() {
+fn a_long_request_spans_batches_and_completes_with_the_last() {
     let commands = vec![command("a"); BATCH_COMMANDS_MAX + 1];
-    let (request, mut answer) = Request::new(commands);
+    let (request, mut response) = Request::new(commands);
     let mut queue = VecDeque::from([request]);
     let first = Batch::assemble(&ClusterImage::default(), &mut queue, BATCH_COMMANDS_MAX, decide);
     assert!(first.finished.is_empty() && queue.len() == 1);
@@ -85,7 +85,7 @@ fn a_long_request_spreads_over_batches_and_is_answered_at_its_end() {
     let second = Batch::assemble(&image, &mut queue, BATCH_COMMANDS_MAX, decide);
     assert!(queue.is_empty());
     second.finished.into_iter().for_each(|request| request.finish(EPOCH, 2));
-    assert_eq!(answer.try_recv().unwrap().outcomes.len(), BATCH_COMMANDS_MAX + 1);
+    assert_eq!(response.try_recv().unwrap().outcomes.len(), BATCH_COMMANDS_MAX + 1);
     assert_eq!(
         usize::from(second.commit.unwrap().image.features["a"].level.unsigned_abs()),
         BATCH_COMMANDS_MAX + 1
@@ -94,10 +94,10 @@ fn a_long_request_spreads_over_batches_and_is_answered_at_its_end() {
 
 #[test]
 fn a_command_that_does_not_fit_waits_for_the_next_batch() {
-    // Each of them takes more than half of a batch.
+    // Each command fills more than half of a batch.
     let large = |prefix: &str| command(&format!("{prefix}{}*1000", "x".repeat(600)));
-    let (first, _first_answer) = Request::new(vec![large("a")]);
-    let (second, _second_answer) = Request::new(vec![large("b")]);
+    let (first, _first_response) = Request::new(vec![large("a")]);
+    let (second, _second_response) = Request::new(vec![large("b")]);
     let mut queue = VecDeque::from([first, second]);
     let mut batch =
         Batch::assemble(&ClusterImage::default(), &mut queue, BATCH_COMMANDS_MAX, decide);
@@ -109,7 +109,7 @@ fn a_command_that_does_not_fit_waits_for_the_next_batch() {
 
 #[test]
 fn a_command_larger_than_a_batch_is_committed_in_ordered_parts() {
-    let (request, _answer) = Request::new(vec![command(&format!("{}*3000", "x".repeat(1000)))]);
+    let (request, _response) = Request::new(vec![command(&format!("{}*3000", "x".repeat(1000)))]);
     let mut queue = VecDeque::from([request]);
     let mut batch =
         Batch::assemble(&ClusterImage::default(), &mut queue, BATCH_COMMANDS_MAX, decide);
@@ -130,31 +130,31 @@ fn a_command_larger_than_a_batch_is_committed_in_ordered_parts() {
 }
 
 #[test]
-fn a_record_that_no_store_takes_is_refused() {
-    let (request, mut answer) = Request::new(vec![command(&"x".repeat(BATCH_BYTES_MAX))]);
+fn an_oversized_record_is_rejected() {
+    let (request, mut response) = Request::new(vec![command(&"x".repeat(BATCH_BYTES_MAX))]);
     let mut queue = VecDeque::from([request]);
     let batch = Batch::assemble(&ClusterImage::default(), &mut queue, BATCH_COMMANDS_MAX, decide);
     assert!(batch.commit.is_none());
     batch.finished.into_iter().for_each(|request| request.finish(EPOCH, 1));
-    let outcome = &answer.try_recv().unwrap().outcomes[0];
+    let outcome = &response.try_recv().unwrap().outcomes[0];
     assert!(matches!(outcome, Err(ControlError::InvalidRequest(_))), "{outcome:?}");
 }
 
 #[test]
-fn a_registration_that_changes_nothing_is_answered_without_a_commit() {
+fn an_unchanged_registration_completes_without_a_commit() {
     let broker = |fenced| Record::Broker(Broker { fenced, ..contract::broker(1, 3) });
     let image = ClusterImage::from_records(&[broker(false)]);
-    let (request, mut answer) = Request::new(vec![command("a")]);
+    let (request, mut response) = Request::new(vec![command("a")]);
     let mut queue = VecDeque::from([request]);
     let batch = Batch::assemble(&image, &mut queue, BATCH_COMMANDS_MAX, |_, _| {
         (Vec::new(), Ok(vec![broker(false)]))
     });
     assert!(batch.commit.is_none());
     batch.finished.into_iter().for_each(|request| request.finish(EPOCH, 1));
-    assert_eq!(answer.try_recv().unwrap().outcomes, [Ok(vec![broker(false)])]);
+    assert_eq!(response.try_recv().unwrap().outcomes, [Ok(vec![broker(false)])]);
 
-    // What is changed and changed back is neither.
-    let (request, _answer) = Request::new(vec![command("a")]);
+    // A change and its reversal are both committed: neither is a no-op.
+    let (request, _response) = Request::new(vec![command("a")]);
     let mut queue = VecDeque::from([request]);
     let batch = Batch::assemble(&image, &mut queue, BATCH_COMMANDS_MAX, |_, _| {
         (vec![broker(true)], Ok(vec![broker(false)]))
@@ -165,9 +165,9 @@ fn a_registration_that_changes_nothing_is_answered_without_a_commit() {
 }
 
 #[test]
-fn what_nobody_waits_for_is_not_decided() {
-    let (abandoned, answer) = Request::new(vec![command("a")]);
-    drop(answer);
+fn an_abandoned_request_is_skipped() {
+    let (abandoned, response) = Request::new(vec![command("a")]);
+    drop(response);
     let mut queue = VecDeque::from([abandoned, Request::internal(command("b"))]);
     let batch = Batch::assemble(&ClusterImage::default(), &mut queue, BATCH_COMMANDS_MAX, decide);
     let image = batch.commit.unwrap().image;
@@ -175,9 +175,9 @@ fn what_nobody_waits_for_is_not_decided() {
 }
 
 #[test]
-fn what_must_precede_a_command_is_nobodys_outcome() {
+fn preceding_records_are_not_part_of_the_outcome() {
     let before = Record::Feature(Feature { name: "before".into(), level: 1 });
-    let (request, mut answer) = Request::new(vec![command("a")]);
+    let (request, mut response) = Request::new(vec![command("a")]);
     let mut queue = VecDeque::from([request]);
     let batch = Batch::assemble(
         &ClusterImage::default(),
@@ -188,5 +188,5 @@ fn what_must_precede_a_command_is_nobodys_outcome() {
     let records = batch.commit.unwrap().records;
     assert_eq!((&records[0], records.len()), (&before, 2));
     batch.finished.into_iter().for_each(|request| request.finish(EPOCH, 1));
-    assert_eq!(answer.try_recv().unwrap().outcomes[0].as_ref().unwrap().len(), 1);
+    assert_eq!(response.try_recv().unwrap().outcomes[0].as_ref().unwrap().len(), 1);
 }

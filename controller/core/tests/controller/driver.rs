@@ -1,4 +1,4 @@
-//! The driver alone, over a store in memory and on virtual time: no sockets, no waiting.
+//! Tests the driver alone, with an in-memory store, virtual time and no sockets.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -36,7 +36,7 @@ fn options(id: ControllerId) -> Options {
     crate::support::options(id, "localhost:9093")
 }
 
-/// Starts controller 101. `live` replaces heartbeats as the proof of life.
+/// Starts a driver. If `live` is given, it replaces heartbeats as the source of liveness.
 fn start(
     store: &Arc<MemoryStore>,
     options: Options,
@@ -80,9 +80,9 @@ impl Running {
     }
 
     async fn submit(&self, command: Command) -> Outcome {
-        let (request, answer) = Request::new(vec![command]);
+        let (request, response) = Request::new(vec![command]);
         self.requests.send(request).await.unwrap();
-        answer.await.expect("the controller is active").outcomes.remove(0)
+        response.await.expect("the controller is active").outcomes.remove(0)
     }
 
     /// Registers a broker and unfences it. Returns its epoch.
@@ -168,7 +168,7 @@ async fn a_session_ends_nine_seconds_after_the_last_heartbeat() {
     }
     let fenced = running.until(|image| is_fenced(image, 1)).await;
     let silent_for = started.elapsed() - 10 * INTERVAL;
-    // No other broker is heard either, which gives it one interval more.
+    // No broker is sending heartbeats, so the session is extended by one interval.
     let due = SESSION + INTERVAL;
     assert!(silent_for >= due && silent_for < due + INTERVAL / 20, "{silent_for:?}");
     assert_eq!(fenced.image.brokers[&1].epoch, epoch);
@@ -192,7 +192,7 @@ async fn a_new_controller_gives_brokers_their_whole_session() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_live_set_decides_whatever_feeds_it() {
+async fn brokers_outside_the_live_set_are_fenced() {
     let store = Arc::new(MemoryStore::new(1));
     let (live, receiver) = watch::channel(BTreeSet::from([1, 2, 3]));
     let running = start(&store, options(101), Some(receiver.clone()));
@@ -207,7 +207,7 @@ async fn the_live_set_decides_whatever_feeds_it() {
     assert_eq!(leader(&image, "orders"), Some(2));
     assert!(!is_fenced(&image, 2));
 
-    // One more dies while nobody leads. The next controller sees it at once.
+    // Another broker dies while there is no active controller. The next one fences it at once.
     store.depose();
     running.publication.subscribe().wait_for(Option::is_none).await.unwrap();
     assert!(live.send_if_modified(|live| live.remove(&2)));
@@ -218,7 +218,7 @@ async fn the_live_set_decides_whatever_feeds_it() {
     assert_eq!(started.elapsed(), Duration::ZERO);
     assert_eq!((leader(&image, "orders"), is_fenced(&image, 3)), (None, false));
 
-    // It has come back, was unfenced, and its proof of life is gone before that is committed.
+    // Broker 2 returns, but leaves the live set again before its unfencing is committed.
     assert!(live.send_if_modified(|live| live.insert(2)));
     assert!(live.send_if_modified(|live| live.remove(&2)));
     let epoch = image.brokers[&2].epoch;
@@ -227,7 +227,7 @@ async fn the_live_set_decides_whatever_feeds_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn leaders_move_back_five_seconds_after_takeover_and_then_from_time_to_time() {
+async fn leaders_are_rebalanced_five_seconds_after_takeover_and_then_periodically() {
     let interval = Duration::from_secs(300);
     let balance = Some(Balance { interval, imbalance_percentage: 10 });
     let options = Options { balance, ..options(101) };
@@ -248,13 +248,13 @@ async fn leaders_move_back_five_seconds_after_takeover_and_then_from_time_to_tim
         running.until(|image| leader(image, "orders") == Some(1)).await;
         assert_eq!(started.elapsed().as_secs(), at.as_secs());
     }
-    // By hand it needs no waiting, and there is nothing to do.
+    // A manual election is handled at once, and fails because the preferred replica already leads.
     let partition = TopicPartition::new("orders", 0);
     let elect = Command::ElectLeader { partition, election: Election::Preferred };
     assert!(running.submit(elect).await.is_err());
 }
 
-/// Broker 2 takes broker 1 back into the ISR of its partition.
+/// Makes broker 2, the leader, add broker 1 back to the ISR.
 async fn rejoin(running: &Running, image: &ClusterImage) {
     let partition = image.partition(&Arc::from("orders"), 0).unwrap();
     let isr = [1, 2].map(|id| (id, image.brokers[&id].epoch)).to_vec();
@@ -271,9 +271,9 @@ async fn rejoin(running: &Running, image: &ClusterImage) {
     running.submit(alter).await.unwrap();
 }
 
-/// The store's own form of a value can be longer than ours.
+/// A store may reject a record that passed the size check, because its own encoding can be longer.
 #[tokio::test(start_paused = true)]
-async fn a_value_that_the_store_refuses_is_answered_and_holds_up_nobody() {
+async fn a_record_that_the_store_rejects_fails_only_its_own_command() {
     let running = start(&Arc::new(MemoryStore::new(1)), options(101), None);
     let epoch = running.elect();
     running.until(|_| true).await;
@@ -284,16 +284,16 @@ async fn a_value_that_the_store_refuses_is_answered_and_holds_up_nobody() {
         let incarnation = Uuid::from_u128(name.len() as u128);
         Command::RegisterBroker(registration(2, incarnation, listeners))
     };
-    // One batch: what comes before the refused command, beside it and behind it is decided all the same.
-    let (first, first_answer) =
+    // The commands before and after the rejected one in the same batch still succeed.
+    let (first, first_response) =
         Request::new(vec![create_topic("a", vec![1]), describe("long", 5000)]);
-    let (second, second_answer) = Request::new(vec![create_topic("b", vec![1])]);
+    let (second, second_response) = Request::new(vec![create_topic("b", vec![1])]);
     running.requests.send(first).await.unwrap();
     running.requests.send(second).await.unwrap();
-    let outcomes = first_answer.await.unwrap().outcomes;
+    let outcomes = first_response.await.unwrap().outcomes;
     assert!(outcomes[0].is_ok(), "{outcomes:?}");
     assert!(matches!(outcomes[1], Err(ControlError::InvalidRequest(_))), "{outcomes:?}");
-    assert!(second_answer.await.unwrap().outcomes[0].is_ok());
+    assert!(second_response.await.unwrap().outcomes[0].is_ok());
     let after = running.publication.current().unwrap();
     assert_eq!((after.epoch, after.image.topics.len()), (epoch, 2));
     assert!(!after.image.brokers.contains_key(&2));
@@ -304,10 +304,10 @@ async fn a_value_that_the_store_refuses_is_answered_and_holds_up_nobody() {
 async fn requests_to_a_standby_are_dropped() {
     let running = start(&Arc::new(MemoryStore::new(1)), options(101), None);
     running.store.elect(102);
-    let (request, answer) = Request::new(vec![Command::Reconcile]);
+    let (request, response) = Request::new(vec![Command::Reconcile]);
     running.requests.send(request).await.unwrap();
-    assert!(answer.await.is_err());
-    // And the driver ends when nobody can ask any more.
+    assert!(response.await.is_err());
+    // The driver stops when all request senders are dropped.
     let Running { requests, task, .. } = running;
     drop(requests);
     assert!(task.await.unwrap().is_ok());

@@ -1,4 +1,5 @@
-//! How controllers react to servers that have seen other metadata, and to ports that always refuse.
+//! Tests how controllers handle servers that have seen other metadata, and ports that always refuse
+//! connections.
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ async fn with_topic() -> (Ensemble, TestController, TestBroker) {
     (ensemble, controller, broker)
 }
 
-/// As a broker with this id and mark, or as a tool.
+/// Calls DescribeQuorum as a broker with this id and mark, or as a tool if `from` is `None`.
 async fn describe(controller: &TestController, from: Option<(i32, &Mark)>) -> DescribeQuorumReply {
     let request = DescribeQuorumRequest {
         cluster_id: CLUSTER.into(),
@@ -97,15 +98,15 @@ async fn a_controller_that_only_missed_an_election_serves_when_it_is_elected_aga
 
 #[tokio::test]
 async fn a_port_that_has_always_refused_is_no_proof_of_death() {
-    let (_ensemble, controller, mut witness) = with_topic().await;
+    let (_ensemble, controller, mut observer) = with_topic().await;
     let (mut firewalled, mut dying) = (controller.broker(2).await, controller.broker(3).await);
     firewalled.listener = None;
     firewalled.serve().await;
     firewalled.disconnect();
     dying.serve().await;
     dying.reached_by(1).await;
-    witness.until(|image| image.is_active(3)).await;
+    observer.until(|image| image.is_active(3)).await;
     drop(dying);
-    witness.until(|image| !image.is_active(3)).await;
-    assert!(witness.image.is_active(2));
+    observer.until(|image| !image.is_active(3)).await;
+    assert!(observer.image.is_active(2));
 }

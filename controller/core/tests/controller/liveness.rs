@@ -45,16 +45,16 @@ fn a_session_ends_when_no_heartbeat_renews_it() {
     assert_eq!(sessions.live(), BTreeSet::from([2]));
 }
 
-/// The broker sends a second heartbeat before the first one is answered.
+/// The broker sends a second heartbeat before it gets the response to the first.
 #[test]
-fn a_session_that_had_run_out_vouches_for_nobody_before_a_decision_has_passed() {
+fn a_heartbeat_after_session_expiry_waits_for_pending_decisions() {
     let mut sessions = sessions();
     sessions.begin(&image([broker(1, 10), broker(2, 11)]), 100, 0);
     sessions.beat(&beat(2, 11, 100), 100, 9000);
     sessions.expire(9000);
     let first = sessions.beat(&beat(1, 10, 100), 100, 9100).expect("it had run out");
     assert_eq!(sessions.beat(&beat(1, 10, 100), 100, 9101), Some(first));
-    // It runs out once more: the decision of before says nothing about that.
+    // The session expires again. Completing the first revival does not complete the second.
     sessions.beat(&beat(2, 11, 100), 100, 18_000);
     sessions.expire(18_200);
     let second = sessions.beat(&beat(1, 10, 100), 100, 18_300).expect("it had run out");
@@ -65,11 +65,11 @@ fn a_session_that_had_run_out_vouches_for_nobody_before_a_decision_has_passed() 
 }
 
 #[test]
-fn while_no_broker_is_heard_sessions_last_one_heartbeat_longer() {
+fn sessions_last_one_interval_longer_while_no_broker_sends_heartbeats() {
     let mut sessions = sessions();
     sessions.begin(&image([broker(1, 10), broker(2, 11)]), 100, 0);
     sessions.beat(&beat(1, 10, 100), 100, 1500);
-    // Another controller may take over now, before anybody is fenced.
+    // Another controller may take over now, before any broker is fenced.
     assert!(sessions.expire(9000));
     assert_eq!(sessions.live(), BTreeSet::from([1, 2]));
     assert!(sessions.expire(10_500));
@@ -94,14 +94,14 @@ fn a_takeover_gives_every_unfenced_broker_a_fresh_session() {
 }
 
 #[test]
-fn brokers_that_could_not_be_heard_get_one_more_interval() {
+fn brokers_get_one_more_interval_after_a_controller_stall() {
     let mut sessions = sessions();
     sessions.begin(&image([broker(1, 10), broker(2, 11)]), 100, 0);
-    // This process was stopped from 1000 to 60000.
+    // The controller process was paused from 1000 to 60000.
     sessions.expire(60_000);
     assert_eq!(sessions.live(), BTreeSet::from([1, 2]));
     sessions.beat(&beat(1, 10, 100), 100, 60_100);
-    // It is stopped again: broker 2 has had its extra time, broker 1 has not.
+    // The process is paused again. Broker 2 has used its extension, and broker 1 has not.
     sessions.expire(90_000);
     assert_eq!(sessions.live(), BTreeSet::from([1]));
 }
@@ -115,24 +115,24 @@ fn a_broker_is_unfenced_once_it_has_applied_its_own_registration() {
 
     let behind = Beat { applied: None, ..beat(1, 10, 0) };
     sessions.beat(&behind, 100, 0);
-    assert_eq!(sessions.wish(&behind, &image, &sessions.live()), HeartbeatAction::Nothing);
+    assert_eq!(sessions.action(&behind, &image, &sessions.live()), HeartbeatAction::Nothing);
     let behind = beat(1, 10, 99);
     sessions.beat(&behind, 105, 0);
     assert!(!sessions.is_caught_up(1));
-    assert_eq!(sessions.wish(&behind, &image, &sessions.live()), HeartbeatAction::Nothing);
+    assert_eq!(sessions.action(&behind, &image, &sessions.live()), HeartbeatAction::Nothing);
 
     let ready = beat(1, 10, 100);
     sessions.beat(&ready, 110, 0);
     assert!(sessions.is_caught_up(1));
-    assert_eq!(sessions.wish(&ready, &image, &sessions.live()), HeartbeatAction::Unfence);
-    // What counts as life may be something else than heartbeats.
-    assert_eq!(sessions.wish(&ready, &image, &BTreeSet::new()), HeartbeatAction::Nothing);
+    assert_eq!(sessions.action(&ready, &image, &sessions.live()), HeartbeatAction::Unfence);
+    // A broker outside the live set stays fenced, even though it sends heartbeats.
+    assert_eq!(sessions.action(&ready, &image, &BTreeSet::new()), HeartbeatAction::Nothing);
     let recovering = Beat { want_fence: true, ..ready };
-    assert_eq!(sessions.wish(&recovering, &image, &sessions.live()), HeartbeatAction::Nothing);
+    assert_eq!(sessions.action(&recovering, &image, &sessions.live()), HeartbeatAction::Nothing);
 }
 
 #[test]
-fn a_new_incarnation_has_everything_to_prove_again() {
+fn a_new_incarnation_must_catch_up_again() {
     let mut sessions = sessions();
     sessions.begin(&image([broker(1, 10)]), 100, 0);
     sessions.beat(&beat(1, 10, 500), 500, 0);
@@ -148,11 +148,11 @@ fn a_serving_broker_can_ask_to_be_fenced() {
     sessions.begin(&image, 100, 0);
     let beat = Beat { want_fence: true, ..beat(1, 10, 100) };
     sessions.beat(&beat, 100, 0);
-    assert_eq!(sessions.wish(&beat, &image, &sessions.live()), HeartbeatAction::Fence);
+    assert_eq!(sessions.action(&beat, &image, &sessions.live()), HeartbeatAction::Fence);
 }
 
 #[test]
-fn a_leaving_broker_goes_when_all_others_know_that_it_leads_nothing() {
+fn controlled_shutdown_waits_until_active_brokers_apply_the_leader_changes() {
     let leave = Beat { want_shutdown: true, ..beat(1, 10, 100) };
     let mut image = image([broker(1, 10), broker(2, 11), broker(3, 12)]);
     image.apply(&partition(1, &[1, 2]));
@@ -160,20 +160,20 @@ fn a_leaving_broker_goes_when_all_others_know_that_it_leads_nothing() {
     sessions.begin(&image, 100, 0);
     sessions.beat(&leave, 100, 0);
     assert_eq!(
-        sessions.wish(&leave, &image, &sessions.live()),
+        sessions.action(&leave, &image, &sessions.live()),
         HeartbeatAction::BeginControlledShutdown
     );
 
-    // The leadership has moved at 101; the brokers have yet to hear of it.
+    // The leadership moved at offset 101, which not all brokers have applied yet.
     image.apply(&Record::Broker(Broker { in_controlled_shutdown: true, ..broker(1, 10) }));
     image.apply(&partition(2, &[2]));
     sessions.shutdown_began(1, 10, 101);
     sessions.beat(&beat(2, 11, 101), 101, 0);
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), HeartbeatAction::Nothing);
-    // Broker 3 dies: it is not waited for.
+    assert_eq!(sessions.action(&leave, &image, &sessions.live()), HeartbeatAction::Nothing);
+    // Broker 3's session expires, so the shutdown no longer waits for it.
     sessions.beat(&beat(2, 11, 101), 101, 5000);
     sessions.expire(9000);
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
+    assert_eq!(sessions.action(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
 }
 
 #[test]
@@ -185,15 +185,15 @@ fn only_leaderships_that_can_move_hold_up_a_shutdown() {
     sessions.begin(&image, 100, 0);
 
     image.apply(&partition(1, &[1, 2]));
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
-    // Broker 2 is back in time.
+    assert_eq!(sessions.action(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
+    // Broker 2 is unfenced before the shutdown completes, so the leadership can move.
     image.apply(&Record::Broker(broker(2, 11)));
     assert_eq!(
-        sessions.wish(&leave, &image, &sessions.live()),
+        sessions.action(&leave, &image, &sessions.live()),
         HeartbeatAction::BeginControlledShutdown
     );
     image.apply(&Record::Broker(Broker { fenced: true, ..broker(1, 10) }));
-    assert_eq!(sessions.wish(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
+    assert_eq!(sessions.action(&leave, &image, &sessions.live()), HeartbeatAction::Leave);
 }
 
 #[test]
@@ -204,13 +204,13 @@ fn a_read_only_broker_leads_only_what_no_other_can() {
     let mut sessions = sessions();
     sessions.begin(&image, 100, 0);
     sessions.beat(&full, 100, 0);
-    let wish = |beat: &Beat, image: &_| sessions.wish(beat, image, &sessions.live());
-    assert_eq!(wish(&full, &image), HeartbeatAction::BeginControlledShutdown);
+    let action = |beat: &Beat, image: &_| sessions.action(beat, image, &sessions.live());
+    assert_eq!(action(&full, &image), HeartbeatAction::BeginControlledShutdown);
     image.apply(&Record::Broker(Broker { in_controlled_shutdown: true, ..broker(1, 10) }));
-    assert_eq!(wish(&full, &image), HeartbeatAction::Nothing);
-    assert_eq!(wish(&beat(1, 10, 100), &image), HeartbeatAction::Unfence, "it has space again");
+    assert_eq!(action(&full, &image), HeartbeatAction::Nothing);
+    assert_eq!(action(&beat(1, 10, 100), &image), HeartbeatAction::Unfence, "it has space again");
     image.apply(&partition(2, &[2]));
-    assert_eq!(wish(&full, &image), HeartbeatAction::Fence);
+    assert_eq!(action(&full, &image), HeartbeatAction::Fence);
     image.apply(&Record::Broker(Broker { fenced: true, ..broker(1, 10) }));
-    assert_eq!(wish(&full, &image), HeartbeatAction::Nothing);
+    assert_eq!(action(&full, &image), HeartbeatAction::Nothing);
 }

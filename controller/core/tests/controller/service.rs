@@ -20,7 +20,7 @@ use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tonic::Code;
 
-/// An ensemble whose controller 101 is active, that controller, and broker 1, which serves.
+/// Returns an ensemble, its active controller 101, and the unfenced broker 1.
 async fn serving() -> (Ensemble, TestController, TestBroker) {
     let ensemble = Ensemble::new();
     let controller = ensemble.start(101).await;
@@ -38,7 +38,7 @@ async fn a_broker_registers_catches_up_and_serves() {
     let mut broker = controller.broker(1).await;
     broker.try_register().await.unwrap();
 
-    // Registered, but it has not applied anything yet.
+    // The broker is registered, but has not applied any metadata yet.
     let reply = broker.beat(false, false).await;
     assert!(reply.fenced && !reply.caught_up && !reply.stale_broker_epoch);
     broker.watch().await;
@@ -58,7 +58,7 @@ async fn a_broker_registers_catches_up_and_serves() {
 }
 
 #[tokio::test]
-async fn who_submits_reads_its_own_writes() {
+async fn a_submitter_reads_its_own_writes() {
     let ensemble = Ensemble::new();
     let controller = ensemble.start(101).await;
     let epoch = ensemble.elect(&controller);
@@ -78,9 +78,9 @@ async fn who_submits_reads_its_own_writes() {
     assert_eq!(broker.image.topics["orders"].partitions, 1);
 }
 
-/// gRPC takes 4 MiB. Who got no answer would ask again and again.
+/// gRPC messages are limited to 4 MiB. A caller whose response exceeded that would retry forever.
 #[tokio::test]
-async fn a_topic_of_many_partitions_is_answered_and_committed_once() {
+async fn a_topic_with_many_partitions_gets_a_response_and_is_committed_once() {
     let (_ensemble, _controller, mut broker) = serving().await;
     let name = "long-".repeat(49);
     let Command::CreateTopic(mut large) = create_topic(&name, vec![1]) else { unreachable!() };
@@ -94,7 +94,7 @@ async fn a_topic_of_many_partitions_is_answered_and_committed_once() {
 }
 
 #[tokio::test]
-async fn another_clusters_requests_are_refused() {
+async fn another_clusters_requests_are_rejected() {
     let ensemble = Ensemble::new();
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
@@ -117,7 +117,7 @@ async fn another_clusters_requests_are_refused() {
     let outcomes = client.submit(garbage(0xff)).await.unwrap().into_inner().outcomes;
     let outcome = codec::decode_outcome(&outcomes[0]).unwrap();
     assert!(matches!(outcome, Err(ControlError::UnsupportedVersion(_))), "{outcome:?}");
-    // A tool that asks which cluster this is cannot name it.
+    // A tool may omit the cluster id in order to discover it.
     let reply = client.describe_quorum(DescribeQuorumRequest::default()).await.unwrap();
     assert_eq!(reply.into_inner().cluster_id, CLUSTER);
 }
@@ -142,7 +142,7 @@ async fn a_standby_names_the_active_controller() {
     let reply = reply.into_inner();
     assert_eq!((reply.active_id, reply.answered_by, reply.members.len()), (101, 102, 2));
 
-    // It has made itself known to the active one.
+    // The standby has registered with the active controller.
     let mut watcher = active.broker(2).await;
     watcher.try_register().await.unwrap();
     watcher.watch().await;
@@ -159,7 +159,7 @@ async fn leadership_moves_when_it_is_asked_to() {
     let request = TransferLeadershipRequest { cluster_id: CLUSTER.into(), to_id: second.id };
     let reply = broker.client.transfer_leadership(request.clone()).await.unwrap();
     assert_eq!(reply.into_inner().not_active, None);
-    // The stream ends; the broker moves on and is not fenced by that.
+    // The stream ends, and the broker moves to the new controller without being fenced.
     while broker.update().await.is_some() {}
     let reply = broker.client.transfer_leadership(request).await.unwrap().into_inner();
     assert_eq!(reply.not_active.unwrap().active_id, 102);
@@ -172,7 +172,7 @@ async fn leadership_moves_when_it_is_asked_to() {
 }
 
 #[tokio::test]
-async fn who_votes_is_changed_only_by_the_active_one_and_where_somebody_votes() {
+async fn voter_changes_require_the_active_controller_and_a_store_with_voters() {
     let ensemble = Ensemble::new();
     let (first, second) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&first);
@@ -183,12 +183,12 @@ async fn who_votes_is_changed_only_by_the_active_one_and_where_somebody_votes() 
     assert_eq!(reply.not_active.unwrap().active_id, 101);
 
     broker.client = first.client(Credentials::none()).await;
-    let refused = broker.client.change_quorum(request.clone()).await.unwrap_err();
-    assert_eq!(refused.code(), Code::FailedPrecondition, "{refused}");
+    let rejected = broker.client.change_quorum(request.clone()).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::FailedPrecondition, "{rejected}");
     let change = Some(Change::RemoveDirectoryId("no directory".into()));
     let garbled = ChangeQuorumRequest { change, ..request };
-    let refused = broker.client.change_quorum(garbled).await.unwrap_err();
-    assert_eq!(refused.code(), Code::InvalidArgument, "{refused}");
+    let rejected = broker.client.change_quorum(garbled).await.unwrap_err();
+    assert_eq!(rejected.code(), Code::InvalidArgument, "{rejected}");
 }
 
 #[tokio::test]
@@ -225,7 +225,7 @@ async fn a_commit_whose_outcome_is_unknown_is_looked_up() {
         let reply = submit(&mut broker.client, slice::from_ref(&create)).await.unwrap();
         assert!(reply.not_active.is_some());
         while broker.update().await.is_some() {}
-        // The controller loads and serves again, still in its epoch, and the retry settles it.
+        // The controller reloads and serves again in the same epoch, and the retry succeeds.
         assert!(broker.submit(create).await.is_ok());
         broker.watch().await;
         broker.until(|image| image.topics.contains_key(topic)).await;
@@ -234,7 +234,7 @@ async fn a_commit_whose_outcome_is_unknown_is_looked_up() {
 }
 
 #[tokio::test]
-async fn a_full_queue_refuses() {
+async fn a_full_queue_rejects_requests() {
     let (ensemble, controller, mut broker) = serving().await;
 
     // On a slow machine, the calls delay HTTP/2 pings past their timeout. So stop the clock: a
@@ -244,7 +244,7 @@ async fn a_full_queue_refuses() {
     tokio::time::pause();
 
     let held = ensemble.store.hold().await;
-    // One is in flight, 512 wait, and a connection carries 256 at once.
+    // One request is in flight, 512 are queued, and a connection carries 256 calls at once.
     let mut calls = tokio::task::JoinSet::new();
     for connection in 0..4 {
         let client = controller.client(Credentials::none()).await;
@@ -254,9 +254,9 @@ async fn a_full_queue_refuses() {
             calls.spawn(async move { submit(&mut client, &[topic]).await });
         }
     }
-    // The queue is full and the others are refused, while heartbeats are answered as ever.
-    let refused = calls.join_next().await.unwrap().unwrap().unwrap_err();
-    assert_eq!(refused.code(), Code::ResourceExhausted);
+    // The queue is full, so further requests are rejected, but heartbeats still succeed.
+    let rejected = calls.join_next().await.unwrap().unwrap().unwrap_err();
+    assert_eq!(rejected.code(), Code::ResourceExhausted);
     assert!(!broker.beat(false, false).await.fenced);
     drop(held);
     let mut done = 0;
@@ -273,9 +273,9 @@ async fn a_full_queue_refuses() {
     assert!(broker.submit(create_topic("last", vec![1])).await.is_ok());
 }
 
-/// A connection that says nothing takes a place that a member of the cluster may need.
+/// An idle connection uses a slot that a cluster member may need.
 #[tokio::test(start_paused = true)]
-async fn a_connection_over_which_nobody_calls_is_closed() {
+async fn a_connection_without_calls_is_closed() {
     let ensemble = Ensemble::new();
     let controller = ensemble.start(101).await;
     let mut silent = TcpStream::connect(&controller.endpoint).await.unwrap();
@@ -297,11 +297,12 @@ async fn a_heartbeat_does_not_wait_behind_commands() {
     let first = [create_topic("first", vec![1])];
     let first = tokio::spawn(async move { submit(&mut client, &first).await.unwrap() });
     ensemble.store.waiting.subscribe().wait_for(|waiting| *waiting == 1).await.unwrap();
-    // A whole batch. With the heartbeat in front, its last command waits for the next one.
+    // These fill a batch. If the heartbeat goes first, the last command moves to the next batch.
     let topics: Vec<_> = (0..BATCH_COMMANDS_MAX)
         .map(|index| create_topic(&format!("topic-{index}"), vec![1]))
         .collect();
-    // Calls of one connection begin in order: those before have arrived when this one is answered.
+    // Calls on one connection start in order, so a response to this one shows that the earlier
+    // calls have arrived.
     let ask = |mut client: ControllerClient| async move {
         client.describe_quorum(DescribeQuorumRequest::default()).await.unwrap();
     };
@@ -343,9 +344,9 @@ async fn a_silent_broker_is_fenced_when_its_session_ends() {
     broker.update().await.unwrap();
     broker.beat(false, false).await;
     broker.until(|image| !image.brokers[&1].fenced).await;
-    // It keeps its stream and says nothing any more.
+    // The broker keeps its stream open, but stops sending heartbeats.
     broker.until(|image| image.brokers[&1].fenced).await;
-    // It comes back as the same incarnation.
+    // The same incarnation resumes sending heartbeats.
     broker.beat(false, false).await;
     broker.until(|image| !image.brokers[&1].fenced).await;
 }
@@ -355,12 +356,12 @@ async fn a_broker_whose_process_died_is_fenced_at_once() {
     let ensemble = Ensemble::new();
     let controller = ensemble.start(101).await;
     ensemble.elect(&controller);
-    let (mut dying, mut witness) = (controller.broker(1).await, controller.broker(2).await);
+    let (mut dying, mut observer) = (controller.broker(1).await, controller.broker(2).await);
     dying.serve().await;
-    witness.serve().await;
+    observer.serve().await;
     drop(dying);
-    witness.until(|image| image.brokers[&1].fenced).await;
-    assert!(!witness.image.brokers[&2].fenced);
+    observer.until(|image| image.brokers[&1].fenced).await;
+    assert!(!observer.image.brokers[&2].fenced);
 }
 
 #[tokio::test]
@@ -368,7 +369,7 @@ async fn a_broker_that_only_lost_its_connection_is_not_fenced() {
     let (_ensemble, _controller, mut broker) = serving().await;
     broker.reached_by(1).await;
     broker.disconnect();
-    // The probe connects, and has come to its conclusion once it hangs up.
+    // The probe connects, and has finished once it closes the connection.
     let (mut probe, _) = broker.listener.as_ref().unwrap().accept().await.unwrap();
     assert_eq!(probe.read(&mut [0]).await.unwrap(), 0);
     assert!(!broker.beat(false, false).await.fenced);
@@ -387,7 +388,7 @@ async fn a_probe_that_is_cancelled_does_not_hide_the_result_of_another() {
     }
     for broker in [&mut dying, &mut returning] {
         broker.disconnect();
-        // Its probe is running.
+        // Wait until this broker's probe is running.
         broker.reached_by(1).await;
     }
     // This cancels one probe. The end of the other is the only event that follows.
@@ -397,22 +398,22 @@ async fn a_probe_that_is_cancelled_does_not_hide_the_result_of_another() {
 }
 
 #[tokio::test]
-async fn a_new_controller_probes_brokers_that_do_not_come() {
+async fn a_new_controller_probes_brokers_that_do_not_connect() {
     let ensemble = Ensemble::new();
     let (old, new) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&old);
-    let (mut dying, mut witness) = (old.broker(1).await, old.broker(2).await);
+    let (mut dying, mut observer) = (old.broker(1).await, old.broker(2).await);
     dying.serve().await;
-    witness.serve().await;
+    observer.serve().await;
     dying.reached_by(2).await;
     ensemble.elect(&new);
     drop(old);
     drop(dying);
-    witness.client = new.client(Credentials::none()).await;
-    assert!(witness.submit(Command::Reconcile).await.is_ok());
-    witness.watch().await;
-    witness.until(|image| image.brokers[&1].fenced).await;
-    assert!(!witness.image.brokers[&2].fenced);
+    observer.client = new.client(Credentials::none()).await;
+    assert!(observer.submit(Command::Reconcile).await.is_ok());
+    observer.watch().await;
+    observer.until(|image| image.brokers[&1].fenced).await;
+    assert!(!observer.image.brokers[&2].fenced);
 }
 
 #[tokio::test]
@@ -420,18 +421,18 @@ async fn a_restarted_broker_replaces_its_dead_incarnation() {
     let (_ensemble, controller, mut broker) = serving().await;
     let old_epoch = broker.epoch;
 
-    // A second process with the same id cannot push out one that is connected.
+    // A second process with the same id cannot replace a connected broker.
     let mut impostor = controller.broker(1).await;
     assert_eq!(impostor.try_register().await, Err(ControlError::DuplicateBrokerRegistration(1)));
 
-    // The new process is up and holds the port before anybody noticed the death of the old one.
+    // The new process holds the port before the controller notices that the old one has exited.
     let mut restarted = controller.broker(1).await;
     restarted.port = broker.port;
     restarted.listener = broker.listener.take();
     broker.disconnect();
     let registered = async {
         while restarted.try_register().await.is_err() {
-            // Until the controller has seen that the stream is gone.
+            // Retry until the controller sees that the stream has closed.
             tokio::task::yield_now().await;
         }
     };
@@ -458,24 +459,24 @@ async fn a_leaving_broker_hands_over_its_partitions_first() {
     assert!(!reply.may_shutdown && !reply.fenced);
     staying.until(|image| partition(image) == Some(Some(2))).await;
     assert!(staying.image.brokers[&1].in_controlled_shutdown);
-    // It waits until the other has said that it knows.
+    // The shutdown waits until the other broker reports that it has applied the change.
     assert!(!leaving.beat(false, true).await.may_shutdown);
     staying.beat(false, false).await;
     let reply = leaving.beat(false, true).await;
     assert!(reply.may_shutdown && reply.fenced);
-    // And once more, should the answer have been lost.
+    // A retry gets the same result, in case the response was lost.
     assert!(leaving.beat(false, true).await.may_shutdown);
     staying.until(|image| image.brokers[&1].fenced).await;
 }
 
 #[tokio::test]
-async fn a_secret_keeps_strangers_out() {
+async fn a_cluster_secret_rejects_unauthenticated_callers() {
     let secret = Secret::new(b"0123456789abcdef").unwrap();
     let ensemble = Ensemble { secret: Some(secret.clone()), ..Ensemble::new() };
     let (active, _standby) = (ensemble.start(101).await, ensemble.start(102).await);
     ensemble.elect(&active);
-    let mut stranger = active.client(Credentials::none()).await;
-    let status = submit(&mut stranger, &[Command::Reconcile]).await.unwrap_err();
+    let mut unauthenticated = active.client(Credentials::none()).await;
+    let status = submit(&mut unauthenticated, &[Command::Reconcile]).await.unwrap_err();
     assert_eq!(status.code(), Code::Unauthenticated);
 
     let client = active.client(TestBroker::credentials(&secret, 1)).await;

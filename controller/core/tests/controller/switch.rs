@@ -1,5 +1,4 @@
-//! The live switch from one store in memory to another, with real controllers and brokers that are only
-//! gRPC clients.
+//! Tests the live switch between in-memory stores, with real controllers and fake brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::pending;
@@ -31,34 +30,34 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tonic::service::Routes;
 
-/// Everything that controllers of a test share: stores by name and generation.
+/// The state that the controllers of a test share, including the stores by name and generation.
 #[derive(Default)]
 struct World {
     stores: Mutex<BTreeMap<(String, u32), Arc<GatedStore>>>,
     endpoints: Mutex<BTreeMap<ControllerId, String>>,
-    coordinations: Mutex<BTreeMap<ControllerId, StoreMultiplexer>>,
+    multiplexers: Mutex<BTreeMap<ControllerId, StoreMultiplexer>>,
     opened: watch::Sender<usize>,
-    /// How often somebody looked for other controllers.
-    asked: watch::Sender<usize>,
-    /// What controllers keep on their disks.
+    /// How many times a controller has looked up its peers.
+    peer_lookups: watch::Sender<usize>,
+    /// The hints that controllers have persisted.
     hints: Mutex<BTreeMap<ControllerId, Hint>>,
-    /// Whether these disks take nothing more.
+    /// Whether persisting a hint fails.
     disks_are_full: AtomicBool,
-    /// The controller that the way to an ensemble is closed to.
-    cut_off: Mutex<Option<ControllerId>>,
-    /// The brokers that an ensemble sees, where the test cares.
+    /// The controller that cannot reach the target store.
+    partitioned: Mutex<Option<ControllerId>>,
+    /// The brokers that hold a znode in the ensemble, if the test sets them.
     seen: Mutex<Option<watch::Receiver<BTreeSet<BrokerId>>>>,
 }
 
-/// The one with which the cluster was founded.
-fn founded() -> Store {
+/// The store in which the cluster was bootstrapped.
+fn initial_store() -> Store {
     Store::Raft { group: Uuid::nil(), voters: Vec::new() }
 }
 
 impl World {
-    /// Lets a controller that slept reach the others, once it has looked for them in vain.
+    /// Makes the controllers of `others` reachable, after a first peer search has missed them.
     async fn reach(&self, others: &Self) {
-        self.asked.subscribe().wait_for(|asked| *asked > 0).await.unwrap();
+        self.peer_lookups.subscribe().wait_for(|peer_lookups| *peer_lookups > 0).await.unwrap();
         let others = others.endpoints.lock().unwrap().clone();
         self.endpoints.lock().unwrap().extend(others);
     }
@@ -101,14 +100,14 @@ impl World {
         let known = self.hints.lock().unwrap().get(&id).cloned();
         let hint = known.unwrap_or_else(|| Hint {
             generation: FIRST_GENERATION,
-            home: founded(),
+            home: initial_store(),
             target: None,
             lost_before: 0,
         });
         let stores = Arc::new(MemoryStores { world: self.clone(), id });
         let first = stores.quorum(&hint.home, hint.generation);
         let multiplexer = StoreMultiplexer::new(id, stores, hint, first);
-        self.coordinations.lock().unwrap().insert(id, multiplexer.clone());
+        self.multiplexers.lock().unwrap().insert(id, multiplexer.clone());
         running.spawn(async move {
             node.run_in(listener, multiplexer, pending()).await.unwrap();
         });
@@ -118,7 +117,7 @@ impl World {
 
 struct MemoryStores {
     world: Arc<World>,
-    /// Whose they are.
+    /// The controller that owns these stores.
     id: ControllerId,
 }
 
@@ -148,8 +147,8 @@ impl Stores for MemoryStores {
     }
 
     async fn check(&self, _: &Store) -> Result<(), StoreError> {
-        let is_cut_off = *self.world.cut_off.lock().unwrap() == Some(self.id);
-        if is_cut_off { Err(StoreError::rejected("no way there")) } else { Ok(()) }
+        let is_partitioned = *self.world.partitioned.lock().unwrap() == Some(self.id);
+        if is_partitioned { Err(StoreError::rejected("no way there")) } else { Ok(()) }
     }
 
     async fn inspect(&self, store: &Store) -> Result<Contents, StoreError> {
@@ -186,7 +185,7 @@ impl Stores for MemoryStores {
 
     fn controllers(&self) -> Vec<String> {
         let known = self.world.endpoints.lock().unwrap().values().cloned().collect();
-        self.world.asked.send_modify(|asked| *asked += 1);
+        self.world.peer_lookups.send_modify(|peer_lookups| *peer_lookups += 1);
         known
     }
 }
@@ -246,11 +245,11 @@ async fn until(client: &mut ControllerClient, wanted: impl Fn(&DescribeModeReply
 }
 
 async fn change(client: &mut ControllerClient, to: &str) {
-    assert_eq!(objections(client, to).await, [""; 0]);
+    assert_eq!(try_change(client, to).await, [""; 0]);
 }
 
-/// Has the cluster switch, unless something speaks against it.
-async fn objections(client: &mut ControllerClient, to: &str) -> Vec<String> {
+/// Requests a switch, and returns the preconditions that failed.
+async fn try_change(client: &mut ControllerClient, to: &str) -> Vec<String> {
     let request = ChangeModeRequest {
         cluster_id: CLUSTER.into(),
         to: to.into(),
@@ -268,20 +267,20 @@ async fn a_cluster_moves_from_store_to_store_and_back() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
     let mut first = world.start(101, &mut running).await;
     let mut second = world.start(102, &mut running).await;
-    let home = world.store(&founded(), FIRST_GENERATION);
+    let home = world.store(&initial_store(), FIRST_GENERATION);
     home.elect(101);
     until(&mut first, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(first.clone(), 1).await;
     broker.serve().await;
     broker.submit(create_topic("before", vec![1])).await.unwrap();
 
-    // Another controller than the active one prepares the next store.
+    // A standby controller leads the target store.
     change(&mut first, "zookeeper").await;
     let target = world.newest(2).await;
     target.elect(102);
     until(&mut second, |reply, hint| reply.active && hint.generation == 2).await;
     until(&mut first, |reply, hint| !reply.active && hint.generation == 2).await;
-    // The old side lets its brokers go.
+    // The previously active controller ends the broker's stream.
     while broker.update().await.is_some() {}
 
     broker.client = second.clone();
@@ -292,7 +291,7 @@ async fn a_cluster_moves_from_store_to_store_and_back() {
     broker.submit(create_topic("between", vec![1])).await.unwrap();
     broker.until(|image| image.topics.contains_key("between")).await;
 
-    // And back, this time within one process.
+    // Switch back, this time with the same controller leading both stores.
     change(&mut second, "raft").await;
     let target = world.newest(4).await;
     target.elect(102);
@@ -305,10 +304,10 @@ async fn a_cluster_moves_from_store_to_store_and_back() {
 }
 
 #[tokio::test]
-async fn a_full_disk_learns_later_where_the_metadata_is() {
+async fn the_hint_is_persisted_once_a_full_disk_has_space() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
     let mut only = world.start(101, &mut running).await;
-    world.store(&founded(), FIRST_GENERATION).elect(101);
+    world.store(&initial_store(), FIRST_GENERATION).elect(101);
     until(&mut only, |reply, _| reply.active).await;
     change(&mut only, "zookeeper").await;
     let target = world.newest(1).await;
@@ -319,7 +318,7 @@ async fn a_full_disk_learns_later_where_the_metadata_is() {
     world.disks_are_full.store(false, Relaxed);
     let is_known = |hint: &Hint| hint.generation == 2;
     until(&mut only, |_, _| world.hints.lock().unwrap().get(&101).is_some_and(is_known)).await;
-    // It would be taken for what the next switch waits for.
+    // The problem must be cleared, or it would appear to block the next switch.
     until(&mut only, |reply, _| reply.problem.is_empty()).await;
 }
 
@@ -327,7 +326,7 @@ async fn a_full_disk_learns_later_where_the_metadata_is() {
 async fn a_copy_that_is_behind_catches_up_at_once() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
     let mut only = world.start(101, &mut running).await;
-    world.store(&founded(), FIRST_GENERATION).elect(101);
+    world.store(&initial_store(), FIRST_GENERATION).elect(101);
     until(&mut only, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(only.clone(), 1).await;
     broker.serve().await;
@@ -347,38 +346,38 @@ async fn a_copy_that_is_behind_catches_up_at_once() {
 }
 
 #[tokio::test]
-async fn a_switch_tells_who_cannot_follow() {
+async fn a_switch_reports_servers_that_cannot_reach_the_target() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
-    let (witness, seen) = watch::channel(BTreeSet::new());
+    let (znode_holders, seen) = watch::channel(BTreeSet::new());
     *world.seen.lock().unwrap() = Some(seen);
     let mut active = world.start(101, &mut running).await;
     world.start(102, &mut running).await;
-    world.store(&founded(), FIRST_GENERATION).elect(101);
+    world.store(&initial_store(), FIRST_GENERATION).elect(101);
     until(&mut active, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(active.clone(), 1).await;
     broker.serve().await;
     broker.until(|image| image.controllers.len() == 2).await;
 
-    *world.cut_off.lock().unwrap() = Some(102);
-    assert_eq!(objections(&mut active, "zookeeper").await, ["controller 102: no way there"]);
-    *world.cut_off.lock().unwrap() = None;
+    *world.partitioned.lock().unwrap() = Some(102);
+    assert_eq!(try_change(&mut active, "zookeeper").await, ["controller 102: no way there"]);
+    *world.partitioned.lock().unwrap() = None;
     change(&mut active, "zookeeper").await;
     world.newest(2).await.elect(101);
     until(&mut active, |reply, _| reply.problem.starts_with("broker 1 must reach")).await;
-    witness.send_replace(BTreeSet::from([1]));
+    znode_holders.send_replace(BTreeSet::from([1]));
     until(&mut active, |reply, hint| reply.active && hint.generation == 2).await;
     assert_eq!(describe(&mut active).await.problem, "");
 }
 
 #[tokio::test]
-async fn a_switch_is_cancelled_until_the_last_moment() {
+async fn a_switch_can_be_aborted_before_it_commits() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
     let mut only = world.start(101, &mut running).await;
-    let home = world.store(&founded(), FIRST_GENERATION);
+    let home = world.store(&initial_store(), FIRST_GENERATION);
     home.elect(101);
     until(&mut only, |reply, _| reply.active).await;
     change(&mut only, "zookeeper").await;
-    // Nobody is elected there: the copy does not begin.
+    // The target has no leader, so copying does not start.
     until(&mut only, |_, hint| hint.target.is_some()).await;
     change(&mut only, "").await;
     until(&mut only, |reply, hint| reply.active && hint.target.is_none()).await;
@@ -391,12 +390,12 @@ async fn an_unknown_outcome_is_looked_up() {
     for interruption in [Interruption::BeforeCommit, Interruption::AfterCommit] {
         let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
         let mut only = world.start(101, &mut running).await;
-        let home = world.store(&founded(), FIRST_GENERATION);
+        let home = world.store(&initial_store(), FIRST_GENERATION);
         home.elect(101);
         until(&mut only, |reply, _| reply.active).await;
         change(&mut only, "zookeeper").await;
         let target = world.newest(1).await;
-        // The next commit of the source is the record that leaves it.
+        // The source's next commit is the commit record of the switch.
         home.interrupt_next_commit(interruption);
         target.elect(101);
         until(&mut only, |reply, hint| reply.active && hint.generation == 2).await;
@@ -407,33 +406,33 @@ async fn an_unknown_outcome_is_looked_up() {
 async fn a_controller_that_was_left_behind_finds_the_others() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
     let mut first = world.start(101, &mut running).await;
-    world.store(&founded(), FIRST_GENERATION).elect(101);
+    world.store(&initial_store(), FIRST_GENERATION).elect(101);
     until(&mut first, |reply, _| reply.active).await;
     change(&mut first, "zookeeper").await;
     world.newest(1).await.elect(101);
     until(&mut first, |reply, hint| reply.active && hint.generation == 2).await;
 
-    // It leads the store that all others have left, and serves there.
+    // Controller 102 is active in a store that all other controllers have left.
     let left = Arc::new(World::default());
-    left.store(&founded(), FIRST_GENERATION).elect(102);
+    left.store(&initial_store(), FIRST_GENERATION).elect(102);
     let mut alone = left.start(102, &mut running).await;
     TestBroker::new(alone.clone(), 1).await.serve().await;
     left.reach(&world).await;
     until(&mut alone, |_, hint| hint.generation == 2).await;
 
-    // It prepares a store that was given up, and in which one election follows the other.
+    // Controller 103 has opened the target of an aborted switch, which holds constant elections.
     let left = Arc::new(World::default());
-    let home = left.store(&founded(), FIRST_GENERATION);
+    let home = left.store(&initial_store(), FIRST_GENERATION);
     let next = Some(Store::ZooKeeper { connect: "gone:2181".into() });
     let planned =
-        ModeRecord { generation: FIRST_GENERATION, serves: founded(), next, left_at_ms: 0 };
+        ModeRecord { generation: FIRST_GENERATION, serves: initial_store(), next, left_at_ms: 0 };
     home.commit(home.elect(9), &[Record::Mode(planned)]).await.unwrap();
     home.depose();
     let mut busy = left.start(103, &mut running).await;
-    let given_up = left.newest(1).await;
+    let aborted_target = left.newest(1).await;
     running.spawn(async move {
         loop {
-            given_up.elect(9);
+            aborted_target.elect(9);
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
     });
@@ -442,27 +441,27 @@ async fn a_controller_that_was_left_behind_finds_the_others() {
 }
 
 #[tokio::test]
-async fn a_store_that_was_given_up_for_lost_serves_nobody_when_it_comes_back() {
+async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
-    let mut told = world.start(101, &mut running).await;
-    let lost = world.store(&founded(), FIRST_GENERATION);
-    // It comes back in the moment in which a person gives it up.
+    let mut notified = world.start(101, &mut running).await;
+    let lost = world.store(&initial_store(), FIRST_GENERATION);
+    // The lost store comes back just as the operator abandons it.
     lost.elect(101);
-    until(&mut told, |reply, _| reply.active).await;
+    until(&mut notified, |reply, _| reply.active).await;
     let request = GiveUpStoresRequest { cluster_id: CLUSTER.into(), before_generation: 3 };
-    told.give_up_stores(request).await.unwrap();
-    until(&mut told, |reply, _| !reply.active).await;
+    notified.give_up_stores(request).await.unwrap();
+    until(&mut notified, |reply, _| !reply.active).await;
 
     running.shutdown().await;
     let mut again = world.start(101, &mut running).await;
     lost.elect(101);
-    // One that never heard of it learns it from the others, before it serves.
+    // A controller that missed the request learns of it from its peers before it serves.
     let mut late = world.start(102, &mut running).await;
     until(&mut late, |_, hint| hint.lost_before == 3).await;
     let epoch = lost.elect(102);
     // A controller can only become active if it sees itself as the leader.
     for (id, client) in [(101, &mut again), (102, &mut late)] {
-        let multiplexer = world.coordinations.lock().unwrap()[&id].clone();
+        let multiplexer = world.multiplexers.lock().unwrap()[&id].clone();
         let seen = *multiplexer.leadership().wait_for(|now| now.epoch == epoch).await.unwrap();
         assert_eq!(seen.leader, None);
         assert!(matches!(multiplexer.load().await, Err(CommitError::Fenced { .. })));
@@ -474,7 +473,7 @@ fn ensemble() -> Store {
     Store::ZooKeeper { connect: "zk1:2181".into() }
 }
 
-/// Stops all controllers right after the source was left, and gives the target these contents.
+/// Stops all controllers at the commit point of a switch, and gives the target these contents.
 async fn lose_the_copy(
     controllers: &[ControllerId],
     contents: impl Fn(Vec<Record>) -> Vec<Record>,
@@ -484,7 +483,7 @@ async fn lose_the_copy(
     for id in controllers {
         clients.push(world.start(*id, &mut running).await);
     }
-    let (active, home) = (&mut clients[0], world.store(&founded(), FIRST_GENERATION));
+    let (active, home) = (&mut clients[0], world.store(&initial_store(), FIRST_GENERATION));
     let epoch = home.elect(101);
     until(active, |reply, _| reply.active).await;
     let mut broker = TestBroker::new(active.clone(), 1).await;
@@ -528,7 +527,7 @@ async fn a_lost_copy_is_not_rewritten_while_a_controller_may_know_that_it_served
 async fn a_target_that_another_cluster_took_after_the_plan_is_not_written() {
     let (world, mut running) = (Arc::new(World::default()), JoinSet::new());
     let mut only = world.start(101, &mut running).await;
-    let home = world.store(&founded(), FIRST_GENERATION);
+    let home = world.store(&initial_store(), FIRST_GENERATION);
     home.elect(101);
     until(&mut only, |reply, _| reply.active).await;
     change(&mut only, "zookeeper").await;
@@ -550,7 +549,7 @@ async fn a_target_that_another_cluster_took_after_the_plan_is_not_written() {
     until(&mut only, decided).await;
     assert_eq!(*world.opened.borrow(), 1);
     change(&mut only, "").await;
-    assert!(objections(&mut only, "zookeeper").await[0].contains("another cluster"));
+    assert!(try_change(&mut only, "zookeeper").await[0].contains("another cluster"));
 }
 
 #[tokio::test]
@@ -579,7 +578,7 @@ async fn a_complete_raft_copy_outweighs_an_edited_source() {
 }
 
 #[test]
-fn what_a_controller_remembers_from_before_stores_could_be_given_up_is_read() {
+fn a_hint_without_lost_before_is_readable() {
     let old = r#"{"generation":2,"home":{"ZooKeeper":{"connect":"zk1:2181"}},"target":null}"#;
     assert_eq!(serde_json::from_str::<Hint>(old).unwrap().lost_before, 0);
 }

@@ -1,4 +1,4 @@
-//! What brokers notice when controllers change, or should.
+//! Tests controller failover and leadership transfer as brokers see them.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use grpc::client::ControllerClient;
 use metadata::{Command, ControllerId, MetadataStore};
 use tokio::time::timeout;
 
-/// Asks like a broker that hears nothing from an active controller.
+/// Asks for the active controller, as a broker does when it gets no responses.
 async fn active(client: &mut ControllerClient) -> ControllerId {
     let request = DescribeQuorumRequest {
         cluster_id: CLUSTER.into(),
@@ -20,7 +20,7 @@ async fn active(client: &mut ControllerClient) -> ControllerId {
 }
 
 #[tokio::test]
-async fn who_is_elected_and_still_loads_does_not_call_itself_active() {
+async fn an_elected_controller_is_not_reported_active_while_loading() {
     let ensemble = Ensemble::new();
     let controller = ensemble.start(101).await;
     let mut client = controller.client(Credentials::none()).await;
@@ -53,20 +53,20 @@ async fn a_new_controller_sends_a_broker_only_what_it_missed() {
     assert!(broker.image.topics.contains_key("missed"));
 }
 
-/// The links between one controller and all brokers are down; everything else goes on.
+/// One controller is partitioned from all brokers, while all other links work.
 #[tokio::test]
-async fn a_controller_that_hears_no_broker_hands_over_to_one_that_does() {
+async fn a_controller_partitioned_from_all_brokers_transfers_leadership() {
     let ensemble = Ensemble {
         session_timeout: Duration::from_millis(400),
         fence_on_process_death: false,
         ..Ensemble::new()
     };
-    let (deaf, heard) = (ensemble.start(101).await, ensemble.start(102).await);
-    ensemble.elect(&deaf);
-    let mut broker = deaf.broker(1).await;
+    let (partitioned, reachable) = (ensemble.start(101).await, ensemble.start(102).await);
+    ensemble.elect(&partitioned);
+    let mut broker = partitioned.broker(1).await;
     broker.serve().await;
 
-    broker.client = heard.client(Credentials::none()).await;
+    broker.client = reachable.client(Credentials::none()).await;
     let found = async {
         while active(&mut broker.client).await != 102 {
             tokio::task::yield_now().await;
@@ -76,7 +76,7 @@ async fn a_controller_that_hears_no_broker_hands_over_to_one_that_does() {
 }
 
 #[tokio::test]
-async fn brokers_that_are_gone_are_fenced_and_change_no_controller() {
+async fn dead_brokers_are_fenced_without_a_controller_failover() {
     let ensemble = Ensemble {
         session_timeout: Duration::from_millis(400),
         fence_on_process_death: false,
@@ -86,7 +86,7 @@ async fn brokers_that_are_gone_are_fenced_and_change_no_controller() {
     ensemble.elect(&active);
     let mut broker = active.broker(1).await;
     broker.serve().await;
-    // It keeps its stream and says nothing any more.
+    // The broker keeps its stream open, but stops sending heartbeats.
     broker.until(|image| image.brokers[&1].fenced).await;
     assert_eq!(ensemble.store.leadership().borrow().leader, Some(101));
 }

@@ -1,4 +1,4 @@
-//! Metadata streams: what a broker that applies them ends up with.
+//! Tests the image that a broker builds from its metadata stream.
 
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl Source {
     }
 }
 
-/// The receiving end.
+/// A fake broker that receives a metadata stream.
 struct Broker {
     stream: std::pin::Pin<Box<dyn Stream<Item = Result<MetadataBatch, tonic::Status>>>>,
     image: ClusterImage,
@@ -52,7 +52,7 @@ struct Broker {
 }
 
 impl Broker {
-    /// Applies one update, or says that none is ready.
+    /// Applies one update, or returns `None` if none is ready.
     fn update(&mut self) -> Option<MetadataBatch> {
         let mut next: Option<ClusterImage> = None;
         loop {
@@ -96,7 +96,7 @@ fn a_new_broker_gets_the_image_in_chunks_and_then_what_changes() {
 }
 
 #[test]
-fn a_slow_broker_gets_one_difference_for_many_changes() {
+fn a_slow_broker_gets_one_delta_for_many_changes() {
     let mut source = Source::default();
     source.commit(&topic("first", 1));
     let mut broker = source.stream(None);
@@ -112,7 +112,7 @@ fn a_slow_broker_gets_one_difference_for_many_changes() {
 }
 
 #[test]
-fn a_broker_that_reconnects_soon_gets_the_difference() {
+fn a_broker_that_reconnects_soon_gets_a_delta() {
     let mut source = Source::default();
     source.commit(&topic("first", 1));
     let mut broker = source.stream(None);
@@ -125,14 +125,14 @@ fn a_broker_that_reconnects_soon_gets_the_difference() {
     assert!(!broker.update().unwrap().full);
     assert_eq!(broker.image, source.image);
 
-    // Nothing has changed since: it hears of epoch and leases all the same.
+    // Even if nothing has changed, the broker receives the epoch and the leases.
     broker = Broker { image: broker.image.clone(), ..source.stream(Some((EPOCH, 3))) };
     let batch = broker.update().unwrap();
     assert!(!batch.full && codec::decode_records(&batch.records).unwrap().is_empty());
 }
 
 #[test]
-fn a_broker_that_was_away_too_long_or_elsewhere_gets_the_image() {
+fn a_broker_at_an_uncached_position_gets_the_full_image() {
     let mut source = Source::default();
     source.commit(&topic("first", 1));
     for incarnation in 0..100 {
@@ -171,7 +171,7 @@ fn an_offset_of_the_store_before_a_switch_is_another_state() {
     source.commit(&topic("first", 1));
     let mut broker = source.stream(None);
     broker.update().unwrap();
-    // The next store counts anew, and has more at the same offset.
+    // The new store has its own offsets, and holds more metadata at the same offset.
     let next = ControllerEpoch { generation: 2, term: 1 };
     topic("second", 1).iter().for_each(|record| source.image.apply(record));
     source.publish(next, None);
@@ -182,7 +182,7 @@ fn an_offset_of_the_store_before_a_switch_is_another_state() {
     source.offset += 1;
     source.publish(next, Some(Change { after: 1, records }));
 
-    // One of them asks first, and the other one must not be sent the same.
+    // The delta cached for the first broker must not be sent to the second.
     let mut again = Broker { image: broker.image, ..source.stream(Some((EPOCH, 1))) };
     for broker in [&mut again, &mut other] {
         assert!(!broker.update().unwrap().full);
@@ -220,7 +220,7 @@ fn a_connection_counts_its_streams_and_remembers_that_it_broke() {
     assert!(changes.has_changed().unwrap());
     assert_eq!(connections.streams(1, 10), Some(0));
 
-    // The guard of an earlier registration cannot break the stream of the next.
+    // Dropping the guard of an earlier registration does not affect the new one's stream count.
     let old = connections.open(2, 20);
     let new = connections.open(2, 21);
     drop(old);

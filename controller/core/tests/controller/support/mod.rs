@@ -1,4 +1,4 @@
-//! Controllers over a store in memory, and a broker that is only a gRPC client.
+//! Test support: controllers with an in-memory store, and a fake broker that is only a gRPC client.
 
 #![allow(dead_code, unreachable_pub, reason = "each test file uses a part of it")]
 
@@ -32,17 +32,17 @@ use tokio::task::JoinHandle;
 use tonic::{Status, Streaming};
 
 pub const CLUSTER: &str = "5L6g3nShT-eMCtK--X86sw";
-/// Nothing in a test waits this long unless it fails.
+/// A timeout that only a failing test reaches.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A session that does not end during a test.
+/// A session timeout that never expires during a test.
 pub const LONG: Duration = Duration::from_secs(3600);
 
-/// A store whose commits and loads can be held up.
+/// A store whose commits and loads can be blocked.
 pub struct GatedStore {
     inner: MemoryStore,
     gate: Semaphore,
     loading: Semaphore,
-    /// Commits that are under way.
+    /// The number of commits that are waiting at the gate.
     pub waiting: watch::Sender<usize>,
 }
 
@@ -58,13 +58,13 @@ impl GatedStore {
         self.gate.acquire().await.unwrap()
     }
 
-    /// A controller that is elected waits for the metadata until the permit is dropped.
+    /// Loads wait until the permit is dropped, so an elected controller cannot become active.
     pub async fn hold_loads(&self) -> tokio::sync::SemaphorePermit<'_> {
         self.loading.acquire().await.unwrap()
     }
 }
 
-/// Elections and interruptions are those of the store inside.
+/// Exposes the elections and fault injection of the inner store.
 impl Deref for GatedStore {
     type Target = MemoryStore;
 
@@ -156,7 +156,7 @@ impl Ensemble {
     }
 }
 
-/// A controller that does nothing by the clock, and probes no broker.
+/// Options for a controller with no periodic elections and no broker probes.
 pub fn options(id: ControllerId, endpoint: &str) -> Options {
     Options {
         cluster_id: CLUSTER.into(),
@@ -179,7 +179,7 @@ pub fn options(id: ControllerId, endpoint: &str) -> Options {
     }
 }
 
-/// All controllers of a test may lead.
+/// Lists all controllers of a test as voters.
 pub fn voters(endpoints: &BTreeMap<ControllerId, String>) -> Vec<QuorumMember> {
     let member = |(id, endpoint): (&ControllerId, &String)| QuorumMember {
         id: *id,
@@ -190,7 +190,7 @@ pub fn voters(endpoints: &BTreeMap<ControllerId, String>) -> Vec<QuorumMember> {
     endpoints.iter().map(member).collect()
 }
 
-/// A broker that was not stopped in order.
+/// The registration of a broker without a previous clean shutdown.
 pub fn registration(id: BrokerId, incarnation: Uuid, listeners: Vec<Listener>) -> RegisterBroker {
     RegisterBroker {
         id,
@@ -227,10 +227,11 @@ impl Quorum for TestQuorum {
     async fn transfer_leadership(&self, to: Option<ControllerId>) -> Result<(), StoreError> {
         let leader = self.store.leadership().borrow().leader;
         let endpoints = self.endpoints.lock().unwrap();
-        let mut heirs =
+        let mut candidates =
             endpoints.keys().filter(|id| to.map_or(Some(**id) != leader, |to| to == **id));
-        self.store
-            .elect(*heirs.next().ok_or_else(|| StoreError::unavailable("nobody to hand over to"))?);
+        self.store.elect(
+            *candidates.next().ok_or_else(|| StoreError::unavailable("nobody to hand over to"))?,
+        );
         Ok(())
     }
 
@@ -269,7 +270,7 @@ pub struct TestBroker {
     pub id: i32,
     pub epoch: i64,
     pub incarnation: Uuid,
-    /// Accepts nothing, but is there.
+    /// The broker's port, which is open for probes but serves nothing.
     pub listener: Option<TcpListener>,
     pub port: u16,
     stream: Option<Streaming<MetadataBatch>>,
@@ -298,9 +299,9 @@ impl TestBroker {
         Credentials::new(Some(secret), CLUSTER, Role::Broker, id)
     }
 
-    /// Submits until a controller that is active answers.
+    /// Submits a command, retrying until the controller is active.
     pub async fn submit(&mut self, command: Command) -> Outcome {
-        let answered = async {
+        let response = async {
             loop {
                 let reply = submit(&mut self.client, std::slice::from_ref(&command)).await.unwrap();
                 if reply.not_active.is_none() {
@@ -309,11 +310,12 @@ impl TestBroker {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(WAIT_TIMEOUT, answered).await.expect("a controller is active")
+        tokio::time::timeout(WAIT_TIMEOUT, response).await.expect("a controller is active")
     }
 
     pub fn registration(&self) -> RegisterBroker {
-        // The first address means something to clients only: here it refuses, whether or not the broker lives.
+        // The first listener is for clients only. It refuses connections even while the broker is
+        // alive.
         let listeners =
             vec![listener("CLIENTS", "127.0.0.1", 1), listener("BROKERS", "127.0.0.1", self.port)];
         registration(self.id, self.incarnation, listeners)
@@ -342,7 +344,7 @@ impl TestBroker {
         self.stream = Some(self.client.watch(request).await.unwrap().into_inner());
     }
 
-    /// Waits until so many controllers have connected to its port and closed the connection.
+    /// Waits until this many controllers have connected to the port and closed the connection.
     pub async fn reached_by(&self, controllers: usize) {
         for _ in 0..controllers {
             let accepted =
@@ -379,7 +381,7 @@ impl TestBroker {
         }
     }
 
-    /// Applies updates until the image is as it should be.
+    /// Applies updates until the image satisfies `wanted`.
     pub async fn until(&mut self, wanted: impl Fn(&ClusterImage) -> bool) {
         while !wanted(&self.image) {
             self.update().await.expect("the controller stays active");
