@@ -1,72 +1,73 @@
-//! Fetch sessions (KIP-227): what one reader wants, so that a fetch costs what moved and not what is
-//! assigned.
+//! Fetch sessions (KIP-227): the partitions of one reader, so that the cost of a fetch depends on
+//! the partitions that changed, not on all that are assigned.
 //!
-//! A fetch looks at three kinds of partitions, in this order: those whose records did not fit into the
-//! last answer, those that moved since, and those that were served or that the request names. So a
-//! partition that was left out comes first in the next fetch. The first one gets a batch however large that
-//! is, and no partition starves beside a busy one.
+//! A fetch checks three kinds of partitions, in this order: those whose records did not fit into
+//! the last response, those that changed since, and those that were served or that the request
+//! names. So a partition that was left out comes first in the next fetch. The first partition gets
+//! one batch of any size, so a busy partition cannot starve another.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::hash::Hash;
 
 use mutants::Mutant;
 
-/// One partition as its reader wants it.
+/// The fetch parameters of one partition, from the last request that named it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Wanted {
     pub fetch_offset: i64,
     pub max_bytes: i32,
     pub current_leader_epoch: i32,
     pub last_fetched_epoch: i32,
-    /// Where the log of the follower that reads begins.
+    /// The log start offset of the fetching follower.
     pub log_start_offset: i64,
-    /// How far that follower has compacted its log.
+    /// How far the fetching follower has compacted its log.
     pub compacted_offset: i64,
 }
 
-/// One partition of a session. `K` names it, `T` is what the broker keeps with it.
+/// One partition of a session. `K` identifies it, and `T` is the broker's data for it.
 #[derive(Debug)]
 pub struct Entry<K, T> {
     pub key: K,
     pub wanted: Wanted,
     pub hosted: T,
     /// The high watermark, last stable offset and log start offset of the last response.
-    told: Option<[i64; 3]>,
+    sent_offsets: Option<[i64; 3]>,
     is_suspended: bool,
-    /// The last round in which it was a candidate.
+    /// The last round in which this partition was a candidate.
     round: u64,
 }
 
 impl<K, T> Entry<K, T> {
-    /// Whether the reader does not know these offsets yet.
+    /// Whether these offsets differ from those in the last response.
     pub fn is_news(&self, offsets: [i64; 3]) -> bool {
-        self.told != Some(offsets)
+        self.sent_offsets != Some(offsets)
     }
 
-    /// The response carries these offsets.
+    /// Records the offsets that the response carries.
     pub fn tell(&mut self, offsets: [i64; 3]) {
-        self.told = Some(offsets);
+        self.sent_offsets = Some(offsets);
     }
 
-    /// Skips this partition until a request names it again. A follower that has received records reports its new
-    /// position only after a sync that is due, and must not receive them again meanwhile.
+    /// Skips this partition until a request names it again. A follower that has received records
+    /// reports its new position only after a sync that is due, and must not receive them again
+    /// meanwhile.
     pub fn suspend(&mut self) {
         self.is_suspended = true;
     }
 }
 
-/// What a look at a partition found.
+/// The outcome of reading one partition in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
-    /// The reader has everything: the next move brings it back.
+    /// The reader has caught up. The partition is checked again when one of its offsets changes.
     Complete,
-    /// Records were sent. Until the reader asks for others, it may not have got them.
+    /// Records were sent. They may not have arrived until the reader advances its fetch offset.
     Served,
-    /// There are records for the reader, but no room for them in this answer.
+    /// Records are available, but did not fit into this response.
     LeftOut,
 }
 
-/// The partitions that one reader wants, by numbers of the session's own.
+/// The partitions of one fetch session, each with an index that is local to the session.
 #[derive(Debug)]
 pub struct Session<K, T> {
     entries: BTreeMap<u32, Entry<K, T>>,
@@ -75,7 +76,7 @@ pub struct Session<K, T> {
     /// Counts the calls of [`Session::candidates`].
     round: u64,
     left_out: VecDeque<u32>,
-    /// Served, or named by the request.
+    /// The partitions that were served, or that the request names.
     hot: VecDeque<u32>,
 }
 
@@ -93,8 +94,8 @@ impl<K, T> Default for Session<K, T> {
 }
 
 impl<K: Clone + Eq + Hash, T> Session<K, T> {
-    /// Adds a partition or changes what is wanted of it, and looks at it in this fetch. Returns its
-    /// number if it is new.
+    /// Adds a partition or updates its fetch parameters, and makes it a candidate for this fetch.
+    /// Returns its index if it is new.
     pub fn want(&mut self, key: K, wanted: Wanted, host: impl FnOnce(&K) -> T) -> Option<u32> {
         if let Some(index) = self.by_key.get(&key) {
             let entry = self.entries.get_mut(index).expect("both maps name the same entries");
@@ -105,20 +106,27 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         let index = self.next_index;
         self.next_index += 1;
         let hosted = host(&key);
-        let entry =
-            Entry { key: key.clone(), wanted, hosted, told: None, is_suspended: false, round: 0 };
+        let entry = Entry {
+            key: key.clone(),
+            wanted,
+            hosted,
+            sent_offsets: None,
+            is_suspended: false,
+            round: 0,
+        };
         self.entries.insert(index, entry);
         self.by_key.insert(key, index);
         self.hot.push_back(index);
         Some(index)
     }
 
-    /// Takes a partition out.
+    /// Removes a partition from the session.
     pub fn forget(&mut self, key: &K) -> Option<Entry<K, T>> {
         self.by_key.remove(key).and_then(|index| self.entries.remove(&index))
     }
 
-    /// The partitions to look at now, each once. `moved` are those that moved since the last call.
+    /// The partitions to check now, without duplicates. `moved` are those whose offsets changed
+    /// since the last call.
     pub fn candidates(&mut self, moved: Vec<u32>) -> Vec<u32> {
         self.round += 1;
         let mut candidates: Vec<u32> = std::mem::take(&mut self.left_out).into();
@@ -131,7 +139,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         candidates
     }
 
-    /// Notes what a look at a candidate found, which says when it is looked at again.
+    /// Records the outcome for a candidate, which determines when it is checked again.
     pub fn looked_at(&mut self, index: u32, look: Look) {
         match look {
             Look::Complete => {}
@@ -141,7 +149,7 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
         }
     }
 
-    /// Looks at this partition again in the next fetch, whatever moves.
+    /// Checks this partition again in the next fetch, even if its offsets do not change.
     pub fn look_again(&mut self, index: u32) {
         self.hot.push_back(index);
     }

@@ -6,8 +6,8 @@ use std::collections::HashMap;
 /// `min.incremental.fetch.session.eviction.ms`).
 const EVICTION_MIN_MS: i64 = 120_000;
 
-/// Sessions by their ids, `max.incremental.fetch.session.cache.slots` at most. There may be more for a while
-/// after many readers have opened theirs at the same time.
+/// Sessions by id, at most `max.incremental.fetch.session.cache.slots`. The limit may be exceeded
+/// briefly when many readers create sessions at the same time.
 #[derive(Debug)]
 pub struct SessionCache<S> {
     slots_max: usize,
@@ -29,7 +29,8 @@ impl<S: Clone> SessionCache<S> {
         Self { slots_max, next_id: seed & 0x3fff_ffff, slots: HashMap::new() }
     }
 
-    /// Makes room for one session and returns its id; `None` where there is no room.
+    /// Returns an id for a new session, evicting others if necessary. `None` if the cache is full
+    /// and no session can be evicted.
     pub fn reserve(&mut self, follower: bool, now_ms: i64) -> Option<i32> {
         while self.slots.len() >= self.slots_max {
             let evictable = |slot: &Slot<S>| {

@@ -1,8 +1,8 @@
-//! What the leader of a partition knows of its followers: how far each has fetched, and which are in sync.
-//! The high watermark and the changes of the ISR follow from that.
+//! The leader's view of its followers: how far each has fetched, and which are in sync. The high
+//! watermark and ISR changes are derived from it.
 //!
-//! While an ISR change is not committed, the leader counts the larger of the two sets (KIP-497's
-//! maximal ISR): an expansion holds the high watermark back at once, a shrink only once it is
+//! While an ISR change is pending, the leader uses the union of both sets (KIP-497's maximal ISR):
+//! a joining replica limits the high watermark at once, and a leaving one until the change is
 //! committed. So every member of the controller's ISR has every record below the high watermark.
 
 mod high_watermark;
@@ -15,7 +15,7 @@ use mutants::Mutant;
 
 use self::read_replica::Redirects;
 
-/// What a replica knows while it leads.
+/// The state of a replica while it is the leader.
 #[derive(Debug)]
 pub struct Leader {
     me: BrokerId,
@@ -27,55 +27,55 @@ pub struct Leader {
     /// When this broker began to lead.
     pub since_ms: i64,
     isr: BTreeSet<BrokerId>,
-    /// Replicas outside the ISR that may be elected all the same (KIP-966).
+    /// Eligible leader replicas: outside the ISR, but still electable (KIP-966).
     elr: Vec<BrokerId>,
     pending: Option<BTreeSet<BrokerId>>,
     followers: BTreeMap<BrokerId, Follower>,
     redirects: Redirects,
 }
 
-/// What a follower's fetches have told the leader.
+/// The state of a follower, as reported by its fetches.
 #[derive(Clone, Debug)]
 struct Follower {
     log_end_offset: i64,
     log_start_offset: i64,
-    /// Whether it had the leader's log start offset at its last fetch.
+    /// Whether the follower had reached the leader's log start offset at its last fetch.
     has_log_start: bool,
     compacted_offset: i64,
     broker_epoch: i64,
-    /// When the leader noticed that the follower is behind; `None` while it has every record. So no
-    /// follower lags where nothing is written, however long ago its last fetch was.
-    lacks_since_ms: Option<i64>,
+    /// When the leader noticed that the follower is behind; `None` while it has every record. So a
+    /// follower of an idle partition never lags, however old its last fetch is.
+    lagging_since_ms: Option<i64>,
     /// The leader's log end offset when the last fetch arrived.
     log_end_offset_at_fetch: i64,
 }
 
 const UNKNOWN_OFFSET: i64 = -1;
 
-/// A single silent follower may have lost its own network. Where several are silent, the fault is most
-/// likely their leader's.
+/// The number of followers that must stop fetching before the leader hands over. A single one may
+/// have lost its own network, but with several the fault is most likely the leader's.
 const SILENT_FOLLOWERS_MIN: usize = 2;
 
-/// What a broker knows of the other brokers at one moment, whatever the partition.
+/// A broker's view of the other brokers at one moment, shared by all partitions.
 pub struct Peers<'a> {
     pub now_ms: i64,
     /// `replica.lag.time.max.ms`
     pub lag_max_ms: i64,
-    /// A broker that was silent for longer and is still active is alive: a dead one would have been
-    /// fenced by now.
+    /// A broker that has not fetched for longer than this and is still active is alive, because a
+    /// dead one would have been fenced by now.
     pub silence_max_ms: i64,
-    /// The broker session. It is at least a long poll shorter than `silence_max_ms`, so a broker that fetched within
-    /// it did not lose its connection together with a silent one.
+    /// The broker session timeout. It is at least one long poll shorter than `silence_max_ms`, so a
+    /// broker that fetched within it did not lose its connection together with a silent one.
     pub session_ms: i64,
-    /// Whether a broker is active, registered with that epoch (-1: with any).
+    /// Whether a broker is active and registered with the given broker epoch (-1 matches any).
     pub is_active: &'a dyn Fn(BrokerId, i64) -> bool,
-    /// Since when a broker has fetched nothing at all from this one.
+    /// The time since which a broker has sent no Fetch request to this one.
     pub silent_since_ms: &'a dyn Fn(BrokerId) -> i64,
 }
 
 impl Peers<'_> {
-    /// Whether a follower has fetched nothing for longer than `silence_max_ms`. The time before `since_ms`, when
-    /// this broker began to lead the partition, does not count.
+    /// Whether a follower has fetched nothing for longer than `silence_max_ms`. The time before
+    /// `since_ms`, when this broker began to lead the partition, does not count.
     fn is_silent(&self, broker: BrokerId, since_ms: i64) -> bool {
         self.now_ms - (self.silent_since_ms)(broker).max(since_ms) > self.silence_max_ms
     }
@@ -85,7 +85,7 @@ impl Peers<'_> {
     }
 }
 
-/// What should become of the ISR.
+/// The leader's decision about the ISR.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IsrChange {
     Nothing,
@@ -117,7 +117,8 @@ impl Leader {
         leader
     }
 
-    /// Applies newer metadata of the same leader epoch. They settle a pending ISR change, committed or not.
+    /// Applies newer metadata of the same leader epoch. This clears a pending ISR change, whether
+    /// or not it was committed.
     pub fn update(&mut self, partition: &metadata::Partition, now_ms: i64) {
         self.partition_epoch = partition.partition_epoch;
         let before = std::mem::replace(&mut self.isr, partition.isr.iter().copied().collect());
@@ -131,18 +132,18 @@ impl Leader {
                 has_log_start: false,
                 compacted_offset: 0,
                 broker_epoch: -1,
-                lacks_since_ms: Some(now_ms),
+                lagging_since_ms: Some(now_ms),
                 log_end_offset_at_fetch: UNKNOWN_OFFSET,
             });
-            // A new member of the ISR gets the whole lag time before it is dropped.
+            // A new member of the ISR gets the full `replica.lag.time.max.ms` before it is removed.
             if !before.contains(id) {
-                follower.lacks_since_ms = follower.lacks_since_ms.map(|_| now_ms);
+                follower.lagging_since_ms = follower.lagging_since_ms.map(|_| now_ms);
             }
         }
     }
 
-    /// Whether another replica is in the ISR, or in the one that is proposed: it has every record below
-    /// the high watermark, and may take over.
+    /// Whether the committed or the pending ISR has another replica. That replica has every record
+    /// below the high watermark, and can take over.
     pub fn has_successor(&self) -> bool {
         self.isr.iter().chain(self.pending.iter().flatten()).any(|id| *id != self.me)
     }
@@ -153,8 +154,8 @@ impl Leader {
         self.has_successor() || is_eligible() && !mutants::active(Mutant::ForgetEligible)
     }
 
-    /// Whether this leader has asked the controller to let others lead.
-    pub fn resigns(&self) -> bool {
+    /// Whether this leader has proposed an ISR without itself.
+    pub fn is_resigning(&self) -> bool {
         self.pending.as_ref().is_some_and(|isr| !isr.contains(&self.me))
     }
 
@@ -162,9 +163,9 @@ impl Leader {
         self.followers.contains_key(&broker)
     }
 
-    /// Notes a fetch, which says that the follower has everything below `fetch_offset`. Returns false, and changes
-    /// nothing, when an earlier process of that broker sent it: a long poll may outlive the machine that sent it, and
-    /// the records that this machine had may be lost.
+    /// Records that the follower has all records below `fetch_offset`. Returns false, and changes
+    /// nothing, if the fetch has a stale broker epoch: a long poll may outlive the process that
+    /// sent it, and the records of that process may be lost.
     pub fn fetched(
         &mut self,
         broker: BrokerId,
@@ -178,13 +179,14 @@ impl Leader {
             return false;
         }
         let before = std::mem::replace(&mut follower.log_end_offset_at_fetch, log_end_offset);
-        follower.lacks_since_ms = if fetch_offset >= log_end_offset {
+        follower.lagging_since_ms = if fetch_offset >= log_end_offset {
             mutants::active(Mutant::CountRestAsLag).then_some(now_ms)
         } else if before != UNKNOWN_OFFSET && fetch_offset >= before {
-            // It has everything that there was at its last fetch: it only lacks what came since.
+            // The follower has reached the log end offset as of its previous fetch, so it is
+            // keeping up.
             Some(now_ms)
         } else {
-            follower.lacks_since_ms.or(Some(now_ms))
+            follower.lagging_since_ms.or(Some(now_ms))
         };
         follower.log_end_offset = fetch_offset;
         follower.broker_epoch = broker_epoch;
@@ -192,7 +194,7 @@ impl Leader {
     }
 
     /// Records the log start offset in a follower's fetch. True if it has changed.
-    pub fn starts_at(&mut self, broker: BrokerId, log_start_offset: i64, own: i64) -> bool {
+    pub fn update_log_start(&mut self, broker: BrokerId, log_start_offset: i64, own: i64) -> bool {
         let Some(follower) = self.followers.get_mut(&broker) else { return false };
         follower.has_log_start = log_start_offset >= own;
         std::mem::replace(&mut follower.log_start_offset, log_start_offset) != log_start_offset
@@ -204,7 +206,8 @@ impl Leader {
         }
     }
 
-    /// How far every assigned follower other than `except` has compacted its log, whether it is in sync or not.
+    /// How far every assigned follower other than `except` has compacted its log, whether it is in
+    /// sync or not.
     pub fn followers_compacted_offset(&self, except: Option<BrokerId>) -> i64 {
         let others = self.followers.iter().filter(|(id, _)| Some(**id) != except);
         others.map(|(_, it)| it.compacted_offset).min().unwrap_or(i64::MAX)
@@ -221,17 +224,17 @@ impl Leader {
         if self.pending.is_some() {
             return IsrChange::Nothing;
         }
-        let cut_off = self.cut_off(min_isr, peers);
-        // The brokers that join or leave the ISR. The ISR is not copied to find out: a broker may ask this of 100,000
-        // partitions every few seconds, and mostly nothing changes.
+        let partitioned_followers = self.partitioned_followers(min_isr, peers);
+        // The brokers that join or leave the ISR. The ISR is not copied up front: a broker may run
+        // this for 100,000 partitions every few seconds, and usually nothing changes.
         let mut changing: Vec<BrokerId> = Vec::new();
         let mut waits = false;
         for (id, follower) in &mut self.followers {
-            if cut_off.contains(id) {
+            if partitioned_followers.contains(id) {
                 changing.push(*id);
             } else if self.isr.contains(id) {
                 if follower.log_end_offset < log_end_offset {
-                    let since_ms = *follower.lacks_since_ms.get_or_insert(peers.now_ms);
+                    let since_ms = *follower.lagging_since_ms.get_or_insert(peers.now_ms);
                     if peers.now_ms - since_ms > peers.lag_max_ms {
                         changing.push(*id);
                     }
@@ -253,25 +256,25 @@ impl Leader {
     }
 
     /// Whether a member of the ISR lacks records.
-    pub(crate) fn awaits_follower(&self, log_end_offset: i64) -> bool {
+    pub(crate) fn has_lagging_follower(&self, log_end_offset: i64) -> bool {
         let lacks = |(id, follower): (&BrokerId, &Follower)| {
             follower.log_end_offset < log_end_offset && self.isr.contains(id)
         };
         self.followers.iter().any(lacks)
     }
 
-    /// The ISR without this leader; `None` where no other replica is in sync, or a change is pending.
+    /// The ISR without this leader; `None` if no other replica is in sync, or a change is pending.
     pub(crate) fn resignation(&self) -> Option<BTreeSet<BrokerId>> {
         let others: BTreeSet<BrokerId> =
             self.isr.iter().copied().filter(|id| *id != self.me).collect();
         (self.pending.is_none() && !others.is_empty()).then_some(others)
     }
 
-    /// Followers that have to leave the ISR because they are cut off from this leader: the controllers call them
-    /// active, but they have stopped fetching, while another follower still fetches. None where the ISR would be
-    /// too small without them; they leave after the lag time then
+    /// The followers to remove from the ISR because they are partitioned from this leader: they are
+    /// active in the metadata but have stopped fetching, while another follower still fetches.
+    /// Empty if the ISR would become too small; they then leave after the lag time
     /// (`docs/internals/decisions/015-isolated-leaders.md`).
-    fn cut_off(&self, min_isr: usize, peers: &Peers<'_>) -> Vec<BrokerId> {
+    fn partitioned_followers(&self, min_isr: usize, peers: &Peers<'_>) -> Vec<BrokerId> {
         let is_silent = |id: &BrokerId| peers.is_silent(*id, self.since_ms);
         let is_member = |id: &BrokerId| self.isr.contains(id);
         let silent: Vec<BrokerId> =
@@ -283,9 +286,9 @@ impl Leader {
         if may_leave { silent } else { Vec::new() }
     }
 
-    /// The active ISR without this leader, to propose when no active follower reaches it any more. `None`
-    /// while the fault may be a follower's, or where the others are too few to go on by themselves
-    /// (`docs/internals/decisions/015-isolated-leaders.md`).
+    /// The active ISR without this leader, to propose when no active follower reaches the leader
+    /// any more. `None` if the fault may be a follower's, or if the remaining ISR would be too
+    /// small (`docs/internals/decisions/015-isolated-leaders.md`).
     pub(crate) fn handover(&self, min_isr: usize, peers: &Peers<'_>) -> Option<BTreeSet<BrokerId>> {
         let is_silent = |id: BrokerId| peers.is_silent(id, self.since_ms);
         if self.active(peers).count() < SILENT_FOLLOWERS_MIN || !self.active(peers).all(is_silent) {
@@ -296,12 +299,12 @@ impl Leader {
         (others.len() >= self.effective_min_isr(min_isr)).then_some(others)
     }
 
-    /// The followers that the controllers call active.
+    /// The followers whose brokers are active in the metadata.
     fn active(&self, peers: &Peers<'_>) -> impl Iterator<Item = BrokerId> {
         self.followers.keys().copied().filter(|id| (peers.is_active)(*id, -1))
     }
 
-    /// Whether a fetch just made `broker` fit to join the ISR.
+    /// Whether `broker` has caught up and can be proposed for the ISR now.
     pub fn may_join(&self, broker: BrokerId, high_watermark: i64) -> bool {
         let has_caught_up =
             |it: &Follower| it.has_caught_up(high_watermark, self.epoch_start_offset);
@@ -310,26 +313,26 @@ impl Leader {
             && self.followers.get(&broker).is_some_and(has_caught_up)
     }
 
-    /// The ISR is proposed to the controller, and pending from now on.
+    /// Marks `isr` as proposed to the controller and pending.
     pub fn propose(&mut self, isr: BTreeSet<BrokerId>) {
         self.pending = Some(isr);
     }
 
-    /// The controller refused the proposal: only the committed ISR counts again. Where the answer was lost,
-    /// the proposal may be committed, and has to stay pending.
+    /// Clears a proposal that the controller has rejected, so that only the committed ISR counts.
+    /// If the response was lost, the proposal may be committed and must stay pending.
     pub fn withdraw(&mut self) {
         self.pending = None;
     }
 
-    /// The epoch that a follower last fetched with, which the controller checks (KIP-903).
+    /// The broker epoch of a follower's last fetch, which the controller checks (KIP-903).
     pub fn broker_epoch(&self, broker: BrokerId) -> i64 {
         self.followers.get(&broker).map_or(-1, |it| it.broker_epoch)
     }
 }
 
 impl Follower {
-    /// Records below the leader's log start are deleted, and may have diverged: a follower that still has them must
-    /// not become eligible to lead.
+    /// Records below the leader's log start are deleted, and may have diverged: a follower that
+    /// still has them must not become eligible to lead.
     fn has_caught_up(&self, high_watermark: i64, epoch_start_offset: i64) -> bool {
         self.has_log_start && self.log_end_offset >= high_watermark.max(epoch_start_offset)
     }

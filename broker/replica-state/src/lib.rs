@@ -1,17 +1,18 @@
-//! The rules of replication, without IO: who leads a partition, what is replicated, which followers are in
-//! sync, and which requests wait for that.
+//! The replication state machine, without I/O: partition leadership, the high watermark, the ISR,
+//! and delayed requests.
 //!
-//! Offsets, epochs and milliseconds go in, effects come out. Bytes belong to the log (`broker/log`);
-//! files, sockets, clocks and tasks belong to the broker, which calls a [`Replica`] under one short lock.
+//! It takes offsets, epochs and timestamps, and emits effects. The log (`broker/log`) stores the
+//! records. The broker owns files, sockets, clocks and tasks, and calls a [`Replica`] under one
+//! short-lived lock.
 //!
 //! ```text
 //!  metadata --> apply --------------------> lead or follow
 //!  produce  --> may_append, log, appended --+
-//!  fetch    --> log, acknowledge -----------+--> high watermark --> producers answered, readers woken
+//!  fetch    --> log, acknowledge -----------+--> high watermark --> delayed requests complete
 //!  time     --> propose_isr --------------> an ISR for the controller
 //! ```
 //!
-//! A [`Session`] remembers what one reader wants of many partitions, and whose turn it is.
+//! A [`Session`] holds the partitions of one fetch session, and the order in which they are served.
 
 mod fetch_session;
 mod fetch_session_cache;

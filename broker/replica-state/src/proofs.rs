@@ -1,5 +1,5 @@
-//! Decides whether a log that is no longer assigned to this broker may be deleted. Its absence from the metadata is
-//! never enough: the store may be empty, old, or another cluster's.
+//! Decides whether a log that is no longer assigned to this broker may be deleted. Its absence from
+//! the metadata is never enough: the store may be empty, old, or another cluster's.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,7 +43,7 @@ impl Proofs {
         proofs
     }
 
-    /// Whether the index has outgrown the metadata, and should be built again.
+    /// Whether the index has outgrown the metadata, and should be rebuilt.
     pub fn is_full(&self) -> bool {
         self.deleted.len() + self.reassigned.len() + self.unclean.len() > 10 * DELETION_PROOFS_MAX
     }
@@ -82,7 +82,7 @@ impl Proofs {
         let key = (log.topic_id, log.partition);
         let is_after_log = |epoch: &i32| log.last_epoch < Some(*epoch);
         let was_moved = self.reassigned.get(&key).is_some_and(is_after_log);
-        // The remaining replicas may lack what this one has.
+        // The remaining replicas may lack records of this log.
         let may_be_last_copy = log.is_held
             || log.last_epoch.is_some() && self.unclean.get(&key).is_some_and(is_after_log);
         let is_served_elsewhere = || {

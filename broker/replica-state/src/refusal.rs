@@ -1,6 +1,6 @@
-//! Why a replica refuses a request: one variant for each way in which the sender has to react.
+//! The reasons for which a replica rejects a request, one for each reaction of the sender.
 
-/// What is wrong with a request, as far as roles, epochs and the ISR go.
+/// An error that follows from the replica's role, leader epoch or ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     #[error("this broker is not the leader of the partition")]

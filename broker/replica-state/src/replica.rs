@@ -1,7 +1,7 @@
-//! One replica of a partition without its bytes: role, high watermark, damage, and the requests that wait.
+//! The state machine of one replica: role, high watermark, known corruption, and delayed requests.
 //!
-//! The broker holds a [`Replica`] and its log under one lock. It asks the replica whether something may be
-//! done, does it to the log, and tells the replica the result.
+//! The broker holds a [`Replica`] and its log under one lock. It checks an operation with the
+//! replica, performs it on the log, and reports the result to the replica.
 
 use metadata::BrokerId;
 use mutants::Mutant;
@@ -21,7 +21,7 @@ pub enum Role {
     },
 }
 
-/// What applying new metadata made of a replica.
+/// The role change that results from applying new metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Applied {
     Leading,
@@ -30,30 +30,30 @@ pub enum Applied {
         leader: Option<BrokerId>,
         leader_epoch: i32,
     },
-    /// The metadata are older than what the replica knows, or change nothing about its role.
+    /// The metadata is stale, or does not change the replica's role.
     Unchanged,
 }
 
-/// What a follower's fetch says besides what it wants.
+/// The state that a follower reports in a Fetch request.
 #[derive(Clone, Copy, Debug)]
 pub struct Acknowledgement {
     pub broker: BrokerId,
     pub broker_epoch: i64,
-    /// The follower has everything below.
+    /// The follower has all records below this offset.
     pub fetch_offset: i64,
-    /// Where its log begins.
+    /// The follower's log start offset.
     pub log_start_offset: i64,
     pub leader_log_start_offset: i64,
-    /// How far it has durably compacted its log.
+    /// How far the follower has durably compacted its log.
     pub compacted_offset: i64,
 }
 
-/// What follows from a record that its leader cannot read.
+/// The consequences of a record that the leader cannot read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Damage {
-    /// No earlier record, nor this one, was known to be unreadable.
+    /// Whether this is now the lowest offset that is known to be unreadable.
     pub is_news: bool,
-    /// Another replica can take over: a client that asks again may get the record.
+    /// Whether another replica can take over, so that a client's retry may get the record.
     pub has_successor: bool,
 }
 
@@ -66,34 +66,37 @@ pub struct IsrProposal {
     pub isr: Vec<(BrokerId, i64)>,
 }
 
-/// What there is to propose.
+/// The result of [`Replica::propose_isr`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposed {
     Nothing,
-    /// A follower has caught up, but the metadata do not show its broker as active under the epoch of
-    /// its fetch yet. Its next fetch changes nothing, so look again when the metadata change.
+    /// A follower has caught up, but the metadata does not yet show its broker as active in the
+    /// broker epoch of its fetch. Further fetches change nothing, so check again when the metadata
+    /// changes.
     Waits,
     Change(IsrProposal),
 }
 
-/// One replica. `P` is a producer's request that waits, `R` a reader that is told when something moves.
+/// One replica. `P` is a delayed produce request, and `R` a reader that is notified when an offset
+/// changes.
 #[derive(Debug)]
 pub struct Replica<P, R> {
     role: Role,
     high_watermark: i64,
-    /// The leader's high watermark in its last answer to this follower; 0 before the first one.
+    /// The leader's high watermark in its last Fetch response; 0 before the first one.
     leader_high_watermark: i64,
-    /// How far the other replicas have compacted their logs, as the leader last told this follower.
+    /// How far the other replicas have compacted their logs, as last reported by the leader.
     removal_bound: i64,
     /// Whether the metadata lists this replica in the ISR.
     is_in_isr: bool,
     /// The topic's `min.insync.replicas`.
     min_isr: usize,
-    /// The first record that is known to be unreadable here. A leader with damage hands over; as a
-    /// follower it cuts its log there and fetches the rest anew ([`Replica::cut_damage`]).
+    /// The first offset that is known to be unreadable. A leader with a corrupt log resigns. As a
+    /// follower, it truncates the log there and fetches the rest again
+    /// ([`Replica::take_truncation_offset`]).
     damage: Option<i64>,
-    /// The end of what this leader acknowledged before any follower had it (acks=1).
-    acknowledged_alone_offset: i64,
+    /// The end offset of the records that this leader acknowledged without replication (acks=1).
+    leader_only_ack_offset: i64,
     /// The records from here on await a sync (`flush.messages`), and must not be acknowledged yet.
     flush_limit: i64,
     /// Producers that wait for the high watermark.
@@ -114,7 +117,7 @@ impl<P, R> Replica<P, R> {
             is_in_isr: false,
             min_isr,
             damage,
-            acknowledged_alone_offset: 0,
+            leader_only_ack_offset: 0,
             flush_limit: i64::MAX,
             producers: Producers::default(),
             unflushed: Producers::default(),
@@ -134,7 +137,7 @@ impl<P, R> Replica<P, R> {
         self.min_isr
     }
 
-    /// How much this replica lacks of what its leader has replicated; `None`: it does not follow.
+    /// How far this follower is behind the leader's high watermark; `None` unless it follows.
     pub fn follower_lag(&self, log_end_offset: i64) -> Option<i64> {
         let follows = matches!(self.role, Role::Follower { .. });
         follows.then(|| (self.leader_high_watermark - log_end_offset).max(0))
@@ -148,7 +151,7 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// This replica as the leader of the epoch that a client or follower names (-1: any).
+    /// The leader state, if this replica leads in `current_leader_epoch` (-1 matches any epoch).
     pub fn leader(&self, current_leader_epoch: i32) -> Result<&Leader, Refusal> {
         check_epoch(current_leader_epoch, self.leader_epoch())?;
         match &self.role {
@@ -157,7 +160,7 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// Whether this replica still follows under the epoch under which something was fetched.
+    /// Checks that this replica is a follower in `leader_epoch`, the epoch of a fetch.
     pub fn follows(&self, leader_epoch: i32) -> Result<(), Refusal> {
         match self.role {
             Role::Follower { leader_epoch: current, .. } => check_epoch(leader_epoch, current),
@@ -165,7 +168,7 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// Takes over leadership and ISR as the controller committed them.
+    /// Applies the leader and ISR that the controller has committed.
     pub fn apply(
         &mut self,
         partition: &metadata::Partition,
@@ -203,9 +206,10 @@ impl<P, R> Replica<P, R> {
                 leader.update(partition, now_ms);
             }
             _ => {
-                // A leader that stays in a new epoch still has what it acknowledged alone.
+                // A re-elected leader keeps the offset: those acks=1 records may still be
+                // unreplicated.
                 if !matches!(self.role, Role::Leader(_)) {
-                    self.acknowledged_alone_offset = 0;
+                    self.leader_only_ack_offset = 0;
                 }
                 self.role = Role::Leader(Leader::new(me, partition, log_end_offset, now_ms));
             }
@@ -228,29 +232,30 @@ impl<P, R> Replica<P, R> {
         }
         self.role = Role::Follower { leader, leader_epoch };
         self.removal_bound = 0;
-        self.refuse_producers(&mut effects);
+        self.fail_producers(&mut effects);
         self.readers.wake_all(effects);
         Applied::Following { leader, leader_epoch }
     }
 
-    /// The replica is closed or deleted: producers and readers are told to look elsewhere.
+    /// Stops a replica that is closed or deleted: fails the delayed producers and wakes all
+    /// readers.
     pub fn end(&mut self, mut effects: impl FnMut(Effect<'_, P, R>)) {
         self.role = Role::Unassigned;
-        self.refuse_producers(&mut effects);
+        self.fail_producers(&mut effects);
         self.readers.wake_all(effects);
     }
 
-    fn refuse_producers(&mut self, effects: &mut impl FnMut(Effect<'_, P, R>)) {
+    fn fail_producers(&mut self, effects: &mut impl FnMut(Effect<'_, P, R>)) {
         for producer in self.producers.drain().chain(self.unflushed.drain()) {
             effects(Effect::Settled(producer, Err(Refusal::NotLeader)));
         }
     }
 
-    /// The epoch under which this leader may append now.
+    /// Checks that this replica may append as the leader, and returns the leader epoch.
     pub fn may_append(&self, acks_all: bool) -> Result<i32, Refusal> {
         let Role::Leader(leader) = &self.role else { return Err(Refusal::NotLeader) };
-        // The next leader would not have what this one still took.
-        if leader.resigns() {
+        // The next leader would lack any record that a resigning leader still accepted.
+        if leader.is_resigning() {
             return Err(Refusal::NotLeader);
         }
         if acks_all && !leader.has_enough_in_sync(self.min_isr) {
@@ -259,7 +264,7 @@ impl<P, R> Replica<P, R> {
         Ok(leader.leader_epoch)
     }
 
-    /// The producer of records below `offset` waits until the whole ISR has them.
+    /// Delays a producer until the whole ISR has the records below `offset`.
     pub fn wait(&mut self, offset: i64, producer: P, mut effects: impl FnMut(Effect<'_, P, R>)) {
         match self.high_watermark >= offset {
             true => effects(Effect::Settled(producer, Ok(()))),
@@ -267,21 +272,22 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// The producer of records below `offset` waits for no follower (acks=1), but for a sync that is due.
+    /// Delays an acks=1 producer until the records below `offset` are synced, if a sync is due.
     pub fn wait_for_flush(
         &mut self,
         offset: i64,
         producer: P,
         mut effects: impl FnMut(Effect<'_, P, R>),
     ) {
-        self.acknowledged_alone_offset = self.acknowledged_alone_offset.max(offset);
+        self.leader_only_ack_offset = self.leader_only_ack_offset.max(offset);
         match self.flush_limit >= offset {
             true => effects(Effect::Settled(producer, Ok(()))),
             false => self.unflushed.wait(offset, producer),
         }
     }
 
-    /// Sets the offset from which records await a sync, if any do. Call it before [`Replica::appended`].
+    /// Sets the offset from which records await a sync, if any do. Call it before
+    /// [`Replica::appended`].
     pub fn set_flush_limit(
         &mut self,
         limit: Option<i64>,
@@ -298,13 +304,13 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// The leader's log has grown.
+    /// Call it after an append on the leader. Wakes followers, and may advance the high watermark.
     pub fn appended(&mut self, log_end_offset: i64, mut effects: impl FnMut(Effect<'_, P, R>)) {
         self.readers.moved(Moves::LogEnd, &mut effects);
         self.advance_high_watermark(log_end_offset, &mut effects);
     }
 
-    /// Retention or DeleteRecords moved the start of the log. Damage before it is gone.
+    /// Call it after the log start offset has advanced. Forgets any corruption below it.
     pub fn log_start_moved(
         &mut self,
         log_start_offset: i64,
@@ -314,7 +320,7 @@ impl<P, R> Replica<P, R> {
         self.readers.wake_all(effects);
     }
 
-    /// A follower has fetched. True if that made it fit to join the ISR.
+    /// Records a follower's fetch. Returns whether the follower may now join the ISR.
     pub fn acknowledge(
         &mut self,
         fetch: &Acknowledgement,
@@ -328,7 +334,7 @@ impl<P, R> Replica<P, R> {
             return false;
         }
         leader.set_compacted_offset(broker, fetch.compacted_offset);
-        if leader.starts_at(broker, log_start_offset, fetch.leader_log_start_offset) {
+        if leader.update_log_start(broker, log_start_offset, fetch.leader_log_start_offset) {
             self.readers.moved(Moves::LogStart, &mut effects);
         }
         self.advance_high_watermark(log_end_offset, &mut effects);
@@ -338,7 +344,7 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// The topic's `min.insync.replicas` may have changed.
+    /// Sets the topic's `min.insync.replicas`, which may let the high watermark advance.
     pub fn configure(
         &mut self,
         min_isr: usize,
@@ -372,8 +378,8 @@ impl<P, R> Replica<P, R> {
         self.readers.moved(Moves::HighWatermark, effects);
     }
 
-    /// A follower has appended what its leader sent, together with the leader's high watermark.
-    pub fn followed(
+    /// Advances a follower's high watermark after it has appended the records of a Fetch response.
+    pub fn update_follower_high_watermark(
         &mut self,
         leader_high_watermark: i64,
         log_end_offset: i64,
@@ -395,8 +401,8 @@ impl<P, R> Replica<P, R> {
             && (self.is_in_isr || mutants::active(Mutant::FollowerServesWhenCutOff))
     }
 
-    /// The follower among `candidates` to which this leader redirects a fetch: the most advanced member of the ISR that
-    /// has the offset. `consumer` identifies the connection.
+    /// The follower among `candidates` to which this leader redirects a fetch: the most advanced
+    /// member of the ISR that has the offset. `consumer` identifies the connection.
     pub fn read_replica(
         &mut self,
         consumer: u64,
@@ -416,26 +422,28 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// A follower has received the bound from its leader.
+    /// Sets the removal bound that this follower has received from its leader.
     pub fn set_removal_bound(&mut self, offset: i64) {
         self.removal_bound = offset;
     }
 
-    /// The log was truncated, and ends at `log_end_offset` now. Damage behind that is gone.
+    /// Call it after the log was truncated to `log_end_offset`. Forgets any corruption from there
+    /// on.
     pub fn truncated(&mut self, log_end_offset: i64) {
         self.high_watermark = self.high_watermark.min(log_end_offset);
         self.damage = self.damage.filter(|offset| *offset < log_end_offset);
     }
 
-    /// The log was emptied, and begins and ends at `offset` now.
+    /// Call it after the log was emptied and restarted at `offset`.
     pub fn restarted_at(&mut self, offset: i64) {
         self.high_watermark = offset;
         self.damage = None;
     }
 
-    /// A leader cannot read its record at `offset`.
-    pub fn damaged_at(&mut self, offset: i64) -> Result<Damage, Refusal> {
-        // A replica that follows by now may have truncated its log since the read was planned.
+    /// Records that the leader cannot read the record at `offset`.
+    pub fn mark_unreadable(&mut self, offset: i64) -> Result<Damage, Refusal> {
+        // A replica that has become a follower may have truncated its log since the read was
+        // planned.
         let Role::Leader(leader) = &self.role else { return Err(Refusal::NotLeader) };
         let is_news = self.damage.is_none_or(|known| offset < known);
         if is_news {
@@ -444,12 +452,16 @@ impl<P, R> Replica<P, R> {
         Ok(Damage { is_news, has_successor: leader.has_successor() })
     }
 
-    /// Where a damaged log is to be truncated now. `None` while the replica is in the ISR or the ELR: it
-    /// could be elected before it has fetched the lost records again.
+    /// The offset at which to truncate a corrupt log now. `None` while the replica is in the ISR or
+    /// the ELR, because it could be elected before it has fetched the lost records again.
     ///
-    /// Call it only right after [`Replica::apply`] said to follow. Nothing was fetched under the new
-    /// leadership yet, so its leader does not count on the records that go.
-    pub fn cut_damage(&mut self, partition: &metadata::Partition, me: BrokerId) -> Option<i64> {
+    /// Call it only right after [`Replica::apply`] has returned `Following`. Nothing has been
+    /// fetched in the new leader epoch yet, so the leader does not rely on the truncated records.
+    pub fn take_truncation_offset(
+        &mut self,
+        partition: &metadata::Partition,
+        me: BrokerId,
+    ) -> Option<i64> {
         let counted_on = partition.isr.contains(&me) || partition.elr.contains(&me);
         match counted_on || partition.leader.is_none() {
             true => None,
@@ -457,14 +469,14 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// The ISR change to propose now, which is pending from then on. Nothing else is proposed until it
-    /// is settled by newer metadata or [`Replica::withdraw_isr`].
+    /// Returns the ISR change to propose now, and marks it as pending. No other change is proposed
+    /// until newer metadata or [`Replica::withdraw_isr`] clears it.
     pub fn propose_isr(&mut self, log_end_offset: i64, peers: &Peers<'_>) -> Proposed {
         let Role::Leader(leader) = &mut self.role else { return Proposed::Nothing };
         let resignation = match self.damage {
             Some(_) => leader.resignation(),
             // Handing over would lose records that were acknowledged before any follower had them.
-            None if self.acknowledged_alone_offset > self.high_watermark => None,
+            None if self.leader_only_ack_offset > self.high_watermark => None,
             None => leader.handover(self.min_isr, peers),
         };
         let change = match resignation {
@@ -485,12 +497,14 @@ impl<P, R> Replica<P, R> {
         Proposed::Change(proposal)
     }
 
-    /// Whether time alone may change the ISR, because one of its members lacks records.
-    pub fn awaits_follower(&self, log_end_offset: i64) -> bool {
-        matches!(&self.role, Role::Leader(leader) if leader.awaits_follower(log_end_offset))
+    /// Whether a member of the ISR lacks records, so that the ISR may shrink when its lag time
+    /// expires.
+    pub fn has_lagging_follower(&self, log_end_offset: i64) -> bool {
+        matches!(&self.role, Role::Leader(leader) if leader.has_lagging_follower(log_end_offset))
     }
 
-    /// The controller certainly refused what was proposed under these epochs.
+    /// Clears a proposal that the controller has definitely rejected, if its epochs are still
+    /// current.
     pub fn withdraw_isr(
         &mut self,
         proposal: &IsrProposal,
@@ -515,13 +529,13 @@ impl<P, R> Replica<P, R> {
         self.readers.unsubscribe(key);
     }
 
-    /// The reader with this subscription is about to read: it has to be told of the next move again.
-    pub fn looks(&mut self, key: usize) {
-        self.readers.looks(key);
+    /// Rearms a subscription before its reader reads, so that the next change notifies it again.
+    pub fn rearm(&mut self, key: usize) {
+        self.readers.rearm(key);
     }
 }
 
-/// A request that names a leader epoch must name the current one; -1 names none.
+/// Checks the leader epoch of a request against the current one; -1 skips the check.
 fn check_epoch(named: i32, current: i32) -> Result<(), Refusal> {
     if named < 0 || current < 0 || mutants::active(Mutant::IgnoreLeaderEpoch) {
         return Ok(());
@@ -533,10 +547,10 @@ fn check_epoch(named: i32, current: i32) -> Result<(), Refusal> {
     }
 }
 
-/// The last offset that a follower's log has in common with its leader's, once the leader has said that
-/// its largest epoch in common is `epoch` and ends at `end_offset` (KIP-101, KIP-279).
+/// The offset up to which a follower's log matches the leader's, given the leader's largest common
+/// `epoch` and its `end_offset` (KIP-101, KIP-279).
 ///
-/// `local` is the follower's own largest epoch not above that one, and where it ends.
+/// `local` is the follower's largest epoch that is not above `epoch`, and its end offset.
 pub fn common_end(epoch: i32, end_offset: i64, local: (i32, i64), log_start_offset: i64) -> i64 {
     let common = match local {
         (_, local_end) if local_end < 0 => log_start_offset,

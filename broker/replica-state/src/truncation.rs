@@ -1,11 +1,12 @@
-//! Decides whether a follower may remove what its leader lacks.
+//! Decides whether a follower may truncate the records that its leader lacks.
 //!
-//! If it may not, the follower halts: it fetches nothing more in this leader epoch. After an unclean election, or with
-//! an operator's consent, the broker then copies the records to a stray, truncates, and resumes.
+//! If it may not, the follower halts: it fetches nothing more in this leader epoch. After an
+//! unclean election, or with an operator's consent, the broker then copies the records to a stray,
+//! truncates, and resumes.
 
 use mutants::Mutant;
 
-/// What the decision needs to know of a follower's log.
+/// The state of a follower's log that the truncation decision depends on.
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerLog {
     pub start_offset: i64,
@@ -19,8 +20,9 @@ pub struct FollowerLog {
 }
 
 impl FollowerLog {
-    /// A leader that replicated a compacted log has not seen the epochs whose records were all superseded, and reports
-    /// a divergence although it lacks nothing. The last common epoch ends at `leader_end_offset` in its log.
+    /// A leader that replicated a compacted log has not seen the epochs whose records were all
+    /// superseded, and reports a divergence although it lacks nothing. The last common epoch ends
+    /// at `leader_end_offset` in its log.
     pub fn may_differ_by_compaction(&self, leader_end_offset: i64) -> bool {
         self.is_compacted && self.hold.is_none() && leader_end_offset >= self.high_watermark
     }
@@ -31,11 +33,13 @@ impl FollowerLog {
 pub struct Halt {
     pub leader_epoch: i32,
     pub offset: i64,
-    /// See [`FollowerLog::may_differ_by_compaction`]. The follower keeps a stray and resumes by itself.
+    /// See [`FollowerLog::may_differ_by_compaction`]. The follower keeps a stray and resumes by
+    /// itself.
     pub by_compaction: bool,
 }
 
-/// The methods named after a fetch response return the offset at which to halt, or `None` to do as the leader says.
+/// Checks Fetch responses. The methods named after a response return the offset at which to halt,
+/// or `None` if the follower may proceed.
 #[derive(Debug, Default)]
 pub struct TruncationGuard {
     unclean_epoch: Option<i32>,
@@ -51,7 +55,7 @@ impl TruncationGuard {
         self.unclean_epoch > log.last_epoch
     }
 
-    /// The logs agree up to `offset`.
+    /// The leader reported a divergence, and the logs match up to `offset`.
     pub fn diverged(&self, log: &FollowerLog, offset: i64) -> Option<i64> {
         let may_be_committed = offset < log.high_watermark
             || log.hold.is_some_and(|hold| offset <= hold)
@@ -59,15 +63,18 @@ impl TruncationGuard {
         halt_at(log, offset).filter(|_| may_be_committed)
     }
 
-    /// The leader rejected the fetch offset, and the follower is to start again at `leader_start_offset`.
+    /// The leader rejected the fetch offset, and the follower is to start again at
+    /// `leader_start_offset`.
     pub fn out_of_range(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
-        // Otherwise the leader does not know this log's last epoch: it was elected from outdated metadata.
+        // If the log is not behind, the leader does not know its last epoch: the leader was elected
+        // from outdated metadata.
         let is_behind = log.end_offset < leader_start_offset;
         let has_expired = is_behind && log.hold.is_none() && !self.missed_unclean_election(log);
         halt_at(log, log.start_offset).filter(|_| !has_expired)
     }
 
-    /// The leader accepted the fetch offset. That says nothing about records below its log start offset.
+    /// The leader accepted the fetch offset. That does not verify the records below the leader's
+    /// log start offset.
     pub fn accepted(&self, log: &FollowerLog, leader_start_offset: i64) -> Option<i64> {
         let held = log.hold?.max(log.start_offset);
         halt_at(log, held)

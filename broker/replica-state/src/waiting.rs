@@ -1,18 +1,20 @@
-//! What waits for a partition: producers for the high watermark, readers until an offset moves.
+//! Delayed requests of a partition: producers wait for the high watermark, and readers for an
+//! offset to change.
 
 use std::collections::VecDeque;
 
 use crate::Refusal;
 
-/// What a change of a replica means for a producer or reader that waits. `P` stands for a producer's
-/// request, `R` for a reader; the broker decides what they are.
+/// A notification for a delayed producer or reader. `P` is a produce request and `R` a reader; the
+/// broker chooses both types.
 #[derive(Debug)]
 pub enum Effect<'a, P, R> {
-    /// The producer's records are replicated, or will not be.
+    /// The producer's request is complete: its records may be acknowledged, or it has failed.
     Settled(P, Result<(), Refusal>),
-    /// An offset of a partition has moved since the reader looked. The number is the reader's own.
+    /// An offset has changed since the reader's last read. The number is the reader's index for the
+    /// partition.
     Moved(&'a R, u32),
-    /// What this reader waits for has happened.
+    /// Wakes the reader, because the change that it waits for has occurred.
     Woken(&'a R),
 }
 
@@ -32,7 +34,7 @@ impl<P> Producers<P> {
         self.0.insert(at, (offset, producer));
     }
 
-    /// The next one whose records all lie below `limit`.
+    /// Removes the next producer whose records are all below `limit`.
     pub(crate) fn pop_reached(&mut self, limit: i64) -> Option<P> {
         self.0.pop_front_if(|(offset, _)| *offset <= limit).map(|(_, producer)| producer)
     }
@@ -42,16 +44,16 @@ impl<P> Producers<P> {
     }
 }
 
-/// What a reader waits for.
+/// The offset whose change wakes a reader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moves {
-    /// Followers: any append.
+    /// For followers, which wait for any append.
     LogEnd,
-    /// Followers that serve consumers, and so need the high watermark without delay.
+    /// For followers that serve consumers, and so need the high watermark without delay.
     LogEndOrHighWatermark,
-    /// Clients: what they may read.
+    /// For consumers, which read up to the high watermark.
     HighWatermark,
-    /// DeleteRecords: where the log of a follower begins.
+    /// For DeleteRecords, which waits for the log start offsets of the followers.
     LogStart,
 }
 
@@ -60,13 +62,14 @@ struct Subscription<R> {
     reader: R,
     index: u32,
     moves: Moves,
-    /// The reader was told of a move and has not looked since: its list holds each partition once.
-    told: bool,
-    /// The reader was woken and has not looked since.
+    /// Whether the reader was notified of a change since its last read. This keeps duplicates out
+    /// of its list of changed partitions.
+    notified: bool,
+    /// Whether the reader was woken since its last read.
     woken: bool,
 }
 
-/// The readers that want to hear of one partition.
+/// The readers that are subscribed to one partition.
 #[derive(Debug)]
 pub(crate) struct Readers<R> {
     slots: Vec<Option<Subscription<R>>>,
@@ -80,7 +83,8 @@ impl<R> Default for Readers<R> {
 
 impl<R> Readers<R> {
     pub(crate) fn subscribe(&mut self, reader: R, index: u32, moves: Moves) -> usize {
-        let subscription = Some(Subscription { reader, index, moves, told: false, woken: false });
+        let subscription =
+            Some(Subscription { reader, index, moves, notified: false, woken: false });
         match self.slots.iter().position(Option::is_none) {
             Some(free) => {
                 self.slots[free] = subscription;
@@ -103,36 +107,36 @@ impl<R> Readers<R> {
         self.slots.shrink_to(4);
     }
 
-    /// The reader is about to look: it has to be told of the next move again.
-    pub(crate) fn looks(&mut self, key: usize) {
+    /// Rearms a subscription before its reader reads, so that the next change notifies it again.
+    pub(crate) fn rearm(&mut self, key: usize) {
         if let Some(Some(subscription)) = self.slots.get_mut(key) {
-            subscription.told = false;
+            subscription.notified = false;
             subscription.woken = false;
         }
     }
 
-    /// Something moved. Readers that wait for it are woken. The others are only told, and find it when
-    /// they look next: followers learn the high watermark this way.
+    /// Notifies all readers of a changed offset, and wakes those that wait for it. The others see
+    /// the change at their next read, which is how followers learn the high watermark.
     pub(crate) fn moved<P>(&mut self, moves: Moves, effects: impl FnMut(Effect<'_, P, R>)) {
         let is_either = matches!(moves, Moves::LogEnd | Moves::HighWatermark);
-        self.tell(
+        self.notify(
             |it| it.moves == moves || is_either && it.moves == Moves::LogEndOrHighWatermark,
             effects,
         );
     }
 
-    /// The replica's role or ISR changed: every reader looks again.
+    /// Wakes every reader, for example after the replica's role or ISR has changed.
     pub(crate) fn wake_all<P>(&mut self, effects: impl FnMut(Effect<'_, P, R>)) {
-        self.tell(|_| true, effects);
+        self.notify(|_| true, effects);
     }
 
-    fn tell<P>(
+    fn notify<P>(
         &mut self,
         wakes: impl Fn(&Subscription<R>) -> bool,
         mut effects: impl FnMut(Effect<'_, P, R>),
     ) {
         for subscription in self.slots.iter_mut().flatten() {
-            if !std::mem::replace(&mut subscription.told, true) {
+            if !std::mem::replace(&mut subscription.notified, true) {
                 effects(Effect::Moved(&subscription.reader, subscription.index));
             }
             if !subscription.woken && wakes(subscription) {

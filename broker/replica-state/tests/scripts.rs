@@ -1,26 +1,26 @@
-//! Stories of one partition and its leader, broker 1, in `scripts/*`: what happens, and what follows.
-//! `UPDATE_GOLDENFILES=1` records them anew.
+//! Runs the goldenscripts in `scripts/*`, which drive one partition and its leader, broker 1.
+//! `UPDATE_GOLDENFILES=1` regenerates their expected output.
 //!
 //! ```text
 //! lead [isr="ID,ID"] [elr="ID,ID"] [min=N]
-//!                                 the controller says that broker 1 leads a new epoch, and who else is
-//!                                 in the ISR (both) and in the ELR (nobody)
-//! follow ID                       the controller says that another broker leads
-//! append N [acks=1]               a producer writes N records, acks=all if nothing else is said
+//!                                 broker 1 leads a new epoch, with these followers in the ISR
+//!                                 (default: both) and in the ELR (default: none)
+//! follow ID                       broker ID becomes the leader
+//! append N [acks=1]               a producer writes N records, by default with acks=all
 //! flush_limit [OFFSET]            the records from OFFSET on await a sync; without OFFSET, none do
-//! fetch ID OFFSET [epoch=N]       a follower fetches, which says that it has everything below
+//! fetch ID OFFSET [epoch=N]       a follower fetches, acknowledging the records below OFFSET
 //! may_be_replaced                 whether another replica can have been elected meanwhile
-//! advance MS [fetching="ID,ID"]   time passes, while these brokers go on fetching other partitions
+//! advance MS [fetching="ID,ID"]   time passes, while these brokers keep fetching other partitions
 //! inactive ID...                  these brokers are fenced, all others are active
-//! isr                             what the leader proposes now
-//! commit | refuse                 the controller's word on that
-//! end                             what clients hear of the log's end
-//! ask EPOCH                       somebody asks for the leader of an epoch
+//! isr                             the ISR that the leader proposes now
+//! commit | refuse                 the controller commits or rejects the proposal
+//! end                             the latest offset as reported to clients
+//! ask EPOCH                       a request arrives with this leader epoch
 //! damage OFFSET                   the leader cannot read a record
-//! delete OFFSET                   all records below are deleted
+//! delete OFFSET                   the records below OFFSET are deleted
 //!
-//! write NAME BYTES...             batches for a reader of many partitions
-//! poll ROOM [PARTITION...]        the reader asks on, for these partitions too; ROOM bytes fit
+//! write NAME BYTES...             appends batches of these sizes to a fetch session's partition
+//! poll BYTES [PARTITION...]       the session fetches up to BYTES, and adds these partitions
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -39,7 +39,7 @@ use test_each_file::test_each_path;
 test_each_path! { in "broker/replica-state/tests/scripts" => run }
 
 fn run(path: &Path) {
-    goldenscript::run(&mut Story::new(), path).expect("goldenscript failed")
+    goldenscript::run(&mut ScriptRunner::new(), path).expect("goldenscript failed")
 }
 
 type Failure = Box<dyn Error>;
@@ -49,9 +49,9 @@ const LAG_MAX_MS: i64 = 30_000;
 const SILENCE_MAX_MS: i64 = 4_500;
 const SESSION_MS: i64 = 3_500;
 
-struct Story {
+struct ScriptRunner {
     now_ms: i64,
-    /// What the controller has committed.
+    /// The partition state that the controller has committed.
     partition: Partition,
     inactive: BTreeSet<BrokerId>,
     contacts: BTreeMap<BrokerId, i64>,
@@ -60,12 +60,13 @@ struct Story {
     producers: u32,
     proposal: Option<IsrProposal>,
     reader: Session<String, ()>,
-    /// Sizes of the batches that the reader lacks; the first `sent` are under way to it.
+    /// The sizes of the batches that the reader has not acknowledged; the first `sent` are in
+    /// flight.
     batches: BTreeMap<String, VecDeque<usize>>,
     sent: BTreeMap<String, usize>,
 }
 
-impl Story {
+impl ScriptRunner {
     fn new() -> Self {
         let partition = Partition {
             id: TopicPartition::new("orders", 0),
@@ -95,40 +96,40 @@ impl Story {
         }
     }
 
-    /// Does something to the replica and says what became of it.
-    fn tell<T: std::fmt::Debug>(
+    /// Runs `work` on the replica, and returns its result and a description of the effects.
+    fn with_effects<T: std::fmt::Debug>(
         &mut self,
         work: impl FnOnce(&mut Self, &mut dyn FnMut(Effect<'_, u32, ()>)) -> T,
     ) -> (T, String) {
         let before = self.replica.high_watermark();
-        let mut told = String::new();
+        let mut trace = String::new();
         let mut effects = |effect: Effect<'_, u32, ()>| match effect {
             Effect::Settled(producer, Ok(())) => {
-                writeln!(told, "producer {producer}: acknowledged").unwrap();
+                writeln!(trace, "producer {producer}: acknowledged").unwrap();
             }
             Effect::Settled(producer, Err(refusal)) => {
-                writeln!(told, "producer {producer}: {refusal}").unwrap();
+                writeln!(trace, "producer {producer}: {refusal}").unwrap();
             }
             Effect::Moved(..) | Effect::Woken(_) => {}
         };
         let outcome = work(self, &mut effects);
         let after = self.replica.high_watermark();
         if after != before {
-            writeln!(told, "high watermark {after}").unwrap();
+            writeln!(trace, "high watermark {after}").unwrap();
         }
-        (outcome, told)
+        (outcome, trace)
     }
 
     fn apply(&mut self) -> String {
-        let (applied, told) = self.tell(|it, effects| {
+        let (applied, trace) = self.with_effects(|it, effects| {
             it.replica.apply(&it.partition, ME, it.log_end_offset, it.now_ms, effects)
         });
         let cut = match applied {
-            Applied::Following { .. } => self.replica.cut_damage(&self.partition, ME),
+            Applied::Following { .. } => self.replica.take_truncation_offset(&self.partition, ME),
             _ => None,
         };
         let cut = cut.map(|offset| format!("the log is cut at {offset}\n")).unwrap_or_default();
-        format!("{applied:?}\n{told}{cut}")
+        format!("{applied:?}\n{trace}{cut}")
     }
 
     fn append(&mut self, count: i64, acks_all: bool) -> String {
@@ -138,7 +139,7 @@ impl Story {
         self.log_end_offset += count;
         self.producers += 1;
         let producer = self.producers;
-        let (_, told) = self.tell(|it, effects| {
+        let (_, trace) = self.with_effects(|it, effects| {
             let end = it.log_end_offset;
             match acks_all {
                 true => it.replica.wait(end, producer, &mut *effects),
@@ -146,12 +147,12 @@ impl Story {
             }
             it.replica.appended(end, effects);
         });
-        let at_once = told.strip_prefix(&format!("producer {producer}: acknowledged\n"));
-        let (word, told) = match at_once.filter(|_| !acks_all) {
+        let at_once = trace.strip_prefix(&format!("producer {producer}: acknowledged\n"));
+        let (word, trace) = match at_once.filter(|_| !acks_all) {
             Some(rest) => ("acknowledged at once", rest),
-            None => ("waits", told.as_str()),
+            None => ("waits", trace.as_str()),
         };
-        format!("producer {producer} {word}, log end {}\n{told}", self.log_end_offset)
+        format!("producer {producer} {word}, log end {}\n{trace}", self.log_end_offset)
     }
 
     fn fetch(&mut self, broker: BrokerId, fetch_offset: i64, broker_epoch: i64) -> String {
@@ -164,10 +165,10 @@ impl Story {
             leader_log_start_offset: 0,
             compacted_offset: 0,
         };
-        let (may_join, told) = self.tell(|it, effects| {
+        let (may_join, trace) = self.with_effects(|it, effects| {
             it.replica.acknowledge(&fetch, it.log_end_offset, it.now_ms, effects)
         });
-        told + if may_join { "fit to join the ISR\n" } else { "" }
+        trace + if may_join { "fit to join the ISR\n" } else { "" }
     }
 
     fn propose(&mut self) -> String {
@@ -195,10 +196,10 @@ impl Story {
     fn settle(&mut self, committed: bool) -> Result<String, Failure> {
         let proposal = self.proposal.take().ok_or("nothing is proposed")?;
         if !committed {
-            let (_, told) = self.tell(|it, effects| {
+            let (_, trace) = self.with_effects(|it, effects| {
                 it.replica.withdraw_isr(&proposal, it.log_end_offset, effects);
             });
-            return Ok(told);
+            return Ok(trace);
         }
         self.partition.isr = proposal.isr.iter().map(|(id, _)| *id).collect();
         self.partition.partition_epoch += 1;
@@ -220,8 +221,8 @@ impl Story {
         }
     }
 
-    /// One fetch over many partitions, as the broker answers it.
-    fn poll(&mut self, room: usize, named: Vec<String>) -> String {
+    /// Serves one fetch over many partitions, as the broker does.
+    fn poll(&mut self, bytes_max: usize, named: Vec<String>) -> String {
         let acknowledged = std::mem::take(&mut self.sent);
         for (name, count) in &acknowledged {
             self.batches.get_mut(name).expect("it was sent").drain(..*count);
@@ -237,13 +238,13 @@ impl Story {
             };
             self.reader.want(key, wanted, |_| ());
         }
-        let (mut told, mut bytes) = (String::new(), 0);
+        let (mut trace, mut bytes) = (String::new(), 0);
         for index in self.reader.candidates(Vec::new()) {
             let key = self.reader.entry(index).expect("candidates exist").key.clone();
             let batches = self.batches.entry(key.clone()).or_default();
             let mut count = 0;
             for batch in batches.iter() {
-                if bytes > 0 && bytes + batch > room {
+                if bytes > 0 && bytes + batch > bytes_max {
                     break;
                 }
                 (count, bytes) = (count + 1, bytes + batch);
@@ -254,7 +255,7 @@ impl Story {
                 _ => Look::Served,
             };
             if look != Look::Complete {
-                writeln!(told, "{key}: {look:?} {:?}", &batches.make_contiguous()[..count])
+                writeln!(trace, "{key}: {look:?} {:?}", &batches.make_contiguous()[..count])
                     .unwrap();
             }
             if count > 0 {
@@ -262,11 +263,11 @@ impl Story {
             }
             self.reader.looked_at(index, look);
         }
-        if told.is_empty() { "nothing\n".into() } else { told }
+        if trace.is_empty() { "nothing\n".into() } else { trace }
     }
 }
 
-/// Brokers, separated by commas.
+/// Parses a comma-separated list of broker ids.
 fn ids(text: &str) -> Result<Vec<BrokerId>, Failure> {
     let ids = text.split(',').filter(|it| !it.is_empty()).map(str::parse);
     Ok(ids.collect::<Result<_, _>>()?)
@@ -280,7 +281,7 @@ fn next(arguments: &mut ArgumentConsumer<'_>) -> Result<i64, Failure> {
     Ok(arguments.next_pos().ok_or("a number is missing")?.parse()?)
 }
 
-impl goldenscript::Runner for Story {
+impl goldenscript::Runner for ScriptRunner {
     type Command = goldenscript::Command;
 
     fn run(&mut self, command: &Self::Command, _: &Context) -> Result<String, Failure> {
@@ -298,10 +299,10 @@ impl goldenscript::Runner for Story {
                 self.partition.leader_epoch += 1;
                 self.partition.partition_epoch += 1;
                 let min = options.remove("min").map_or(Ok(2), |it| it.parse())?;
-                let (_, told) = self.tell(|it, effects| {
+                let (_, trace) = self.with_effects(|it, effects| {
                     it.replica.configure(min, it.log_end_offset, effects);
                 });
-                told + &self.apply()
+                trace + &self.apply()
             }
             "follow" => {
                 self.partition.leader = Some(next(&mut arguments)? as BrokerId);
@@ -332,7 +333,7 @@ impl goldenscript::Runner for Story {
             }
             "flush_limit" => {
                 let limit = rest(&mut arguments).first().map(|it| it.parse()).transpose()?;
-                self.tell(|it, effects| {
+                self.with_effects(|it, effects| {
                     it.replica.set_flush_limit(limit, it.log_end_offset, effects)
                 })
                 .1
@@ -345,13 +346,13 @@ impl goldenscript::Runner for Story {
                 Ok(leader) => format!("leads epoch {}\n", leader.leader_epoch),
                 Err(refusal) => format!("{refusal}\n"),
             },
-            "damage" => match self.replica.damaged_at(next(&mut arguments)?) {
+            "damage" => match self.replica.mark_unreadable(next(&mut arguments)?) {
                 Ok(damage) => format!("{damage:?}\n"),
                 Err(refusal) => format!("{refusal}\n"),
             },
             "delete" => {
                 let offset = next(&mut arguments)?;
-                self.tell(|it, effects| it.replica.log_start_moved(offset, effects)).1
+                self.with_effects(|it, effects| it.replica.log_start_moved(offset, effects)).1
             }
             "may_be_replaced" => match self.replica.role() {
                 Role::Leader(leader) => format!("{}\n", leader.may_be_replaced()),
@@ -366,9 +367,9 @@ impl goldenscript::Runner for Story {
                 String::new()
             }
             "poll" => {
-                let room = next(&mut arguments)? as usize;
+                let bytes_max = next(&mut arguments)? as usize;
                 let named = rest(&mut arguments);
-                self.poll(room, named)
+                self.poll(bytes_max, named)
             }
             other => return Err(format!("unknown command {other}").into()),
         };

@@ -1,8 +1,8 @@
-//! What Kafka's checkpoint files in a log directory say of each replica, by topic and partition.
+//! Kafka's checkpoint files in a log directory, with one entry for each topic name and partition.
 //!
-//! A deleted topic and a new one may have the same name. So the entry of a name is removed, durably, before a
-//! new log of that name is made. The entry of a replica that does not open stays: it proves that there were
-//! records.
+//! A deleted topic and a new one may have the same name. So the entry of a name is durably removed
+//! before a new log of that name is created. The entry of a replica that fails to open is kept,
+//! because it proves that the replica had records.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -14,29 +14,30 @@ use partition_log::checkpoint::CheckpointError;
 use partition_log::stray::Summary;
 use partition_log::{HighWatermarks, Log, StorageError, checkpoint};
 
-/// Topic and partition, as the files name them.
+/// The topic name and partition index, which are the key in the checkpoint files.
 pub(super) type Name = (String, i32);
 
 pub(super) fn name_of(id: &TopicPartition) -> Name {
     (id.topic.to_string(), id.partition)
 }
 
-/// What is kept of one replica.
+/// The checkpointed offsets of one replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Kept {
+pub(super) struct CheckpointOffsets {
     pub(super) high_watermark: i64,
     pub(super) recovery_point: i64,
     pub(super) log_start_offset: i64,
-    /// Up to where the log was compacted.
+    /// The offset up to which the log was compacted.
     pub(super) cleaned_offset: Option<i64>,
 }
 
-impl Kept {
-    /// There were records once; how many is unknown.
+impl CheckpointOffsets {
+    /// Marks a lost replica that may have had an unknown number of records.
     const LOST: Self =
         Self { high_watermark: 0, recovery_point: -1, log_start_offset: 0, cleaned_offset: None };
 
-    /// For a log without checkpoints. Recovery must not mistake the gaps of compaction for lost data.
+    /// For a log without checkpoints. Recovery must not mistake the gaps of compaction for lost
+    /// data.
     pub(super) fn unknown(summary: &Summary) -> Self {
         Self { recovery_point: summary.active_base_offset, ..Self::default() }
     }
@@ -51,23 +52,27 @@ impl Kept {
     }
 }
 
-/// A file, and what it says of a replica.
-type File = (&'static str, fn(&Kept) -> Option<i64>);
+/// The name of a checkpoint file, and the function that selects its offset for a replica.
+type File = (&'static str, fn(&CheckpointOffsets) -> Option<i64>);
 
 const FILES: [File; 4] = [
-    (checkpoint::HIGH_WATERMARKS, |kept| Some(kept.high_watermark)),
-    (checkpoint::RECOVERY_POINTS, |kept| Some(kept.recovery_point)),
-    (checkpoint::LOG_START_OFFSETS, |kept| Some(kept.log_start_offset).filter(|it| *it > 0)),
-    (checkpoint::CLEANER_OFFSETS, |kept| kept.cleaned_offset),
+    (checkpoint::HIGH_WATERMARKS, |checkpointed| Some(checkpointed.high_watermark)),
+    (checkpoint::RECOVERY_POINTS, |checkpointed| Some(checkpointed.recovery_point)),
+    (checkpoint::LOG_START_OFFSETS, |checkpointed| {
+        Some(checkpointed.log_start_offset).filter(|it| *it > 0)
+    }),
+    (checkpoint::CLEANER_OFFSETS, |checkpointed| checkpointed.cleaned_offset),
 ];
 
 /// One of `log.dirs`.
 pub struct LogDirectory {
     pub path: PathBuf,
     pub id: Uuid,
-    /// The epoch of the broker that stopped cleanly here, -1 where Apache Kafka wrote none. No log needs recovery then.
+    /// The broker epoch of the clean shutdown marker, or -1 if Apache Kafka wrote none into it.
+    /// With a marker, no log needs recovery.
     pub clean_epoch: Option<i64>,
-    /// No broker has served from it yet. It may replace a lost disk, and cannot say which replicas that had.
+    /// Whether no broker has used this directory yet. It may replace a lost disk, whose replicas
+    /// are then unknown.
     pub(super) is_new: bool,
     /// The ids of all of `log.dirs` when the broker last ran with this directory.
     pub(super) last_log_dirs: Option<Vec<Uuid>>,
@@ -76,32 +81,32 @@ pub struct LogDirectory {
 }
 
 struct Contents {
-    kept: BTreeMap<Name, Kept>,
-    /// Which of [`FILES`] have to be written anew.
+    checkpointed: BTreeMap<Name, CheckpointOffsets>,
+    /// Which of [`FILES`] have to be rewritten.
     stale: [bool; FILES.len()],
-    /// Nothing is written yet: a file would say that the directory is not new, and that all replicas that it does not
-    /// name never were here.
-    held_back: bool,
+    /// Whether writes are deferred. A checkpoint file would imply that the directory is not new,
+    /// and that it never held the replicas that the file omits.
+    defers_writes: bool,
 }
 
 impl LogDirectory {
-    /// Reads what an earlier run left.
+    /// Reads the checkpoint files and the clean shutdown marker of the previous run.
     pub fn read(path: PathBuf, id: Uuid) -> Result<Self, CheckpointError> {
         let offsets = |name| checkpoint::read(&path, name);
         let clean_epoch = checkpoint::clean_shutdown(&path)?;
-        let mut kept: BTreeMap<Name, Kept> = BTreeMap::new();
+        let mut checkpointed: BTreeMap<Name, CheckpointOffsets> = BTreeMap::new();
         for (name, offset) in offsets(checkpoint::HIGH_WATERMARKS)? {
-            kept.entry(name).or_default().high_watermark = offset;
+            checkpointed.entry(name).or_default().high_watermark = offset;
         }
         for (name, offset) in offsets(checkpoint::RECOVERY_POINTS)? {
-            kept.entry(name).or_default().recovery_point = offset;
+            checkpointed.entry(name).or_default().recovery_point = offset;
         }
         for (name, offset) in offsets(checkpoint::LOG_START_OFFSETS)? {
-            kept.entry(name).or_default().log_start_offset = offset;
+            checkpointed.entry(name).or_default().log_start_offset = offset;
         }
-        // Without it, compaction begins anew.
+        // If this file is unreadable, compaction starts over.
         for (name, offset) in offsets(checkpoint::CLEANER_OFFSETS).unwrap_or_default() {
-            kept.entry(name).or_default().cleaned_offset = Some(offset);
+            checkpointed.entry(name).or_default().cleaned_offset = Some(offset);
         }
         let is_new = !path.join(checkpoint::HIGH_WATERMARKS).exists();
         Ok(Self {
@@ -109,22 +114,26 @@ impl LogDirectory {
             is_new,
             last_log_dirs: checkpoint::read_log_dirs(&path),
             high_watermarks: Mutex::new(HighWatermarks::read(&path)?),
-            contents: Mutex::new(Contents { kept, stale: [true; FILES.len()], held_back: is_new }),
+            contents: Mutex::new(Contents {
+                checkpointed,
+                stale: [true; FILES.len()],
+                defers_writes: is_new,
+            }),
             path,
             id,
         })
     }
 
-    /// Takes the mark of a clean stop away: from now on, only another clean stop makes one. Call it before the first
-    /// log is opened, and not earlier: a start that fails before that has changed nothing.
+    /// Removes the clean shutdown marker. Call it just before the first log is opened, and not
+    /// earlier, so that a startup that fails before then changes nothing.
     pub fn begin(&self) -> Result<(), StorageError> {
         checkpoint::clear_clean_shutdown(&self.path)
     }
 
-    /// Has the files written from now on. Call it once the broker knows from the metadata which replicas belong here, and
-    /// has looked for each.
+    /// Enables the deferred writes of checkpoint files. Call it once the broker knows its replicas
+    /// from the metadata, and has searched for the log of each.
     pub(super) fn release(&self) {
-        self.lock().held_back = false;
+        self.lock().defers_writes = false;
     }
 
     fn lock(&self) -> MutexGuard<'_, Contents> {
@@ -139,8 +148,8 @@ impl LogDirectory {
         self.high_watermarks.lock().expect("no panic under this lock")
     }
 
-    /// Records `log.dirs`. That erases the evidence of a missing directory, so the entries of lost replicas are made
-    /// durable first.
+    /// Records `log.dirs`. That erases the evidence of a missing directory, so the entries of lost
+    /// replicas are made durable first.
     pub(super) fn record_log_dirs(&self, ids: &[Uuid]) -> Result<(), StorageError> {
         if self.last_log_dirs.as_deref() == Some(ids) {
             return Ok(());
@@ -150,40 +159,45 @@ impl LogDirectory {
         checkpoint::write_log_dirs(&self.path, ids)
     }
 
-    pub(super) fn kept(&self, name: &Name) -> Option<Kept> {
-        self.lock().kept.get(name).copied()
+    pub(super) fn checkpointed(&self, name: &Name) -> Option<CheckpointOffsets> {
+        self.lock().checkpointed.get(name).copied()
     }
 
-    /// Takes over what replicas say of themselves, and writes the files that this changes.
+    /// Stores the offsets that `replicas` returns, and writes the files that change.
     ///
-    /// They are asked under the lock that [`LogDirectory::forget`] takes: a replica that is removed meanwhile
-    /// does not get its entry back.
+    /// `replicas` runs under the lock that [`LogDirectory::forget`] takes, so a replica that is
+    /// removed concurrently does not get its entry back.
     pub(super) fn write(
         &self,
-        replicas: impl FnOnce() -> Vec<(Name, Kept)>,
+        replicas: impl FnOnce() -> Vec<(Name, CheckpointOffsets)>,
     ) -> Result<(), StorageError> {
         let mut contents = self.lock();
         for (name, now) in replicas() {
-            let before = contents.kept.insert(name, now);
+            let before = contents.checkpointed.insert(name, now);
             contents.compare(before.as_ref(), Some(&now));
         }
         contents.write(&self.path)
     }
 
     /// Remembers that replicas whose directories are missing may have had records.
-    pub(super) fn keep_lost(&self, mut names: Vec<Name>) -> Result<(), StorageError> {
-        names.retain(|name| self.kept(name).unwrap_or_default() == Kept::default());
+    pub(super) fn record_lost(&self, mut names: Vec<Name>) -> Result<(), StorageError> {
+        names.retain(|name| {
+            self.checkpointed(name).unwrap_or_default() == CheckpointOffsets::default()
+        });
         if names.is_empty() {
             return Ok(());
         }
-        self.write(|| names.into_iter().map(|name| (name, Kept::LOST)).collect())
+        self.write(|| names.into_iter().map(|name| (name, CheckpointOffsets::LOST)).collect())
     }
 
-    /// Removes the entries of some names. That is durable on return.
+    /// Durably removes the entries whose names match `gone`.
     pub(super) fn forget(&self, gone: impl Fn(&Name) -> bool) -> Result<(), StorageError> {
         let mut contents = self.lock();
-        let removed: Vec<Kept> =
-            contents.kept.extract_if(.., |name, _| gone(name)).map(|(_, kept)| kept).collect();
+        let removed: Vec<CheckpointOffsets> = contents
+            .checkpointed
+            .extract_if(.., |name, _| gone(name))
+            .map(|(_, checkpointed)| checkpointed)
+            .collect();
         removed.iter().for_each(|before| contents.compare(Some(before), None));
         if !contents.stale.contains(&true) || mutants::active(Mutant::KeepCheckpointsOfDeleted) {
             return Ok(());
@@ -194,21 +208,22 @@ impl LogDirectory {
 }
 
 impl Contents {
-    /// Notes which files say something else now.
-    fn compare(&mut self, before: Option<&Kept>, now: Option<&Kept>) {
-        for ((_, says), stale) in FILES.iter().zip(&mut self.stale) {
-            *stale |= before.and_then(says) != now.and_then(says);
+    /// Marks the files whose entry has changed as stale.
+    fn compare(&mut self, before: Option<&CheckpointOffsets>, now: Option<&CheckpointOffsets>) {
+        for ((_, offset_of), stale) in FILES.iter().zip(&mut self.stale) {
+            *stale |= before.and_then(offset_of) != now.and_then(offset_of);
         }
     }
 
     fn write(&mut self, path: &std::path::Path) -> Result<(), StorageError> {
-        if self.held_back {
+        if self.defers_writes {
             return Ok(());
         }
-        for ((file, says), stale) in FILES.iter().zip(&mut self.stale) {
+        for ((file, offset_of), stale) in FILES.iter().zip(&mut self.stale) {
             if *stale {
-                let entries = self.kept.iter();
-                let entries = entries.filter_map(|(name, kept)| Some((name, says(kept)?)));
+                let entries = self.checkpointed.iter();
+                let entries = entries
+                    .filter_map(|(name, checkpointed)| Some((name, offset_of(checkpointed)?)));
                 checkpoint::write(path, file, entries)?;
                 *stale = false;
             }
@@ -226,46 +241,47 @@ mod tests {
     }
 
     #[test]
-    fn the_mark_of_a_clean_stop_is_there_until_the_next_run_begins() {
-        let folder = tempfile::tempdir().expect("a folder");
-        checkpoint::mark_clean_shutdown(folder.path(), 7).expect("written");
-        let read = || LogDirectory::read(folder.path().to_owned(), Uuid::nil()).expect("readable");
+    fn the_clean_shutdown_marker_stays_until_the_next_run_begins() {
+        let temp_dir = tempfile::tempdir().expect("a folder");
+        checkpoint::mark_clean_shutdown(temp_dir.path(), 7).expect("written");
+        let read =
+            || LogDirectory::read(temp_dir.path().to_owned(), Uuid::nil()).expect("readable");
         assert_eq!((read().clean_epoch, read().clean_epoch), (Some(7), Some(7)));
         read().begin().expect("removed");
         assert_eq!(read().clean_epoch, None);
     }
 
     #[test]
-    fn what_is_forgotten_does_not_come_back_and_the_rest_stays() {
-        let folder = tempfile::tempdir().expect("a folder");
+    fn removed_entries_stay_removed_and_others_survive_a_restart() {
+        let temp_dir = tempfile::tempdir().expect("a folder");
         let open = || {
             let directory =
-                LogDirectory::read(folder.path().to_owned(), Uuid::nil()).expect("readable");
+                LogDirectory::read(temp_dir.path().to_owned(), Uuid::nil()).expect("readable");
             assert_eq!(directory.clean_epoch, None);
             directory
         };
-        open().write(|| vec![(name("early"), Kept::default())]).expect("held back");
+        open().write(|| vec![(name("early"), CheckpointOffsets::default())]).expect("held back");
         let directory = open();
         assert!(directory.is_new, "it stays new until the broker has looked");
         directory.release();
-        let kept = Kept {
+        let checkpointed = CheckpointOffsets {
             high_watermark: 50,
             recovery_point: 45,
             log_start_offset: 40,
             cleaned_offset: Some(42),
         };
-        let replicas = ["deleted", "kept"].map(|topic| (name(topic), kept));
+        let replicas = ["deleted", "kept"].map(|topic| (name(topic), checkpointed));
         directory.write(|| replicas.to_vec()).expect("written");
-        directory.keep_lost(vec![name("lost"), name("kept")]).expect("written");
+        directory.record_lost(vec![name("lost"), name("kept")]).expect("written");
         directory.forget(|it| it.0 == "deleted").expect("written");
 
         let directory = open();
         assert!(!directory.is_new);
-        assert_eq!(directory.kept(&name("deleted")), None);
-        assert_eq!(directory.kept(&name("kept")), Some(kept));
-        assert_eq!(directory.kept(&name("lost")), Some(Kept::LOST));
+        assert_eq!(directory.checkpointed(&name("deleted")), None);
+        assert_eq!(directory.checkpointed(&name("kept")), Some(checkpointed));
+        assert_eq!(directory.checkpointed(&name("lost")), Some(CheckpointOffsets::LOST));
         for (file, _) in FILES {
-            let text = std::fs::read_to_string(folder.path().join(file)).expect("readable");
+            let text = std::fs::read_to_string(temp_dir.path().join(file)).expect("readable");
             assert!(text.starts_with("0\n") && !text.contains("deleted"), "{file}: {text}");
         }
     }

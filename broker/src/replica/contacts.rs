@@ -1,12 +1,12 @@
-//! When each broker last fetched from this one, whatever the partition. Followers do not name a partition in
-//! their fetches while nothing is written to it, so the partition alone cannot tell whether they are alive.
+//! Tracks when each broker last fetched from this one, across all partitions. Incremental fetches
+//! omit idle partitions, so a partition alone cannot tell whether its followers are alive.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use metadata::BrokerId;
 
-/// Shared between the fetches of followers and the ISR task, which asks.
+/// The fetch times of each follower. The Fetch handler updates them, and the ISR task reads them.
 #[derive(Debug, Default)]
 pub struct Contacts(Mutex<BTreeMap<BrokerId, Contact>>);
 
@@ -19,7 +19,8 @@ struct Contact {
     previous_burst_ms: Option<i64>,
 }
 
-/// Fetch requests within this window are one burst. A leader that resumes from a pause reads its backlog in one.
+/// Fetch requests within this window are one burst. A leader that resumes from a pause reads its
+/// backlog in one.
 const BURST_MS: i64 = 100;
 
 impl Contacts {
@@ -33,13 +34,14 @@ impl Contacts {
         }
     }
 
-    /// Whether the follower sent two bursts of Fetch requests since `since_ms`. One may be stale, from a socket buffer.
+    /// Whether the follower sent two bursts of Fetch requests since `since_ms`. One may be stale,
+    /// from a socket buffer.
     pub fn keeps_fetching(&self, broker: BrokerId, since_ms: i64) -> bool {
         let previous = self.lock().get(&broker).and_then(|it| it.previous_burst_ms);
         previous.is_some_and(|at_ms| at_ms >= since_ms)
     }
 
-    /// When the broker last began to fetch; `None`: never.
+    /// When the broker's last Fetch request arrived, or `None` if it has sent none.
     pub fn last_ms(&self, broker: BrokerId) -> Option<i64> {
         self.lock().get(&broker).map(|it| it.last_ms)
     }

@@ -10,26 +10,27 @@ use replica_state::{Disposal, Proofs, UnassignedLog};
 use strays::Reason;
 
 use super::Replicas;
-use super::checkpoints::{Kept, Name};
+use super::checkpoints::{CheckpointOffsets, Name};
 use super::stray_store::{names_in, remove_files};
 
-/// What a metadata update proves, beyond the tombstones in its image.
+/// The evidence of deletions in a metadata update, beyond the tombstones in its image.
 pub struct Evidence<'a> {
-    /// The previous image, if it came from the same stream. The update then consists of that controller's decisions.
+    /// The previous image, if it came from the same stream. The update then consists of that
+    /// controller's decisions.
     pub continues: Option<&'a ClusterImage>,
-    /// What the active controller decided in its term and could not store.
+    /// The deletion proofs that the active controller created in its term but could not store.
     pub deletion_proofs: &'a [DeletionProof],
 }
 
-/// The directory of a closed log that must give up its name.
+/// The directory of a closed log that must be deleted or renamed to a stray.
 pub(super) struct Departure {
     /// Index into `log.dirs`.
     pub(super) directory: usize,
     pub(super) name: Name,
-    /// What kind of stray it becomes unless it is deleted.
+    /// The reason to record if the log becomes a stray.
     pub(super) reason: Reason,
-    pub(super) kept: Option<Kept>,
-    /// Known if the log was open.
+    pub(super) checkpointed: Option<CheckpointOffsets>,
+    /// The summary of the log, if it was open.
     pub(super) summary: Option<Summary>,
 }
 
@@ -38,7 +39,7 @@ impl Replicas {
     pub fn learn(&self, image: &ClusterImage, records: &[Record], evidence: &Evidence<'_>) {
         let me = self.options.me;
         let mut proofs = self.proofs();
-        // What another controller decided may have been lost in a recovery.
+        // The decisions of another controller may have been lost in a metadata recovery.
         if evidence.continues.is_none() || proofs.is_full() {
             *proofs = Proofs::of(image, me);
         }
@@ -56,19 +57,20 @@ impl Replicas {
         }
     }
 
-    /// For a log that was not open.
+    /// Describes the departure of a log that was not open.
     pub(super) fn departure(&self, directory: usize, name: Name, reason: Reason) -> Departure {
-        let kept = self.directories()[directory].kept(&name);
-        Departure { directory, name, reason, kept, summary: None }
+        let checkpointed = self.directories()[directory].checkpointed(&name);
+        Departure { directory, name, reason, checkpointed, summary: None }
     }
 
-    /// After a failure the directory stays where it is, and no other log can take its name.
+    /// Deletes each log or turns it into a stray. After a failure its directory stays in place, and
+    /// no other log can take its name.
     pub(super) fn dispose(&self, image: &ClusterImage, departures: &[Departure]) {
         for (at, directory) in self.directories().iter().enumerate() {
             let here = || departures.iter().filter(|it| it.directory == at);
             let names: BTreeSet<&Name> = here().map(|it| &it.name).collect();
-            // The checkpoint entries go first, or they might apply to the next topic of that name. A full disk rejects
-            // the write, and needs the deletion all the more.
+            // Remove the checkpoint entries first, or they might apply to the next topic of that
+            // name. Continue after an error: a full disk rejects the write, but needs the deletion.
             if !names.is_empty()
                 && let Err(error) = directory.forget(|name| names.contains(name))
             {
@@ -83,7 +85,7 @@ impl Replicas {
     }
 
     fn dispose_of(&self, image: &ClusterImage, departure: &Departure) -> Result<(), StorageError> {
-        let Departure { directory, name, reason, kept, summary } = departure;
+        let Departure { directory, name, reason, checkpointed, summary } = departure;
         let path = self.directories()[*directory].path_of(name);
         if !path.exists() {
             return Ok(());
@@ -101,7 +103,7 @@ impl Replicas {
             None if stray::is_blank(&path) => return delete(partition_log::Reason::Empty),
             _ => {}
         }
-        // A log that cannot be read may contain anything.
+        // An unreadable log may be the last copy of committed records.
         let unreadable = |_| Summary { is_held: true, ..Summary::default() };
         let summary = summary.unwrap_or_else(|| Summary::read(&path).unwrap_or_else(unreadable));
         let Summary { last_epoch, is_held, .. } = summary;
@@ -119,10 +121,10 @@ impl Replicas {
                         .high_watermarks()
                         .of_closed((id, name.1), last_epoch)
                 });
-                let mut kept = kept.unwrap_or(Kept::unknown(&summary));
-                kept.high_watermark =
-                    kept.high_watermark.max(recorded.unwrap_or(0)).min(summary.end_offset);
-                self.stray_store.set_aside(&path, name.clone(), *reason, summary, kept)
+                let mut checkpointed = checkpointed.unwrap_or(CheckpointOffsets::unknown(&summary));
+                checkpointed.high_watermark =
+                    checkpointed.high_watermark.max(recorded.unwrap_or(0)).min(summary.end_offset);
+                self.stray_store.set_aside(&path, name.clone(), *reason, summary, checkpointed)
             }
         }
     }
@@ -158,7 +160,8 @@ impl Replicas {
         }
     }
 
-    /// At startup: disposes of every log that is not `assigned`, and finishes interrupted deletions.
+    /// At startup: disposes of every log that is not `assigned`, and finishes interrupted
+    /// deletions.
     pub(super) fn sweep(&self, image: &ClusterImage, assigned: &BTreeSet<Name>) {
         let mut departures = Vec::new();
         for (at, directory) in self.directories().iter().enumerate() {

@@ -1,4 +1,4 @@
-//! Why a request for a partition fails, and Kafka's code for that.
+//! The errors of requests for a partition, and their Kafka error codes.
 
 use std::sync::Arc;
 
@@ -12,7 +12,8 @@ pub enum ReplicaError {
     NotLeader,
     #[error("no such partition on this broker")]
     UnknownTopicOrPartition,
-    /// Only its coordinator writes there: it would not notice, and the next one would believe it.
+    /// Only a coordinator may write to an internal topic. It would miss a client's records, and the
+    /// next coordinator would load them as valid state.
     #[error("cannot append to an internal topic")]
     InternalTopic,
     #[error("unknown topic id")]
@@ -23,7 +24,7 @@ pub enum ReplicaError {
     UnknownLeaderEpoch,
     #[error("the offset is out of range")]
     OffsetOutOfRange,
-    /// A new leader has not heard yet how far its followers are (KIP-207).
+    /// A new leader does not know the log end offsets of its followers yet (KIP-207).
     #[error("the leader's high watermark has not caught up after a leader election")]
     OffsetNotAvailable,
     #[error("fewer replicas in sync than min.insync.replicas")]
@@ -34,7 +35,7 @@ pub enum ReplicaError {
     TimedOut,
     #[error("{0}")]
     Append(Arc<AppendError>),
-    /// Damaged here, and no other replica is in sync: asking again does not help.
+    /// The log is corrupt and no other replica is in sync, so a retry does not help.
     #[error("corrupt: {0}")]
     Corrupt(String),
     /// The transaction coordinator does not allow the batch.
@@ -51,7 +52,8 @@ pub enum ReplicaError {
 }
 
 impl ReplicaError {
-    /// The client asked the wrong broker, or for what is not there: nothing failed here.
+    /// Whether the request went to the wrong broker or named an invalid target, which does not
+    /// count as a failure of this broker.
     pub fn is_misdirected(&self) -> bool {
         matches!(
             self,
@@ -66,7 +68,7 @@ impl ReplicaError {
         )
     }
 
-    /// The disk refused, which was reported where it did.
+    /// Whether this is a disk error, which was already reported where it occurred.
     pub fn is_storage(&self) -> bool {
         match self {
             Self::Storage(_) => true,
@@ -75,7 +77,7 @@ impl ReplicaError {
         }
     }
 
-    /// Kafka's error code for this refusal.
+    /// The Kafka error code for this error.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::NotLeader | Self::Halted => ErrorCode::NotLeaderOrFollower,

@@ -1,7 +1,8 @@
-//! Fetch sessions (KIP-227) with the replicas that they read. The crate `replica` decides in which order.
+//! Connects fetch sessions (KIP-227) to the replicas that they read. The crate `replica_state`
+//! decides the order of the partitions.
 //!
-//! A session subscribes to each of its partitions, so that a fetch hears which ones moved. A request without
-//! a session uses the same code, with a session that lives as long as the request.
+//! A session subscribes to each of its partitions, so that a fetch knows which ones changed. A
+//! request without a session uses the same code, with a session that lives as long as the request.
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -24,7 +25,7 @@ pub struct SessionKey {
 
 /// The replica that an entry of a session reads.
 pub struct Hosted {
-    /// Looked up once; `None` while this broker does not host it.
+    /// The cached result of the lookup; `None` while this broker does not host the partition.
     pub partition: Option<Arc<Partition>>,
     pub subscription: Option<usize>,
 }
@@ -38,16 +39,17 @@ pub struct FetchSession {
     moves: Moves,
     pub signal: Arc<Signal>,
     partitions: Session<SessionKey, Hosted>,
-    /// Subscribing takes every partition's lock: a request without a session does it only before it waits.
+    /// Whether the partitions are subscribed to. That takes every partition's lock, so a request
+    /// without a session subscribes only when it has to wait.
     subscribes: bool,
-    /// As of the previous fetch.
+    /// The ACLs at the previous fetch.
     acls: Option<Acls>,
-    /// As of the previous fetch.
+    /// The isolation level of the previous fetch.
     read_committed: bool,
 }
 
 impl FetchSession {
-    /// `id` 0: lives for one request.
+    /// With `id` 0, the session lives for only one request.
     pub fn new(id: i32, moves: Moves) -> Self {
         Self {
             id,
@@ -61,7 +63,7 @@ impl FetchSession {
         }
     }
 
-    /// Adds a partition or changes what is wanted of it, and looks at it in this fetch.
+    /// Adds a partition or updates its fetch parameters, and makes it a candidate for this fetch.
     pub fn want(
         &mut self,
         key: SessionKey,
@@ -76,14 +78,15 @@ impl FetchSession {
         }
     }
 
-    /// Takes a partition out.
+    /// Removes a partition from the session.
     pub fn forget(&mut self, key: &SessionKey) {
         if let Some(entry) = self.partitions.forget(key) {
             unsubscribe(&entry.hosted);
         }
     }
 
-    /// Called before a request waits. True where that subscribed it: it had no session.
+    /// Subscribes a request without a session to its partitions before it waits. Returns false if
+    /// they were subscribed to already.
     pub fn subscribe_all(&mut self) -> bool {
         let first = !self.subscribes;
         if first {
@@ -102,17 +105,17 @@ impl FetchSession {
         }
     }
 
-    /// The partitions to look at now, each once.
+    /// The partitions to check now, without duplicates.
     pub fn candidates(&mut self) -> Vec<u32> {
         self.partitions.candidates(self.signal.take())
     }
 
-    /// Notes what a look at a candidate found.
+    /// Records the outcome of reading a candidate.
     pub fn looked_at(&mut self, index: u32, look: Look) {
         self.partitions.looked_at(index, look);
     }
 
-    /// Looks at this partition again in the next fetch, even if it does not move.
+    /// Checks this partition again in the next fetch, even if its offsets do not change.
     pub fn look_again(&mut self, index: u32) {
         self.partitions.look_again(index);
     }
@@ -122,7 +125,8 @@ impl FetchSession {
         indexes.into_iter().for_each(|index| self.look_again(index));
     }
 
-    /// Checks all partitions again if the ACLs have changed, so that a revocation also reaches the idle ones.
+    /// Checks all partitions again if the ACLs have changed, so that a revocation also reaches the
+    /// idle ones.
     pub fn track_acls(&mut self, acls: &Acls) {
         if !self.acls.as_ref().is_some_and(|it| it.ptr_eq(acls)) {
             self.acls = Some(acls.clone());
@@ -141,7 +145,7 @@ impl FetchSession {
         self.partitions.entry(index)
     }
 
-    /// Looks an entry's partition up again: it was created, deleted or moved since.
+    /// Looks up an entry's partition again, since it may have been created, deleted or reassigned.
     pub fn rebind(&mut self, index: u32, find: impl FnOnce(&SessionKey) -> Option<Arc<Partition>>) {
         let Some(entry) = self.partitions.entry(index) else { return };
         let found = find(&entry.key);
@@ -172,11 +176,11 @@ fn unsubscribe(hosted: &Hosted) {
     }
 }
 
-/// Who created a session. Session ids can be guessed, so for anyone else it does not exist.
+/// The creator of a session. Session ids can be guessed, so other callers cannot access it.
 #[derive(Clone, PartialEq)]
 pub enum Owner {
     Broker(BrokerId),
-    /// With its address and client id.
+    /// A client's principal, address and client id.
     Client(Principal, IpAddr, Str),
 }
 
@@ -190,7 +194,7 @@ impl FetchSessions {
         Self(Mutex::new(SessionCache::new(slots_max, seed)))
     }
 
-    /// Makes room for one session and reserves its id; `None` when there is no room.
+    /// Returns an id for a new session, evicting others if necessary; `None` if the cache is full.
     pub fn reserve(&self, follower: bool, now_ms: i64) -> Option<i32> {
         self.lock().reserve(follower, now_ms)
     }

@@ -1,13 +1,14 @@
-//! A fetcher: one task that replicates partitions from one leader broker, over one connection and one incremental
-//! fetch session.
+//! A replica fetcher: one task that replicates partitions from one leader broker, over one
+//! connection and one incremental fetch session.
 //!
-//! A fetch offset says "I have everything below", so the next fetch is also the acknowledgement.
-//! A partition that needs a sync is named again only after it; the others go on meanwhile.
-//! When partitions are added while a long poll is under way, the next request is sent at once; the
-//! leader answers the waiting one then, so that a new topic does not wait for a poll to end.
+//! A fetch offset acknowledges all records below it. So a partition that needs a sync is named
+//! again only after the sync, while the others continue. When partitions are added during a long
+//! poll, the next request is sent at once. The leader then responds to the waiting one, so that a
+//! new topic does not wait for the poll to end.
 //!
-//! For compacted topics, two tagged fields that Kafka uses only in its metadata quorum carry the progress of compaction:
-//! `HighWatermark` in the request is the follower's, and `SnapshotId.EndOffset` in the response that of all other replicas.
+//! For compacted topics, two tagged fields that Kafka uses only in its metadata quorum carry the
+//! progress of compaction: `HighWatermark` in the request is the follower's, and
+//! `SnapshotId.EndOffset` in the response that of all other replicas.
 
 mod manager;
 mod throttling;
@@ -42,16 +43,17 @@ const FETCH_VERSION: i16 = 18;
 const RETRY_MIN: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 const WRONG_PEER_LOG_INTERVAL: Duration = Duration::from_secs(30);
-/// A disk that took no records may be full. Until there is space, everything that is fetched for it is thrown away.
-const DISK_REST: Duration = Duration::from_secs(2);
-/// A leader that answers nothing for this long beyond the poll's wait is given up.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often a halted replica is asked whether it may fetch again.
+/// Backoff after a storage error. The disk may be full, and until there is space, everything that
+/// is fetched for it is discarded.
+const STORAGE_ERROR_BACKOFF: Duration = Duration::from_secs(2);
+/// The timeout of a Fetch request, in addition to its `max_wait_ms`.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How often the fetcher checks whether a halted replica has resumed.
 const HALT_POLL: Duration = Duration::from_millis(100);
 const REQUESTS_IN_FLIGHT: usize = 2;
 const UNKNOWN_OFFSET: i64 = -1;
 
-/// Topic id and partition number: unlike a topic's name, nothing else ever gets them.
+/// Topic id and partition index. Unlike a topic name, they are never reused.
 pub type ReplicaKey = (Uuid, i32);
 
 #[derive(Clone)]
@@ -74,14 +76,15 @@ enum Change {
 struct Following {
     partition: Arc<Partition>,
     leader_epoch: i32,
-    /// The first request under this leadership. Answers to earlier ones are ignored.
+    /// The number of the first request whose response applies to this partition. Responses to
+    /// earlier ones are ignored.
     since_request: u64,
-    /// The first request that names this replica's present position. Two requests may be under way, and
-    /// the second was sent before the first was answered: it may bring the same records again.
+    /// The number of the first request with this replica's current position. Two requests may be in
+    /// flight, and the second may return the same records as the first.
     positioned_by: u64,
-    /// Where this replica's log begins, as the leader was told last. The leader answers DeleteRecords only
-    /// when it knows that its followers have deleted the records, too.
-    told_log_start_offset: i64,
+    /// The log start offset that was last sent to the leader. The leader completes DeleteRecords
+    /// only when its followers have deleted the records too.
+    sent_log_start_offset: i64,
     /// The leader's fetch session includes this partition.
     in_session: bool,
     /// The leader has sent records, and skips this partition until a request names it.
@@ -99,23 +102,23 @@ struct Fetcher {
     leader: BrokerId,
     changes: mpsc::Receiver<Vec<Change>>,
     following: BTreeMap<ReplicaKey, Following>,
-    /// To be named in the next request: they are new, or their position has changed.
+    /// Partitions to name in the next request, because they are new or their position has changed.
     stale: BTreeSet<ReplicaKey>,
-    /// To be taken out of the leader's session with the next request.
+    /// Partitions to remove from the leader's session with the next request.
     forgotten: BTreeSet<ReplicaKey>,
     /// Partitions whose last fetch failed, and when to try again.
     retries: BTreeSet<(Instant, ReplicaKey)>,
-    /// Each ends with the sync of a partition, which is stale from then on.
+    /// Each future resolves when a partition is synced. The partition is then added to `stale`.
     flushes: FuturesUnordered<BoxFuture<'static, ReplicaKey>>,
     /// Partitions that are kept out of the session by the throttle, and when to check it again.
     throttled: ThrottleQueue,
     throttled_until: Option<Instant>,
     session_id: i32,
     session_epoch: i32,
-    /// The leader had no room for a session. Every request asks for one again.
-    session_refused: bool,
-    /// The leader has answered a fetch on this connection.
-    has_answered: bool,
+    /// Whether the leader's session cache was full. Every request then asks for a session again.
+    session_rejected: bool,
+    /// Whether a fetch has succeeded on this connection.
+    has_responded: bool,
     requests_sent: u64,
     in_flight: VecDeque<u64>,
 }
@@ -144,26 +147,27 @@ impl Following {
         &mut self,
         offset: i64,
         data: &PartitionData,
-    ) -> Result<Taken, ReplicaError> {
+    ) -> Result<PartitionOutcome, ReplicaError> {
         let fetched = data.records.as_ref().map(|it| it.to_bytes()).unwrap_or_default();
         if fetched.is_empty()
             && data.error_code == ErrorCode::None.code()
             && offset < data.high_watermark
         {
-            // The response had no room for it.
-            return Ok(Taken::Nothing);
+            // The batch did not fit into the response.
+            return Ok(PartitionOutcome::Nothing);
         }
         let truncated = self.partition.truncate_fork(self.leader_epoch, &fetched)?;
         self.fork_check = if truncated { ForkCheck::Due } else { ForkCheck::Done };
-        // A session sends the high watermark and the log start offset only once, so the partition joins it again.
-        Ok(Taken::SetAside { rest: Duration::ZERO })
+        // A session sends the high watermark and the log start offset only once, so the partition
+        // joins it again.
+        Ok(PartitionOutcome::Delayed { backoff: Duration::ZERO })
     }
 }
 
-/// Everything that can happen while connected.
+/// The events that a connected fetcher handles.
 enum Event {
     Changes(Option<Vec<Change>>),
-    Answer(Result<FetchResponse, PeerError>),
+    Response(Result<FetchResponse, PeerError>),
     RetryDue,
     Flushed(ReplicaKey),
 }
@@ -185,8 +189,8 @@ impl Fetcher {
             flushes: FuturesUnordered::new(),
             session_id: 0,
             session_epoch: 0,
-            session_refused: false,
-            has_answered: false,
+            session_rejected: false,
+            has_responded: false,
             requests_sent: 0,
             in_flight: VecDeque::new(),
         }
@@ -198,18 +202,18 @@ impl Fetcher {
         loop {
             while self.following.is_empty() {
                 match self.changes.recv().await {
-                    Some(changes) => self.take(changes),
+                    Some(changes) => self.apply_changes(changes),
                     None => return,
                 }
             }
             match self.connect().await {
                 Ok(mut connection) => {
                     self.options.images.connected(self.leader);
-                    match self.stay(&mut connection).await {
+                    match self.fetch_loop(&mut connection).await {
                         Ok(()) => return,
                         Err(error) => {
-                            // A leader that refuses every fetch is not asked again at once.
-                            if self.has_answered {
+                            // Keep backing off from a leader that rejects every fetch.
+                            if self.has_responded {
                                 pause = RETRY_MIN;
                             }
                             self.options.images.suspect(self.leader);
@@ -225,11 +229,11 @@ impl Fetcher {
                     tracing::debug!("connecting to broker {}: {error}", self.leader);
                 }
             }
-            // Changes are taken while waiting: the leader may be another one by then.
+            // Apply assignment changes during the backoff, since leadership may move meanwhile.
             let until = Instant::now() + pause;
             while let Ok(changes) = tokio::time::timeout_at(until, self.changes.recv()).await {
                 match changes {
-                    Some(changes) => self.take(changes),
+                    Some(changes) => self.apply_changes(changes),
                     None => return,
                 }
             }
@@ -237,7 +241,8 @@ impl Fetcher {
         }
     }
 
-    /// Changes are taken meanwhile: whatever sends them must not wait for a dead broker.
+    /// Connects to the leader. Applies assignment changes meanwhile, so that their sender never
+    /// waits for a dead broker.
     async fn connect(&mut self) -> Result<PeerConnection, PeerError> {
         let (peer, image) = (self.options.peer.clone(), self.options.images.load());
         let connecting = PeerConnection::connect(&peer, &image, self.leader);
@@ -245,18 +250,18 @@ impl Fetcher {
         let connection = loop {
             tokio::select! {
                 connected = &mut connecting => break connected?,
-                Some(changes) = self.changes.recv() => self.take(changes),
+                Some(changes) = self.changes.recv() => self.apply_changes(changes),
             }
         };
-        self.start_session_over();
+        self.reset_session();
         Ok(connection)
     }
 
-    fn start_session_over(&mut self) {
+    fn reset_session(&mut self) {
         self.session_id = 0;
         self.session_epoch = 0;
-        self.session_refused = false;
-        self.has_answered = false;
+        self.session_rejected = false;
+        self.has_responded = false;
         self.in_flight.clear();
         self.forgotten.clear();
         self.retries.clear();
@@ -264,18 +269,21 @@ impl Fetcher {
         self.stale = self.following.keys().copied().collect();
     }
 
-    /// Fetches until the connection fails. `Ok`: the broker is stopping.
-    async fn stay(&mut self, connection: &mut PeerConnection) -> Result<(), PeerError> {
+    /// Fetches until the connection fails. Returns `Ok` when the broker is stopping.
+    async fn fetch_loop(&mut self, connection: &mut PeerConnection) -> Result<(), PeerError> {
         loop {
             while let Some(Some(key)) = self.flushes.next().now_or_never() {
                 self.flushed(key);
             }
             let idle = self.in_flight.is_empty();
-            let news = !self.stale.is_empty() || !self.forgotten.is_empty();
-            // A session is opened by one request alone: the next one needs its id.
-            let may_send =
-                idle || news && self.in_flight.len() < REQUESTS_IN_FLIGHT && self.session_epoch > 1;
-            if may_send && !(idle && self.following.is_empty() && !news) {
+            let has_updates = !self.stale.is_empty() || !self.forgotten.is_empty();
+            // Do not pipeline behind the request that creates the session: the next one needs its
+            // id.
+            let may_send = idle
+                || has_updates
+                    && self.in_flight.len() < REQUESTS_IN_FLIGHT
+                    && self.session_epoch > 1;
+            if may_send && !(idle && self.following.is_empty() && !has_updates) {
                 self.send_fetch(connection).await?;
             }
             let retry_due = self.retries.first().map(|(due, _)| *due);
@@ -283,8 +291,8 @@ impl Fetcher {
             let waits = !self.in_flight.is_empty();
             let event = tokio::select! {
                 changes = self.changes.recv() => Event::Changes(changes),
-                answer = connection.receive::<FetchRequest>(FETCH_VERSION), if waits => {
-                    Event::Answer(answer)
+                received = connection.receive::<FetchRequest>(FETCH_VERSION), if waits => {
+                    Event::Response(received)
                 }
                 () = tokio::time::sleep_until(retry_due.unwrap_or_else(Instant::now)),
                     if retry_due.is_some() => Event::RetryDue,
@@ -293,22 +301,22 @@ impl Fetcher {
             match event {
                 Event::Changes(None) => return Ok(()),
                 Event::Changes(Some(changes)) => {
-                    self.take(changes);
+                    self.apply_changes(changes);
                     while let Ok(changes) = self.changes.try_recv() {
-                        self.take(changes);
+                        self.apply_changes(changes);
                     }
                 }
                 Event::RetryDue => self.retry_due(),
                 Event::Flushed(key) => self.flushed(key),
-                Event::Answer(answer) => {
+                Event::Response(received) => {
                     let request = self.in_flight.pop_front().unwrap_or_default();
-                    self.answered(request, answer?)?;
+                    self.handle_response(request, received?)?;
                 }
             }
         }
     }
 
-    fn take(&mut self, changes: Vec<Change>) {
+    fn apply_changes(&mut self, changes: Vec<Change>) {
         for change in changes {
             match change {
                 Change::Follow { partition, leader_epoch } => self.follow(partition, leader_epoch),
@@ -325,7 +333,7 @@ impl Fetcher {
             leader_epoch,
             since_request: self.requests_sent + 1,
             positioned_by: self.requests_sent + 1,
-            told_log_start_offset: UNKNOWN_OFFSET,
+            sent_log_start_offset: UNKNOWN_OFFSET,
             in_session,
             is_suspended: false,
             awaits_flush: false,
@@ -386,13 +394,13 @@ impl Fetcher {
             {
                 self.retries.insert((Instant::now() + HALT_POLL, key));
             }
-            // The role has changed: the change that says so is on its way.
+            // The replica is halted, or its role has changed and a `Change` is on its way.
             let Ok(position) = position else {
                 continue;
             };
             if position.awaits_flush {
                 following.awaits_flush = true;
-                // Otherwise the leader would go on serving the previous position.
+                // Otherwise the leader would keep serving the previous position.
                 if !following.is_suspended && std::mem::take(&mut following.in_session) {
                     self.forgotten.insert(key);
                 }
@@ -409,7 +417,7 @@ impl Fetcher {
                 topics.push(FetchTopic { topic_id: key.0, ..Default::default() });
             }
             (following.in_session, following.is_suspended) = (true, false);
-            following.told_log_start_offset = position.log_start_offset;
+            following.sent_log_start_offset = position.log_start_offset;
             let topic = topics.last_mut().expect("just pushed");
             topic.partitions.push(FetchPartition {
                 partition: key.1,
@@ -446,8 +454,8 @@ impl Fetcher {
                 replica_id: self.options.me,
                 replica_epoch: *self.options.broker_epoch.borrow(),
             },
-            // The answer that opens a session comes at once: the next request needs its id.
-            max_wait_ms: match self.session_epoch == 0 && !self.session_refused {
+            // The request that creates a session must not wait: the next one needs the session id.
+            max_wait_ms: match self.session_epoch == 0 && !self.session_rejected {
                 true => 0,
                 false => self.options.wait_max_ms,
             },
@@ -459,7 +467,7 @@ impl Fetcher {
             forgotten_topics_data: forgotten,
             ..Default::default()
         };
-        let timeout = Duration::from_millis(request.max_wait_ms.max(0) as u64) + ANSWER_TIMEOUT;
+        let timeout = Duration::from_millis(request.max_wait_ms.max(0) as u64) + RESPONSE_TIMEOUT;
         connection.send(&request, FETCH_VERSION, timeout).await?;
         self.requests_sent = number;
         self.in_flight.push_back(number);
@@ -468,18 +476,18 @@ impl Fetcher {
         Ok(())
     }
 
-    fn answered(&mut self, request: u64, response: FetchResponse) -> Result<(), PeerError> {
+    fn handle_response(&mut self, request: u64, response: FetchResponse) -> Result<(), PeerError> {
         let code = ErrorCode::from(response.error_code);
         if code != ErrorCode::None {
-            // The session is gone, or this broker's registration is behind: start over.
+            // The session is gone, or this broker's epoch is stale. Reconnect with a new session.
             return Err(PeerError::Refused(code));
         }
-        self.has_answered = true;
+        self.has_responded = true;
         self.session_id = response.session_id;
-        // A request without partitions gets no session, whether there is room or not.
-        self.session_refused = self.session_id == 0 && !response.responses.is_empty();
+        // A request without partitions gets no session, even if the cache has a free slot.
+        self.session_rejected = self.session_id == 0 && !response.responses.is_empty();
         if self.session_id == 0 {
-            // Without a session every request names everything.
+            // Without a session, every request names all partitions.
             self.session_epoch = 0;
             self.stale.extend(self.following.keys().copied());
         }
@@ -504,17 +512,18 @@ impl Fetcher {
                     self.throttles.follower.record(data.records.as_ref().map_or(0, |it| it.len()));
                 }
                 following.is_suspended |= data.records.as_ref().is_some_and(|it| !it.is_empty());
-                match take_data(following, data, &self.halts) {
-                    Taken::Nothing => following.retry = RETRY_MIN,
-                    Taken::Advanced => {
+                match process_partition_data(following, data, &self.halts) {
+                    PartitionOutcome::Nothing => following.retry = RETRY_MIN,
+                    PartitionOutcome::Advanced => {
                         following.retry = RETRY_MIN;
                         following.positioned_by = self.requests_sent + 1;
                         self.stale.insert(key);
                     }
-                    Taken::SetAside { rest } => {
-                        // A request in flight names the old position, which a resumed replica no longer has.
+                    PartitionOutcome::Delayed { backoff } => {
+                        // A request in flight names the old position, which a resumed replica no
+                        // longer has.
                         following.since_request = self.requests_sent + 1;
-                        let due = Instant::now() + following.retry.max(rest);
+                        let due = Instant::now() + following.retry.max(backoff);
                         following.retry = (following.retry * 2).min(RETRY_MAX);
                         if following.in_session {
                             following.in_session = false;
@@ -530,18 +539,23 @@ impl Fetcher {
     }
 }
 
-/// What an answer did to one partition.
-enum Taken {
+/// The effect of a Fetch response on one partition.
+enum PartitionOutcome {
     Nothing,
-    /// The next request must say where this replica is now.
+    /// The next request must report the replica's new position.
     Advanced,
-    /// The partition could not be fetched, or its records not be written. It is fetched again after `rest` at the earliest.
-    SetAside {
-        rest: Duration,
+    /// The partition leaves the session, usually because the fetch or the append failed. It is
+    /// fetched again after `backoff` at the earliest.
+    Delayed {
+        backoff: Duration,
     },
 }
 
-fn take_data(following: &mut Following, data: PartitionData, halts: &Halts) -> Taken {
+fn process_partition_data(
+    following: &mut Following,
+    data: PartitionData,
+    halts: &Halts,
+) -> PartitionOutcome {
     let (partition, leader_epoch) = (&following.partition.clone(), following.leader_epoch);
     let outcome = match ErrorCode::from(data.error_code) {
         ErrorCode::None if data.diverging_epoch.end_offset >= 0 => {
@@ -559,7 +573,7 @@ fn take_data(following: &mut Following, data: PartitionData, halts: &Halts) -> T
                 diverging.end_offset,
                 data.log_start_offset,
             );
-            truncated.map(|()| Taken::Advanced)
+            truncated.map(|()| PartitionOutcome::Advanced)
         }
         ErrorCode::None | ErrorCode::OffsetOutOfRange
             if let ForkCheck::Fetching(offset) = following.fork_check =>
@@ -580,36 +594,36 @@ fn take_data(following: &mut Following, data: PartitionData, halts: &Halts) -> T
                 now_ms(),
             );
             appended.map(|log_start_offset| {
-                match advances || log_start_offset != following.told_log_start_offset {
-                    true => Taken::Advanced,
-                    false => Taken::Nothing,
+                match advances || log_start_offset != following.sent_log_start_offset {
+                    true => PartitionOutcome::Advanced,
+                    false => PartitionOutcome::Nothing,
                 }
             })
         }
         ErrorCode::OffsetOutOfRange if data.log_start_offset >= 0 => {
             let start = data.log_start_offset;
             tracing::warn!("{}: out of range; the leader starts at offset {start}", partition.id);
-            partition.restart_at(leader_epoch, start).map(|()| Taken::Advanced)
+            partition.restart_at(leader_epoch, start).map(|()| PartitionOutcome::Advanced)
         }
         code => {
-            // Usually one of the two brokers has not heard of a change of leader yet.
+            // Usually one of the two brokers has not applied a leader change yet.
             tracing::debug!("{}: fetch failed with {}", partition.id, code.name());
-            return Taken::SetAside { rest: Duration::ZERO };
+            return PartitionOutcome::Delayed { backoff: Duration::ZERO };
         }
     };
     outcome.unwrap_or_else(|error| match error {
         ReplicaError::Halted => {
             halts.add(partition);
-            Taken::SetAside { rest: Duration::ZERO }
+            PartitionOutcome::Delayed { backoff: Duration::ZERO }
         }
         _ if error.is_storage() => {
-            // The disk has reported it.
+            // The error was already logged where it occurred.
             tracing::debug!("{}: following: {error}", partition.id);
-            Taken::SetAside { rest: DISK_REST }
+            PartitionOutcome::Delayed { backoff: STORAGE_ERROR_BACKOFF }
         }
         _ => {
             tracing::warn!("{}: replication failed: {error}", partition.id);
-            Taken::SetAside { rest: Duration::ZERO }
+            PartitionOutcome::Delayed { backoff: Duration::ZERO }
         }
     })
 }

@@ -1,7 +1,8 @@
 //! Group commit: runs the syncs that `flush.messages` requires, on threads that serve no client.
 //!
-//! A partition is queued at most once, and one sync covers everything that was appended before it began. So the
-//! queue is bounded by the number of partitions, and a slower disk gets larger syncs instead of more.
+//! A partition is queued at most once, and one sync covers everything that was appended before it
+//! began. So the queue is bounded by the number of partitions, and a slower disk gets larger syncs
+//! instead of more.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -34,7 +35,8 @@ impl Flusher {
             Duration::from_millis(settings.i64("janus.log.flush.linger.ms").unsigned_abs());
     }
 
-    /// Schedules [`Partition::flush_requested`] on a flush thread, after `janus.log.flush.linger.ms`.
+    /// Schedules [`Partition::flush_requested`] on a flush thread, after
+    /// `janus.log.flush.linger.ms`.
     pub(super) fn request(self: &Arc<Self>, partition: Arc<Partition>) {
         let linger = self.lock().linger;
         if linger.is_zero() {
@@ -64,7 +66,7 @@ impl Flusher {
         }
     }
 
-    /// `None` ends the calling thread's work.
+    /// The next partition to sync, or `None` if the calling thread must stop.
     fn next(&self) -> Option<Arc<Partition>> {
         let mut queue = self.lock();
         let is_needed = queue.threads <= queue.threads_max.max(1);

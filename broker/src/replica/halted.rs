@@ -1,7 +1,8 @@
-//! Followers that stopped replicating because their leader lacks records that are, or may be, committed.
+//! Followers that stopped replicating because their leader lacks records that are, or may be,
+//! committed.
 //!
-//! The fetcher only notes the halt. This task reports it or, after an unclean election, copies the records to a stray
-//! and truncates the log, which takes too long for a fetcher.
+//! The fetcher only notes the halt. This task reports it or, after an unclean election, copies the
+//! records to a stray and truncates the log, which takes too long for a fetcher.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -18,7 +19,7 @@ use crate::control::Images;
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 /// How often halted replicas are checked against the metadata.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// After a failed copy, which may have filled the disk for a moment.
+/// Backoff after a failed copy, which may have filled the disk temporarily.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The replicas that halted, each with the halt that was last reported.
@@ -42,7 +43,7 @@ impl Halts {
         self.registry.lock().expect("no panic under this lock")
     }
 
-    /// Forgets the replicas whose halt has ended.
+    /// Returns the halted replicas, and forgets those whose halt has ended.
     fn current(&self) -> Vec<Arc<Partition>> {
         let mut registry = self.lock();
         registry.retain(|_, (partition, _)| partition.halt().is_some());
@@ -84,7 +85,7 @@ impl Replicas {
             let configured = configs.and_then(|it| it.get(UNCLEAN_ELECTION));
             let is_configured =
                 configured.map_or(by_default, |it| it.trim().eq_ignore_ascii_case("true"));
-            self.tell_unclean_election(&partition);
+            self.propagate_unclean_election(&partition);
             let by_compaction = partition.halt().is_some_and(|it| it.by_compaction);
             let outcome =
                 match is_configured || by_compaction || partition.missed_unclean_election() {
@@ -102,7 +103,7 @@ impl Replicas {
         succeeded
     }
 
-    pub(super) fn tell_unclean_election(&self, partition: &Partition) {
+    pub(super) fn propagate_unclean_election(&self, partition: &Partition) {
         let epoch = self.proofs().unclean_epoch(partition.topic_id, partition.id.partition);
         if let Some(epoch) = epoch {
             partition.note_unclean_election(epoch);
@@ -127,7 +128,8 @@ impl Replicas {
         Ok(partition.hold_halted()?)
     }
 
-    /// Keeps what the leader lacks as a stray, truncates the log, and lets the fetcher continue. Blocks.
+    /// Copies the records that the leader lacks to a stray, truncates the log, and lets the fetcher
+    /// continue. Blocks.
     pub fn resume(&self, key: ReplicaKey) -> Result<(), StrayError> {
         let _copying = self.halts().copying.lock().expect("no panic under this lock");
         let partition = self.hosted(key).ok_or(StrayError::NotHalted)?;

@@ -1,4 +1,4 @@
-//! Every log of this broker, as a recovery needs to know it.
+//! Lists all logs of this broker for a metadata recovery.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,7 +38,8 @@ impl Replicas {
         Ok(logs)
     }
 
-    /// Notes where `superseded` kept more than `image` does, for partitions whose recovered state is in doubt.
+    /// Records the retention of partitions whose recovered state is in doubt, if `superseded`
+    /// retained more than `image` does.
     pub fn compare_retention(
         &self,
         image: &ClusterImage,
@@ -80,7 +81,8 @@ impl Replicas {
         Ok(())
     }
 
-    /// Only those that return when the partition is assigned to this broker; of several, the most complete.
+    /// Adds the strays that become the log again if their partition is assigned to this broker. Of
+    /// several for one partition, it reports the most complete.
     fn add_strays(&self, logs: &mut Logs) {
         for stray in self.strays().into_iter().filter(|it| it.reason.returns()) {
             let Some(id) = stray.topic_id else { continue };

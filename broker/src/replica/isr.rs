@@ -1,8 +1,9 @@
-//! Proposes ISR changes to the controller: at once when a follower has caught up, periodically for
-//! followers that lag. One call is in flight at a time and carries the changes that are due, up to a limit.
+//! Proposes ISR changes to the controller: at once when a follower has caught up, and periodically
+//! for followers that lag. One call is in flight at a time, and batches the due changes up to a
+//! limit.
 //!
-//! It also notices when no follower fetches from this broker any more although they are alive. Then it
-//! hands its leaderships over to them.
+//! The task also detects that no follower fetches from this broker although the followers are
+//! alive, and then hands its leaderships over to them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
@@ -23,8 +24,8 @@ use crate::control::{COMMANDS_PER_CALL, Controller, Images, Lease, Requester};
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 const SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// Beyond a session and a long poll: a dead broker may have sent its last heartbeat after its last fetch, and
-/// the news that it is fenced takes a moment.
+/// Added to the session timeout and a long poll: a dead broker may have sent its last heartbeat
+/// after its last fetch, and its fencing takes a moment to propagate.
 const SILENCE_SLACK_MS: i64 = 500;
 
 pub struct IsrOptions {
@@ -48,17 +49,18 @@ pub struct IsrChanges {
 
 type Partitions = BTreeMap<ReplicaKey, Arc<Partition>>;
 
-/// What the task remembers between two events.
+/// The state of the task between events.
 #[derive(Default)]
 struct Changes {
-    /// Proposals without an answer so far. Until there is one, nothing else is proposed for their
-    /// partitions: the controller may have committed them.
+    /// Proposals that await a response. No other change is proposed for their partitions meanwhile,
+    /// because the controller may have committed them.
     open: BTreeMap<ReplicaKey, (Arc<Partition>, IsrProposal)>,
-    /// Partitions to look at again with the next image: a follower has caught up, and may join the ISR when
-    /// its broker is active.
+    /// Partitions to check again at the next metadata update: a follower has caught up, and may
+    /// join the ISR once its broker is active.
     waiting: Partitions,
-    /// The epoch of the active controller, and when this broker first saw it. A new controller begins the
-    /// sessions of all brokers anew, so silence before that says nothing.
+    /// The epoch of the active controller, and when this broker first saw it. A new controller
+    /// restarts the sessions of all brokers, so the time without fetches before that does not
+    /// count.
     controller_epoch: ControllerEpoch,
     controller_since_ms: i64,
     /// Active brokers that have stopped fetching.
@@ -81,57 +83,59 @@ impl IsrChanges {
         loop {
             tokio::select! {
                 wanted = self.wanted.recv() => match wanted {
-                    Some(partition) => self.look(&partition, &mut changes),
+                    Some(partition) => self.check_partition(&partition, &mut changes),
                     None => return,
                 },
                 _ = images.changed(), if !changes.waiting.is_empty() => {
                     for partition in std::mem::take(&mut changes.waiting).into_values() {
-                        self.look(&partition, &mut changes);
+                        self.check_partition(&partition, &mut changes);
                     }
                 }
-                _ = scan.tick() => self.look_at_all(&mut changes),
-                () = self.replicas.isr_may_change_anywhere() => self.look_at_all(&mut changes),
+                _ = scan.tick() => self.check_all(&mut changes),
+                () = self.replicas.isr_queue_overflowed() => self.check_all(&mut changes),
                 _ = silence.tick() => {
-                    let fell_silent = self.somebody_fell_silent(&mut changes);
-                    if self.somebody_resumed_fetching(&mut changes) {
-                        self.look_at(&self.replicas.all(), &mut changes);
+                    let fell_silent = self.any_broker_fell_silent(&mut changes);
+                    if self.any_broker_resumed_fetching(&mut changes) {
+                        self.check_partitions(&self.replicas.all(), &mut changes);
                     } else if fell_silent {
-                        self.look_at_all(&mut changes);
+                        self.check_all(&mut changes);
                     }
                 }
                 () = tokio::time::sleep(pause), if !changes.open.is_empty() => {}
             }
             while let Ok(partition) = self.wanted.try_recv() {
-                self.look(&partition, &mut changes);
+                self.check_partition(&partition, &mut changes);
             }
             if !changes.open.is_empty() {
                 let open = changes.open.len();
                 self.submit(&mut changes).await;
-                // There may be more than one call carries.
+                // Continue at once after progress: more proposals may be open than fit into one
+                // call.
                 pause = if changes.open.len() < open { Duration::ZERO } else { RETRY_PAUSE };
             }
         }
     }
 
-    /// Looks at every partition that does not rest.
-    fn look_at_all(&self, changes: &mut Changes) {
+    /// Checks every partition that is not idle.
+    fn check_all(&self, changes: &mut Changes) {
         changes.waiting.clear();
         let all = self.replicas.all();
-        // A leader that no follower reaches any more hands over, and the partition alone cannot tell.
-        let is_due = |it: &&Arc<Partition>| !changes.silent.is_empty() || !it.isr_rests();
+        // While a broker is silent, check idle partitions too: an isolated leader must hand over,
+        // and a partition cannot detect that by itself.
+        let is_due = |it: &&Arc<Partition>| !changes.silent.is_empty() || !it.is_isr_idle();
         let due: Vec<Arc<Partition>> = all.iter().filter(is_due).cloned().collect();
-        self.look_at(&due, changes);
+        self.check_partitions(&due, changes);
         if mutants::active(Mutant::ForgetWhoWaitsToJoin) {
             changes.waiting.clear();
         }
     }
 
-    fn look(&self, partition: &Arc<Partition>, changes: &mut Changes) {
-        self.look_at(slice::from_ref(partition), changes);
+    fn check_partition(&self, partition: &Arc<Partition>, changes: &mut Changes) {
+        self.check_partitions(slice::from_ref(partition), changes);
     }
 
-    /// Proposes what has become due for some partitions.
-    fn look_at(&self, partitions: &[Arc<Partition>], changes: &mut Changes) {
+    /// Collects the ISR changes that are due for `partitions`.
+    fn check_partitions(&self, partitions: &[Arc<Partition>], changes: &mut Changes) {
         let image = self.images.load();
         let now_ms = monotonic_ms();
         let controller_since_ms = changes.controller_since_ms;
@@ -162,8 +166,9 @@ impl IsrChanges {
         self.contacts.last_ms(broker).map_or(controller_since_ms, |it| it.max(controller_since_ms))
     }
 
-    /// A broker that is silent for longer than this and not fenced is alive. All sessions are as long as
-    /// this broker's own. Without a valid one it cannot tell whether others are alive.
+    /// The time without a fetch after which an unfenced broker must be alive. It assumes that all
+    /// brokers have this broker's session timeout, and is unlimited while this broker has no valid
+    /// lease.
     fn silence_max_ms(&self, now_ms: i64) -> i64 {
         match self.lease.session_ms() {
             _ if mutants::active(Mutant::LeadWithoutFollowers) => i64::MAX,
@@ -174,9 +179,10 @@ impl IsrChanges {
         }
     }
 
-    /// Whether an active broker has stopped fetching since the last call. That includes brokers that follow
-    /// no partition of this one: each partition judges by its own replicas.
-    fn somebody_fell_silent(&self, changes: &mut Changes) -> bool {
+    /// Whether an active broker has stopped fetching since the last call. That includes brokers
+    /// that follow no partition of this one, because each partition considers only its own
+    /// replicas.
+    fn any_broker_fell_silent(&self, changes: &mut Changes) -> bool {
         let now_ms = monotonic_ms();
         let epoch = self.images.published().epoch;
         if changes.controller_epoch != epoch {
@@ -195,9 +201,9 @@ impl IsrChanges {
         more
     }
 
-    /// Whether a silent broker has fetched since the last call. It may join ISRs again, but its fetch session does not
-    /// name idle partitions, so they would rest until their next record.
-    fn somebody_resumed_fetching(&self, changes: &mut Changes) -> bool {
+    /// Whether a silent broker has fetched since the last call. It may rejoin ISRs, but its fetch
+    /// session does not name idle partitions, so they would not be checked until their next record.
+    fn any_broker_resumed_fetching(&self, changes: &mut Changes) -> bool {
         let Some(session_ms) = self.lease.session_ms() else { return false };
         let gap_max_ms = session_ms + self.options.fetch_wait_max_ms;
         let image = self.images.load();
@@ -230,8 +236,8 @@ impl IsrChanges {
             match self.controller.submit(&commands, &Requester::broker(), CALL_TIMEOUT).await {
                 Ok(outcomes) => outcomes,
                 Err(error) => {
-                    // It may be committed or not. The same proposal is sent again: its partition epoch is
-                    // refused as old if it was.
+                    // The outcome is unknown, so the same proposals are sent again. If one was
+                    // committed, the controller rejects its partition epoch as stale.
                     tracing::debug!("ISR changes: {error}");
                     return;
                 }
@@ -240,7 +246,7 @@ impl IsrChanges {
             let (partition, proposal) = &changes.open[&key];
             let settled = outcome.is_ok();
             match outcome {
-                // The metadata stream brings the new ISR, and has by now.
+                // The metadata stream has already delivered the new ISR.
                 Ok(_) => {
                     let isr: Vec<BrokerId> = proposal.isr.iter().map(|it| it.0).collect();
                     match isr.contains(&self.options.me) {
@@ -251,11 +257,11 @@ impl IsrChanges {
                         ),
                     }
                 }
-                // The controller, or this broker's registration, is behind: ask again.
+                // The controller or this broker's epoch is stale, so retry.
                 Err(ControlError::NotController | ControlError::StaleBrokerEpoch { .. }) => {
                     continue;
                 }
-                // What this leader knows is behind; the stream settles the pending change.
+                // This leader's metadata is stale. The next update clears the pending change.
                 Err(
                     ControlError::FencedLeaderEpoch { .. }
                     | ControlError::InvalidUpdateVersion { .. }
@@ -268,9 +274,9 @@ impl IsrChanges {
                 }
             }
             let Some((partition, _)) = changes.open.remove(&key) else { continue };
-            // Another follower may have caught up while nothing could be proposed.
+            // Another follower may have caught up while this proposal was pending.
             match settled {
-                true => self.look(&partition, changes),
+                true => self.check_partition(&partition, changes),
                 false => drop(changes.waiting.insert(key, partition.clone())),
             }
         }

@@ -7,7 +7,7 @@ use mutants::Mutant;
 use partition_log::stray;
 use strays::Reason;
 
-use super::checkpoints::{Kept, LogDirectory, Name};
+use super::checkpoints::{CheckpointOffsets, LogDirectory, Name};
 use super::disposal::Departure;
 use super::stray_store::Entry;
 use super::{ReplicaKey, Replicas};
@@ -16,19 +16,19 @@ use super::{ReplicaKey, Replicas};
 pub(super) enum Location {
     /// In this one of `log.dirs`. `has_topic_id`: its `partition.metadata` was read and matches.
     Log { directory: usize, has_topic_id: bool },
-    /// `replaces_blank`: an empty log had taken its place.
+    /// In a stray. `replaces_blank`: an empty log had taken its place.
     Stray { entry: Box<Entry>, replaces_blank: bool },
-    /// As far as this broker can tell, it never had any.
+    /// The replica never had records, as far as this broker can tell.
     New,
-    /// It may have had some, and has no directory.
+    /// The replica may have had records, but its directory is missing.
     Lost,
-    /// Two logs, and no telling which is current.
+    /// Two logs have records, and it is unknown which is current.
     Ambiguous(PathBuf, PathBuf),
 }
 
 impl Replicas {
-    /// Also returns the directories that have the replica's name and must make way. `chosen` is the stray that an
-    /// operator wants as the log.
+    /// Finds the log of a replica. Also returns the other directories with the replica's name,
+    /// which must be disposed of. `chosen` is the stray that an operator has selected as the log.
     pub(super) fn locate(
         &self,
         image: &ClusterImage,
@@ -41,13 +41,15 @@ impl Replicas {
         let path = |at: usize| directories[at].path_of(name);
         let (mut logs, mut departures) = (Vec::new(), Vec::new());
         for at in (0..directories.len()).filter(|at| path(*at).is_dir()) {
-            let was_synced = || directories[at].kept(name).is_some_and(|it| it.recovery_point > 0);
+            let was_synced =
+                || directories[at].checkpointed(name).is_some_and(|it| it.recovery_point > 0);
             match partition_log::topic_id_of(&path(at)) {
                 Ok(Some(id)) if id == key.0 => logs.push((at, true)),
-                // The first sync of a log makes its topic id durable. Before that, a directory without one may belong to
-                // a deleted topic that a power loss brought back.
+                // The first sync of a log makes its topic id durable. Before that, a directory
+                // without one may belong to a deleted topic that a power loss brought back.
                 Ok(None) if was_synced() => logs.push((at, false)),
-                // The same goes for a torn one. The only replica keeps its log, and completes the file when it opens it.
+                // The same applies to a torn topic id. A sole replica keeps its log, and completes
+                // the file when it opens the log.
                 Err(_)
                     if is_replicated
                         && !was_synced()
@@ -62,12 +64,15 @@ impl Replicas {
         let returning = chosen.or_else(|| {
             let entry = self.stray_store.returning(key).pop()?;
             // A stray is no substitute for a later log that was lost.
-            let is_later =
-                |it: Kept| it.recovery_point.max(it.high_watermark) > entry.stray.end_offset;
-            let is_latest = !directories.iter().any(|it| it.kept(name).is_some_and(is_later));
+            let is_later = |it: CheckpointOffsets| {
+                it.recovery_point.max(it.high_watermark) > entry.stray.end_offset
+            };
+            let is_latest =
+                !directories.iter().any(|it| it.checkpointed(name).is_some_and(is_later));
             (is_latest && logs.iter().all(|log| stray::is_blank(&path(log.0)))).then_some(entry)
         });
-        // Of several logs, one with records is preferred, and then one that was never left out of `log.dirs`.
+        // Of several logs, one with records is preferred, and then one that was never left out of
+        // `log.dirs`.
         let rank = |at: usize| (!stray::is_blank(&path(at)), !self.was_left_out(&directories[at]));
         logs.sort_by_key(|log| rank(log.0));
         let location = match (returning, &logs[..]) {
@@ -96,8 +101,9 @@ impl Replicas {
         lists.any(|ids| !ids.contains(&directory.id))
     }
 
-    /// Whether the broker starts with the directories of another cluster, which know nothing of this one's replicas.
-    /// They are admitted if that cluster had no topics.
+    /// Whether the broker is starting with the log directories of another cluster, which have no
+    /// record of this cluster's replicas. Such directories are accepted if that cluster had no
+    /// topics.
     fn comes_from_other_store(&self, image: &ClusterImage) -> bool {
         let stores = self.options.last_store.zip(image.lineage.as_ref());
         !self.has_recovered() && stores.is_some_and(|(last, lineage)| last != lineage.bootstrap_id)
@@ -106,7 +112,8 @@ impl Replicas {
     fn may_have_had(&self, key: ReplicaKey, name: &Name) -> bool {
         let directories = self.directories();
         let is_present = |id: &_| directories.iter().any(|it| it.id == *id);
-        // Only a directory knows what it contained. While the broker runs, a partition without a directory is new.
+        // Each log directory records only its own replicas, so a new or missing one may hide a lost
+        // log. After startup, a partition without a directory is new.
         let may_lack_directory = |directory: &LogDirectory| {
             let has_all =
                 directory.last_log_dirs.as_ref().is_some_and(|ids| ids.iter().all(is_present));
@@ -114,9 +121,10 @@ impl Replicas {
         };
         let had = |directory: &LogDirectory| {
             directory.high_watermarks().had_records(key)
-                || directory
-                    .kept(name)
-                    .map_or_else(|| may_lack_directory(directory), |it| it != Kept::default())
+                || directory.checkpointed(name).map_or_else(
+                    || may_lack_directory(directory),
+                    |it| it != CheckpointOffsets::default(),
+                )
         };
         !mutants::active(Mutant::ReplaceUnopened) && directories.iter().any(had)
     }

@@ -1,20 +1,20 @@
-//! Replicas: the partitions that this broker holds, as leader or follower. The crate `replica` decides what
-//! follows from offsets and epochs; this folder connects it with logs, sockets and clocks.
+//! The replicas that this broker hosts, as leader or follower. The crate `replica_state` makes the
+//! decisions about offsets and epochs, and this module connects it to logs, sockets and clocks.
 //!
 //! ```text
 //!  metadata update --> replicas --> partition (log + role, one short lock)
-//!                       | locating, opening: from a directory to a log, or to an offline replica
-//!                       | disposal: logs that are no longer assigned are deleted on proof, or become strays
-//!                       | stray_store, restoring, halted: strays, and followers that must not truncate
-//!                       | moving: from one log directory to another
-//!                                    |  waiting: producers and fetches that wait for the partition
+//!    | locating, opening: from a directory to a log, or to an offline replica
+//!    | disposal: logs that are no longer assigned are deleted on proof, or become strays
+//!    | stray_store, restoring, halted: strays, and followers that must not truncate
+//!    | moving: from one log directory to another
+//!                                    |  waiting: delayed produce and fetch requests
 //!                      fetcher ------+  follower side: a few tasks per leader broker
 //!                      throttles ----+  rate limits for replicas that are out of sync
 //!                      isr ----------+  proposes ISR changes to the controller
 //!                      flusher ------+  syncs that acknowledgements wait for
 //!                      maintenance --+  other syncs, retention, checkpoints
 //!                      cleaner ------+  compaction
-//!                      disks --------+  what follows when a disk fails
+//!                      disks --------+  handling of disk errors
 //! ```
 
 mod checkpoints;

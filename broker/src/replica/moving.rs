@@ -11,12 +11,12 @@ use metadata::Uuid;
 use partition_log::StorageError;
 use partition_log::relocation::{FutureLog, Interrupted};
 
-use super::checkpoints::{Kept, name_of};
+use super::checkpoints::{CheckpointOffsets, name_of};
 use super::stray_store::{names_in, remove_files};
 use super::{Partition, ReplicaKey, Replicas, maintenance};
 use crate::clock::now_ms;
 
-/// After a pass this small, the next one runs under the partition's lock.
+/// Once a pass copies at most this many bytes, the final pass runs under the partition's lock.
 const LAST_PASS_BYTES: u64 = 4 << 20;
 /// A copy that has not caught up after so many passes is slower than the producers.
 const PASSES_MAX: usize = 100;
@@ -80,7 +80,8 @@ impl DirectoryMoves {
 }
 
 impl Replicas {
-    /// Queues a move, in place of any other of this replica. A move to its present directory only cancels.
+    /// Queues a move, which replaces any other move of this replica. A move to its current
+    /// directory only cancels the other one.
     pub fn move_replica(self: &Arc<Self>, key: ReplicaKey, to: usize) -> Result<(), MoveError> {
         let partition = self.hosted(key).ok_or(MoveError::NoReplica)?;
         let mut queue = self.moves.queue();
@@ -94,7 +95,8 @@ impl Replicas {
         let (copied_bytes, is_cancelled) = Default::default();
         let new = Arc::new(Move { partition, to, copied_bytes, is_cancelled });
         match queue.moves.remove(&key) {
-            // It may complete all the same, so the new move is needed even if the replica is there now.
+            // The cancelled move may still complete, so the new one is needed even if the replica
+            // is in the target directory now.
             Some(previous) => previous.is_cancelled.store(true, Relaxed),
             None if is_there => return Ok(()),
             None => {}
@@ -111,7 +113,7 @@ impl Replicas {
         self.cordoned.lock().expect("no panic under this lock").contains(&directory)
     }
 
-    /// The replicas on their way to a directory, and the bytes copied so far.
+    /// The replicas that are being moved to a directory, and the bytes copied so far.
     pub fn moving_to(&self, directory: usize) -> Vec<(Arc<Partition>, u64)> {
         let queue = self.moves.queue();
         let placed = self.placed.lock().expect("no panic under this lock");
@@ -152,7 +154,7 @@ impl Replicas {
             .copy(job, &mut future)
             .and_then(|()| self.switch(key, job, &mut future, &mut is_committed));
         if !is_committed {
-            // A complete copy that stays would be outdated at the next start.
+            // A complete copy that is left behind would be outdated at the next start.
             future.discard().inspect_err(|error| self.disks().fail(error))?;
         }
         moved
@@ -183,13 +185,14 @@ impl Replicas {
             if copied <= LAST_PASS_BYTES {
                 return Ok(());
             }
-            // So that the last pass has little to sync.
+            // Sync now, so that the final pass has little to sync.
             maintenance::sync(&job.partition, now_ms(), 0);
         }
         Err(MoveError::TooSlow)
     }
 
-    /// `is_committed` is set once the copy may be the only log.
+    /// Completes the copy and makes it the replica's log. Sets `is_committed` once the copy may be
+    /// the only log.
     fn switch(
         &self,
         key: ReplicaKey,
@@ -209,7 +212,7 @@ impl Replicas {
                     self.disks().fail(error);
                 }
             })?;
-            target.write(|| vec![(name.clone(), Kept::of(log, high_watermark))])?;
+            target.write(|| vec![(name.clone(), CheckpointOffsets::of(log, high_watermark))])?;
             partition_log::sync_directory(&target.path)?;
             let mut slot = target.high_watermarks().slot(key)?;
             slot.write(log, high_watermark)?;
@@ -237,7 +240,8 @@ impl Replicas {
         Ok(())
     }
 
-    /// At startup: discards a copy whose original is current, and otherwise makes a complete one the log.
+    /// At startup: discards a copy whose original is current, and otherwise makes a complete one
+    /// the log.
     pub(super) fn finish_interrupted_moves(&self) {
         for directory in self.directories() {
             let finish = |file: String| {
@@ -247,7 +251,8 @@ impl Replicas {
                 let holders =
                     self.directories().iter().filter(|it| it.path.join(&copy.name).is_dir());
                 let holders: BTreeSet<Uuid> = holders.map(|it| it.id).collect();
-                // If the broker ran without this directory, the other log may be a later and incomplete one.
+                // If the broker ran without this directory, the other log may be a later and
+                // incomplete one.
                 let is_superseded = holders.contains(&directory.id)
                     || !(holders.is_empty() || copy.is_complete && self.was_left_out(directory));
                 match (is_superseded, copy.is_complete) {

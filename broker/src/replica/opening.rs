@@ -3,13 +3,13 @@
 //! ```text
 //!  new      nothing was written here          starts with an empty log
 //!  open     the log is complete               serves
-//!  corrupt  a record is unreadable            resigns, or serves all other records (`partition/state`)
+//!  corrupt  a record is unreadable            resigns, or serves the rest (`partition/state`)
 //!  offline  the log is lost or does not open  serves nothing, and is retried every few seconds
 //! ```
 //!
-//! A leader with an empty log in place of a lost one would reuse offsets. So a replica in the ISR or the ELR, which may
-//! be elected, never gets an empty log for one that is lost or does not open. Any other replica is fetched again from
-//! its leader, and its old directory becomes a stray.
+//! A leader with an empty log in place of a lost one would reuse offsets. So a replica in the ISR
+//! or the ELR, which may be elected, never gets an empty log for one that is lost or does not open.
+//! Any other replica is fetched again from its leader, and its old directory becomes a stray.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ use partition_log::{Log, LogError, Recovery, StorageError, Worth};
 use strays::Reason;
 
 use super::Partition;
-use super::checkpoints::{Kept, Name, name_of};
+use super::checkpoints::{CheckpointOffsets, Name, name_of};
 use super::fetcher::ReplicaKey;
 use super::locating::Location;
 use super::replicas::Replicas;
@@ -58,7 +58,7 @@ enum OpenError {
 fn worth_of(state: &metadata::Partition, me: BrokerId) -> Worth {
     let counted_on = || state.isr.iter().chain(&state.elr);
     match counted_on().any(|id| *id == me) {
-        // It leads, or no other replica could.
+        // This replica is the leader, or the only one that can be elected.
         true if state.leader == Some(me) || counted_on().all(|id| *id == me) => {
             Worth::Irreplaceable
         }
@@ -88,7 +88,8 @@ impl Opening {
 }
 
 impl Replicas {
-    /// Opens the logs of partitions assigned to this broker, in parallel. `chosen` are strays that replace a log.
+    /// Opens the logs of partitions assigned to this broker, in parallel. `chosen` are strays that
+    /// replace a log.
     pub(super) fn open(
         &self,
         image: &ClusterImage,
@@ -113,7 +114,7 @@ impl Replicas {
                 Ok(opening) => openings.push(opening),
                 Err(error) => {
                     lost.extend(matches!(error, OpenError::Lost).then(|| name_of(&state.id)));
-                    self.stays_closed(*key, &state.id, error.to_string());
+                    self.mark_offline(*key, &state.id, error.to_string());
                 }
             }
         }
@@ -122,7 +123,7 @@ impl Replicas {
             for opening in
                 openings.extract_if(.., |it| !matches!(it.location, Location::Log { .. }))
             {
-                self.stays_closed(opening.key, &opening.id, error.to_string());
+                self.mark_offline(opening.key, &opening.id, error.to_string());
             }
         }
         let opened = on_threads(self.log_threads(), openings, |opening| {
@@ -131,7 +132,7 @@ impl Replicas {
         for (partition, key, id) in opened {
             match partition {
                 Ok(partition) => self.host(key, partition),
-                Err(error) => self.stays_closed(key, &id, error.to_string()),
+                Err(error) => self.mark_offline(key, &id, error.to_string()),
             }
         }
     }
@@ -167,18 +168,19 @@ impl Replicas {
         })
     }
 
-    /// An old entry of the same name must not apply to a new log, and a returning stray gets its own entry back.
+    /// An old entry of the same name must not apply to a new log, and a returning stray gets its
+    /// own entry back.
     fn reset_checkpoints(&self, openings: &[Opening], lost: Vec<Name>) -> Result<(), StorageError> {
-        self.directories()[0].keep_lost(lost)?;
+        self.directories()[0].record_lost(lost)?;
         let new: BTreeSet<Name> =
             openings.iter().filter(|it| it.is_new()).map(|it| name_of(&it.id)).collect();
         self.forget(&new)?;
         for (at, directory) in self.directories().iter().enumerate() {
-            let returning: Vec<(Name, Kept)> = openings
+            let returning: Vec<(Name, CheckpointOffsets)> = openings
                 .iter()
                 .filter_map(|it| match &it.location {
                     Location::Stray { entry, .. } if it.directory == at => {
-                        Some((name_of(&it.id), entry.kept()))
+                        Some((name_of(&it.id), entry.checkpointed()))
                     }
                     _ => None,
                 })
@@ -196,7 +198,7 @@ impl Replicas {
         let name = name_of(id);
         let path = directory.path_of(&name);
         match location {
-            Location::Stray { entry, .. } => self.stray_store.take_back(entry, &path)?,
+            Location::Stray { entry, .. } => self.stray_store.restore_as_log(entry, &path)?,
             Location::Log { has_topic_id: false, .. }
                 if partition_log::has_torn_topic_id(&path, key.0) =>
             {
@@ -206,8 +208,8 @@ impl Replicas {
             _ if opening.is_new() && path.is_dir() => return Err(OpenError::Occupied(path)),
             _ => {}
         }
-        let kept = directory.kept(&name).unwrap_or_default();
-        let mut log = self.open_log(opening, kept)?;
+        let checkpointed = directory.checkpointed(&name).unwrap_or_default();
+        let mut log = self.open_log(opening, checkpointed)?;
         if let Some(offset) = log.damage() {
             tracing::error!(
                 "{id}: records from offset {offset} on are unreadable, and no other replica is known \
@@ -217,10 +219,11 @@ impl Replicas {
         }
         log.assign_topic_id(key.0)?;
         let mut high_watermark =
-            directory.high_watermarks().recover(*key, &log, kept.high_watermark);
+            directory.high_watermarks().recover(*key, &log, checkpointed.high_watermark);
         if let Location::Stray { replaces_blank, .. } = location {
-            high_watermark = high_watermark.max(kept.high_watermark);
-            // The leader may still have such an empty log, and the stray's high watermark may be unknown.
+            high_watermark = high_watermark.max(checkpointed.high_watermark);
+            // The leader may still have such an empty log, and the stray's high watermark may be
+            // unknown.
             if *replaces_blank {
                 log.set_hold(Some(log.log_start_offset()))?;
             }
@@ -242,7 +245,11 @@ impl Replicas {
     }
 
     /// Opens the log, or an empty one in place of a corrupt log that other replicas have.
-    fn open_log(&self, opening: &Opening, kept: Kept) -> Result<Log, OpenError> {
+    fn open_log(
+        &self,
+        opening: &Opening,
+        checkpointed: CheckpointOffsets,
+    ) -> Result<Log, OpenError> {
         let Opening { key, id, config, location, worth, replicated, .. } = opening;
         let directory = &self.directories()[opening.directory];
         let name = name_of(id);
@@ -256,16 +263,17 @@ impl Replicas {
             false => Recovery {
                 topic_id: matches!(location, Location::Log { has_topic_id: true, .. })
                     .then_some(key.0),
-                recovery_point: kept.recovery_point.max(0),
-                log_start_offset: kept.log_start_offset,
-                cleaned_offset: kept.cleaned_offset,
+                recovery_point: checkpointed.recovery_point.max(0),
+                log_start_offset: checkpointed.log_start_offset,
+                cleaned_offset: checkpointed.cleaned_offset,
                 clean_shutdown: is_from_last_run && directory.clean_epoch.is_some(),
                 worth: *worth,
                 replicated: *replicated,
             },
         });
         match opened {
-            // These say nothing about the log. For a new log the disk rejected a write, unless a file has its name.
+            // These errors do not indicate a corrupt log. For a new log, the disk rejected a write,
+            // unless a file has the log's name.
             Err(LogError::Storage(error))
                 if opening.is_new() && !path.is_file()
                     || error.is_out_of_space()
@@ -279,7 +287,7 @@ impl Replicas {
                 self.forget(&BTreeSet::from([name.clone()]))
                     .inspect_err(|error| self.disks().report(error))?;
                 let summary = Summary::read(&path).unwrap_or_default();
-                self.stray_store.set_aside(&path, name, Reason::Corrupt, summary, kept)?;
+                self.stray_store.set_aside(&path, name, Reason::Corrupt, summary, checkpointed)?;
                 Ok(open(Recovery::default())?)
             }
             opened => Ok(opened?),

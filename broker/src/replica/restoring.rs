@@ -1,4 +1,4 @@
-//! What an operator does with strays. Everything here blocks.
+//! Operator commands on strays: list, delete, adopt and restore. All functions here block.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,13 +7,14 @@ use metadata::Uuid;
 use partition_log::Log;
 use strays::{Reason, Report, Stray, StrayId};
 
-use super::checkpoints::{Kept, name_of};
+use super::checkpoints::{CheckpointOffsets, name_of};
 use super::replicas::Ended;
 use super::stray_store::Entry;
 use super::{ReplicaError, ReplicaKey, Replicas, StrayError};
 use crate::clock::now_ms;
 
-/// A request to lead a partition with a stray or a halted replica. Dropping it withdraws the request.
+/// A request to lead a partition with a stray or a halted replica. Dropping it withdraws the
+/// request.
 pub struct Replacement {
     key: ReplicaKey,
     stray: Option<StrayId>,
@@ -22,7 +23,7 @@ pub struct Replacement {
 }
 
 impl Replicas {
-    /// Works before the first metadata has arrived.
+    /// Lists the strays. This works before the first metadata has arrived.
     pub fn strays(&self) -> Vec<Stray> {
         self.stray_store.list()
     }
@@ -36,7 +37,8 @@ impl Replicas {
         Ok(self.stray_store.delete(&self.stray_store.get(id)?, partition_log::Reason::Operator)?)
     }
 
-    /// Makes a stray return when its partition of this topic is assigned to the broker.
+    /// Relabels a stray with this topic, so that it becomes the log when its partition is assigned
+    /// to this broker.
     pub fn adopt_stray(
         &self,
         id: &StrayId,
@@ -49,7 +51,8 @@ impl Replicas {
         })?)
     }
 
-    /// Checks that the stray, or else the halted replica, can become the partition's log at the next unclean election.
+    /// Checks that the stray, or else the halted replica, can become the partition's log at the
+    /// next unclean election.
     pub fn stage_replacement(
         &self,
         key: ReplicaKey,
@@ -88,7 +91,7 @@ impl Replicas {
         Ok(replacement)
     }
 
-    /// After the election has been applied.
+    /// Checks that the replacement has succeeded. Call it after the election has been applied.
     pub fn check_replacement(&self, replacement: &Replacement) -> Result<(), StrayError> {
         if replacement.stray.as_ref().is_some_and(|id| self.stray_store.get(id).is_ok()) {
             return Err(StrayError::NotRestored);
@@ -96,8 +99,8 @@ impl Replicas {
         Ok(self.find(replacement.key.0, replacement.key.1).map(drop)?)
     }
 
-    /// Closes the replicas whose staged election `image` shows, and appends the strays that are suffixes. Returns the
-    /// strays that are to replace a whole log when it is opened again.
+    /// Closes the replicas whose staged election `image` shows, and appends the strays that are
+    /// suffixes. Returns the strays that are to replace a whole log when it is opened again.
     pub(super) async fn begin_replacements(
         &self,
         image: &metadata::ClusterImage,
@@ -134,8 +137,10 @@ impl Replicas {
                         entry.stray.name
                     );
                 }
-                let kept = (name_of(&ended.id), Kept::of(&ended.log, ended.high_watermark));
-                if let Err(error) = self.directories()[ended.directory].write(|| vec![kept]) {
+                let checkpointed =
+                    (name_of(&ended.id), CheckpointOffsets::of(&ended.log, ended.high_watermark));
+                if let Err(error) = self.directories()[ended.directory].write(|| vec![checkpointed])
+                {
                     self.disks().report(&error);
                 }
             }
@@ -146,7 +151,7 @@ impl Replicas {
         chosen
     }
 
-    /// Exchanges the end of a log for a stray. What the log had there becomes a stray in turn.
+    /// Replaces the end of a log with a stray. The replaced records become a new stray.
     fn splice(&self, ended: &mut Ended, topic_id: Uuid, entry: &Entry) -> Result<(), StrayError> {
         let (log, start_offset) = (&mut ended.log, entry.stray.start_offset);
         check_continuation(log, entry)?;

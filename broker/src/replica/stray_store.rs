@@ -10,7 +10,7 @@ use partition_log::{DeletedLog, LogError, PartitionDirectory, StorageError};
 use serde::{Deserialize, Serialize};
 use strays::{Reason, Stray, StrayId};
 
-use super::checkpoints::{Kept, Name};
+use super::checkpoints::{CheckpointOffsets, Name};
 use super::{ReplicaError, ReplicaKey};
 
 /// An operation on a stray or a halted replica failed.
@@ -59,7 +59,7 @@ impl Entry {
         topic_id: Option<Uuid>,
         reason: Reason,
         summary: Summary,
-        kept: Kept,
+        checkpointed: CheckpointOffsets,
     ) -> Self {
         let stray = Stray {
             name: path.file_name().unwrap_or_default().to_string_lossy().into_owned(),
@@ -68,13 +68,13 @@ impl Entry {
             partition,
             topic_id,
             reason,
-            start_offset: summary.start_offset.max(kept.log_start_offset),
+            start_offset: summary.start_offset.max(checkpointed.log_start_offset),
             end_offset: summary.end_offset,
             last_epoch: summary.last_epoch,
-            high_watermark: kept.high_watermark,
+            high_watermark: checkpointed.high_watermark,
             size_bytes: summary.size_bytes,
         };
-        let Kept { recovery_point, cleaned_offset, .. } = kept;
+        let CheckpointOffsets { recovery_point, cleaned_offset, .. } = checkpointed;
         Self {
             stray,
             previous_epoch: None,
@@ -85,7 +85,8 @@ impl Entry {
         }
     }
 
-    /// A description is ignored if it has another name: the directory was renamed by hand or by another version.
+    /// Reads the stray at `path`. Its stored description is ignored if it has another name, which
+    /// means that the directory was renamed by hand or by another version.
     fn read(path: PathBuf, name: &str) -> Option<Self> {
         let PartitionDirectory::Partition { topic, partition } =
             PartitionDirectory::parse(name.strip_suffix("-stray")?.rsplit_once('.')?.0)?
@@ -95,7 +96,7 @@ impl Entry {
         let topic_id = partition_log::topic_id_of(&path).ok().flatten();
         let description = stray::read_description(&path).ok().flatten();
         let description = description.map(|it| serde_json::from_slice::<Self>(&it).ok());
-        // A suffix must not return as a whole log.
+        // A suffix must not be restored as a whole log.
         let may_be_suffix = description
             .as_ref()
             .is_some_and(|it| it.as_ref().is_none_or(|it| it.previous_epoch.is_some()));
@@ -122,13 +123,13 @@ impl Entry {
             topic_id,
             reason,
             summary,
-            Kept::unknown(&summary),
+            CheckpointOffsets::unknown(&summary),
         ))
     }
 
-    /// The checkpoints with which its log is opened.
-    pub(super) fn kept(&self) -> Kept {
-        Kept {
+    /// The checkpointed offsets with which the stray's log is opened.
+    pub(super) fn checkpointed(&self) -> CheckpointOffsets {
+        CheckpointOffsets {
             high_watermark: self.stray.high_watermark,
             recovery_point: self.recovery_point,
             log_start_offset: self.stray.start_offset,
@@ -164,7 +165,7 @@ impl StrayStore {
         self.entries.get_or_init(scan).lock().expect("no panic under this lock")
     }
 
-    /// Omits strays that were removed by hand.
+    /// Lists the strays, except those that were removed by hand.
     pub(super) fn list(&self) -> Vec<Stray> {
         let all = self.filter_map(|entry| Some(entry.clone()));
         all.into_iter().filter(|it| it.path.exists()).map(|it| it.stray).collect()
@@ -178,7 +179,7 @@ impl StrayStore {
         self.lock().get(id).filter(|it| it.path.exists()).cloned().ok_or(StrayError::NotFound)
     }
 
-    /// The strays that would return as the log of a replica, the best last.
+    /// The strays that can become the log of a replica again, with the most complete one last.
     pub(super) fn returning(&self, (topic_id, partition): ReplicaKey) -> Vec<Entry> {
         let first = StrayId { topic_id: Some(topic_id), partition, ..StrayId::default() };
         let mut found: Vec<Entry> = self
@@ -199,7 +200,7 @@ impl StrayStore {
         name: Name,
         reason: Reason,
         summary: Summary,
-        kept: Kept,
+        checkpointed: CheckpointOffsets,
     ) -> Result<(), StorageError> {
         let topic_id = partition_log::topic_id_of(path).ok().flatten();
         let entry = Entry::new(
@@ -208,7 +209,7 @@ impl StrayStore {
             topic_id,
             reason,
             summary,
-            kept,
+            checkpointed,
         );
         // A full disk or a corrupt directory must not keep the name occupied.
         if let Err(error) = stray::write_description(path, &entry.description()) {
@@ -229,11 +230,14 @@ impl StrayStore {
     ) -> Result<(), StorageError> {
         let unique = Uuid::new_v4();
         let path = stray::path_for(&copy.directory, unique);
-        let kept =
-            Kept { high_watermark, recovery_point: copy.summary.end_offset, ..Kept::default() };
+        let checkpointed = CheckpointOffsets {
+            high_watermark,
+            recovery_point: copy.summary.end_offset,
+            ..CheckpointOffsets::default()
+        };
         let name = (id.topic.to_string(), id.partition);
         let mut entry =
-            Entry::new(path, name, Some(topic_id), Reason::Truncated, copy.summary, kept);
+            Entry::new(path, name, Some(topic_id), Reason::Truncated, copy.summary, checkpointed);
         entry.previous_epoch = copy.previous_epoch;
         copy.execute(unique, &entry.description())?;
         self.add(entry);
@@ -251,7 +255,7 @@ impl StrayStore {
     }
 
     /// Turns a stray into the log at `path`.
-    pub(super) fn take_back(&self, entry: &Entry, path: &Path) -> Result<(), StorageError> {
+    pub(super) fn restore_as_log(&self, entry: &Entry, path: &Path) -> Result<(), StorageError> {
         stray::rename(&entry.path, path)?;
         self.lock().remove(&entry.stray.id());
         tracing::info!("restored stray {} as {}", entry.stray.name, path.display());
@@ -300,7 +304,7 @@ pub(super) fn names_in(log_dir: &Path) -> Vec<String> {
     names
 }
 
-/// Removes the files in the background, since that takes as long as there is data.
+/// Removes the files in the background, since the time that takes grows with their size.
 pub(super) fn remove_files(deleted: DeletedLog) {
     drop(crate::blocking::run(move || {
         if let Err(error) = deleted.remove() {

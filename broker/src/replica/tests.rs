@@ -1,4 +1,4 @@
-//! What a broker does with its logs when the metadata or its directories are not what they were.
+//! Tests how a broker treats its logs when the metadata or its directories change unexpectedly.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use crate::peer::PeerOptions;
 
 const ID: Uuid = Uuid::from_u128(7);
 
-/// The replicas of broker 1. Dropping it is a kill.
+/// The replicas of broker 1. Dropping the value simulates a process kill.
 struct Broker {
     replicas: Replicas,
     image: ClusterImage,

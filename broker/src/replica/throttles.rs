@@ -1,6 +1,8 @@
-//! Replication throttles (KIP-73): rate limits for the listed replicas while they are out of the ISR.
+//! Replication throttles (KIP-73): rate limits for the listed replicas while they are out of the
+//! ISR.
 //!
-//! Unlike in Kafka, replicas in the ISR do not use up the rate, so producers cannot starve a reassignment.
+//! Unlike in Kafka, replicas in the ISR do not use up the rate, so producers cannot starve a
+//! reassignment.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -14,7 +16,7 @@ use security::{Limit, TokenBuckets};
 use super::ReplicaKey;
 use crate::clock::monotonic_ms;
 
-/// One read may take this much of the rate, or one batch.
+/// One read may use this much time's worth of the rate, or one batch if that is larger.
 const BURST: Duration = Duration::from_millis(100);
 /// Bounds the time until a changed rate takes effect.
 const DELAY_MAX: Duration = Duration::from_millis(500);
@@ -110,7 +112,7 @@ fn now() -> Duration {
     Duration::from_millis(monotonic_ms().unsigned_abs())
 }
 
-/// The followed partitions that wait for the throttle, each once, in the order of their turns.
+/// The followed partitions that wait for the throttle, in FIFO order and without duplicates.
 #[derive(Default)]
 pub(super) struct ThrottleQueue {
     order: VecDeque<ReplicaKey>,

@@ -1,4 +1,4 @@
-//! A topic's configuration, combined from topic, broker and defaults, as its log needs it.
+//! Resolves a topic's log configuration from its overrides, the broker's settings and the defaults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use metadata::{BrokerId, ClusterImage, ConfigResource};
 use partition_log::LogConfig;
 use records::Codec;
 
-/// What a partition needs of its topic's configuration.
+/// The part of a topic's configuration that a partition uses.
 #[derive(Clone)]
 pub(super) struct TopicConfig {
     pub(super) log: LogConfig,
@@ -28,7 +28,7 @@ pub(crate) fn dynamic_settings(
     settings.with_dynamic(&defaults, &own)
 }
 
-/// The configurations of topics under one image; each is put together once.
+/// A cache of the resolved topic configurations for one image.
 pub(super) struct TopicConfigs<'a> {
     image: &'a ClusterImage,
     settings: Settings,
@@ -36,7 +36,7 @@ pub(super) struct TopicConfigs<'a> {
 }
 
 impl<'a> TopicConfigs<'a> {
-    /// `settings` are those that broker `me` started with.
+    /// `settings` are the static settings of broker `me`.
     pub(super) fn new(settings: &Settings, image: &'a ClusterImage, me: BrokerId) -> Self {
         let settings = dynamic_settings(settings, image, me);
         Self { image, settings, resolved: BTreeMap::new() }

@@ -1,4 +1,5 @@
-//! How requests wait for partitions: producers for the high watermark, readers until an offset moves.
+//! Wakes delayed requests: producers wait for the high watermark, and readers for an offset to
+//! change.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -7,10 +8,11 @@ use tokio::sync::Notify;
 
 use super::ReplicaError;
 
-/// One produce request that waits until all its partitions are replicated, or one fails.
+/// A delayed produce request, which completes when each of its partitions is replicated or has
+/// failed.
 #[derive(Debug)]
 pub struct Completion {
-    /// Outcomes that are missing.
+    /// The number of outcomes that are still outstanding.
     open: AtomicUsize,
     outcomes: Mutex<Vec<Option<Result<(), ReplicaError>>>>,
     done: Notify,
@@ -20,7 +22,7 @@ impl Completion {
     /// Waits for as many outcomes as are expected with [`Completion::expect`].
     pub fn new(slots: usize) -> Arc<Self> {
         Arc::new(Self {
-            // One for the request itself, until it has appended everywhere.
+            // The request holds one count itself until it has appended to all partitions.
             open: AtomicUsize::new(1),
             outcomes: Mutex::new(vec![None; slots]),
             done: Notify::new(),
@@ -32,7 +34,8 @@ impl Completion {
         self.open.fetch_add(1, Ordering::AcqRel);
     }
 
-    /// Called once per expected partition, and once by the request when it has expected all.
+    /// Records an outcome. Call it once for each expected partition, and once with no slot after
+    /// the last call of [`Completion::expect`].
     pub fn settle(&self, slot: Option<usize>, outcome: Result<(), ReplicaError>) {
         if let Some(slot) = slot {
             self.outcomes.lock().expect("no panic under this lock")[slot] = Some(outcome);
@@ -54,7 +57,7 @@ impl Completion {
     }
 }
 
-/// Wakes one fetcher (a fetch session or one long poll) and says which of its partitions moved.
+/// Wakes one reader (a fetch session or a long poll), and records which of its partitions changed.
 #[derive(Debug, Default)]
 pub struct Signal {
     moved: Mutex<Vec<u32>>,

@@ -1,4 +1,4 @@
-//! Turns every update of the metadata into replicas, then shows its image to the request handlers.
+//! Applies each metadata update to the replicas, then publishes its image to the request handlers.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -24,14 +24,15 @@ impl Applier {
         loop {
             let update = tokio::select! {
                 update = updates.recv() => update,
-                () = self.broker.replicas.closed_are_due() => {
+                () = self.broker.replicas.offline_retry_due() => {
                     let image = self.broker.image();
                     self.broker.replicas.apply(&image, &[]).await;
                     continue;
                 }
             };
             let Some(update) = update else { return };
-            // Not earlier: a start that the controller rejects must not make the next one unclean.
+            // Remove the clean shutdown markers only now: a startup that the controller rejects
+            // must not make the next one unclean.
             let directories = self.broker.replicas.directories();
             if first && let Err(error) = directories.iter().try_for_each(|it| it.begin()) {
                 return tracing::error!("cannot remove the clean shutdown marker: {error}");
@@ -91,7 +92,8 @@ impl Applier {
         }
     }
 
-    /// Of partitions that this broker led before and leads now.
+    /// Counts the ISR shrinks and expansions of partitions that this broker led before and still
+    /// leads.
     fn count_isr_changes(&self, before: &ClusterImage, records: &[Record]) {
         let (me, metrics) = (self.broker.options.id, &self.broker.metrics);
         for record in records {
@@ -109,7 +111,7 @@ impl Applier {
         }
     }
 
-    /// All logs are open: the broker may serve, as long as its disks let it.
+    /// Completes log recovery. From now on the broker may serve, as long as its disks are writable.
     fn recovered(&self) {
         let (image, replicas) = (self.broker.image(), &self.broker.replicas);
         replicas.recovered(&image);

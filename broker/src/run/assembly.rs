@@ -1,4 +1,4 @@
-//! Puts a broker together: which part is given which settings and which other parts.
+//! Constructs the components of a broker from its settings, and wires them together.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ use crate::replica::{
 use crate::self_fencing::SelfFencing;
 use crate::transactions::{self, Transactions};
 
-/// A broker, and what has to run for it.
+/// A broker and its background tasks, which have not been started.
 pub(super) struct Assembly {
     pub(super) broker: Arc<Broker>,
     pub(super) session: Session,
@@ -45,7 +45,7 @@ pub(super) struct Assembly {
     pub(super) peer: PeerOptions,
 }
 
-/// Nothing runs yet. `advertised`: where others reach this broker.
+/// Constructs the broker without starting any task. `advertised` are its advertised listeners.
 pub(super) fn assemble(
     settings: Settings,
     build: Build,
@@ -99,7 +99,7 @@ pub(super) fn assemble(
         received,
     );
     let metrics = Arc::new(Metrics::default());
-    let (isr_wanted, isr_queue) = mpsc::channel(ISR_QUEUE);
+    let (isr_checks, isr_queue) = mpsc::channel(ISR_QUEUE);
     let (leadership_changes, leaderships) = mpsc::unbounded_channel();
     let peer = PeerOptions {
         me,
@@ -117,13 +117,13 @@ pub(super) fn assemble(
             metrics.clone(),
         ),
         Fetchers::new(fetcher_options(&settings, peer.clone(), &membership)),
-        isr_wanted.clone(),
+        isr_checks.clone(),
         leadership_changes,
     ));
     let contacts = Arc::<Contacts>::default();
     let self_fencing = SelfFencing::new(&settings, membership.clone(), contacts.clone());
     let groups =
-        Groups::new(&settings, membership.images.clone(), self_fencing.clone(), isr_wanted.clone());
+        Groups::new(&settings, membership.images.clone(), self_fencing.clone(), isr_checks.clone());
     let (groups, producer_ids) = (Arc::new(groups), Arc::<ProducerIds>::default());
     let transactions = Transactions::new(
         &settings,
@@ -133,7 +133,7 @@ pub(super) fn assemble(
             replicas: replicas.clone(),
             groups: groups.clone(),
             producer_ids: producer_ids.clone(),
-            damaged: isr_wanted,
+            damaged: isr_checks,
         },
     );
     let fetch_sessions = settings.i32("max.incremental.fetch.session.cache.slots").max(1) as usize;
@@ -248,8 +248,8 @@ fn interval(settings: &Settings, key: &str) -> Duration {
     Duration::from_millis(settings.i64(key).max(1) as u64)
 }
 
-/// host:port of every controller, from either of Kafka's two keys. Voters have ids, by which
-/// `janus.peer.address.map` names them; bootstrap servers are reached where they are said to be.
+/// The host:port of every controller, from either of Kafka's two keys. `janus.peer.address.map`
+/// overrides the addresses of voters by id. Bootstrap servers have no id and are used as given.
 fn controllers(settings: &Settings) -> Vec<String> {
     let bootstrap = settings.list("controller.quorum.bootstrap.servers");
     let voters = settings.list("controller.quorum.voters");

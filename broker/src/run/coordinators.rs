@@ -16,7 +16,8 @@ pub(super) async fn run(
     mut changes: mpsc::UnboundedReceiver<LeadershipChange>,
 ) {
     let mut images = broker.membership.images.changes();
-    // A loaded shard writes markers, so a state topic inherited from Kafka waits for the feature level.
+    // A loaded shard writes markers, so a state topic inherited from Kafka waits for the feature
+    // level.
     let mut deferred = BTreeMap::new();
     loop {
         tokio::select! {

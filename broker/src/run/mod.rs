@@ -1,4 +1,4 @@
-//! A broker's life: open directories, join the cluster, recover, serve, leave in order.
+//! The broker lifecycle: open the log directories, register, recover, serve, and shut down.
 
 mod applier;
 mod assembly;
@@ -31,15 +31,15 @@ use crate::observer::Observer;
 use crate::server;
 
 /// How long a stopping broker waits for its leaderships to be moved away.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// How long a broker with a failed log directory waits to be fenced.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Why a broker did not start, or did not stop in order.
+/// Why a broker failed to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// Change the configuration.
+    /// The configuration is invalid and must be changed.
     #[error("{0}")]
     Configuration(String),
     #[error("{0}")]
@@ -80,12 +80,12 @@ pub async fn run(
         session.options.offers.subscribe(),
     ));
     tokio::spawn(reporter::report_log_ends(broker.clone(), assembly.checkpoint.clone()));
-    // Heartbeats and leases go on while everything else waits for a disk.
+    // Heartbeats and leases get their own thread, so they continue while others wait for a disk.
     let membership = Unhindered::new("membership")
         .map_err(|error| failed(format!("start the membership thread: {error}")))?;
     let session = membership.spawn(session.run());
-    // Opens, creates and removes logs, which may take a disk's time: on a thread of its own, or
-    // nobody would serve clients meanwhile.
+    // The applier blocks on the disk to open, create and remove logs. It gets its own thread, so
+    // that it does not stall client requests.
     blocking::on_own_thread("metadata", Applier { broker: broker.clone() }.run(updates))
         .map_err(|error| failed(format!("start the metadata thread: {error}")))?;
     tokio::spawn(coordinators::run(broker.clone(), leaderships));
@@ -104,11 +104,11 @@ pub async fn run(
     tokio::select! {
         () = stop => {}
         ended = session => return Err(match ended {
-            Ok(Err(refusal)) => storage::foreign_cluster(&storage.locks, &refusal),
+            Ok(Err(reason)) => storage::foreign_cluster(&storage.locks, &reason),
             Ok(Ok(())) => failed("the metadata thread exited"),
             Err(error) => failed(format!("the controller session failed: {error}")),
         }),
-        // Nothing is closed in order: the next start finds out what the disk holds.
+        // Skip the clean shutdown, so that the next start recovers the logs.
         (path, error) = broker.replicas.disks().failed() => {
             let reason = format!("{error}; repair the disk and restart this broker");
             return Err(disk_failed(&broker, Some(&path), reason).await);
@@ -121,7 +121,7 @@ pub async fn run(
             return Err(disk_failed(&broker, path, error.to_string()).await);
         }
     }
-    leave(&broker).await;
+    controlled_shutdown(&broker).await;
     maintenance.abort();
     cleaner.abort();
     assembly.checkpoint.flush(&broker.membership.images).await;
@@ -131,14 +131,15 @@ pub async fn run(
     Ok(())
 }
 
-/// `path`: the file or directory that could not be used.
+/// Returns the error for a disk failure at `path`. If one of several log directories has failed, it
+/// first waits for this broker to be fenced.
 async fn disk_failed(broker: &Broker, path: Option<&Path>, reason: String) -> RunError {
     let directories = broker.replicas.directories();
     let containing = directories.iter().filter(|it| path.is_some_and(|p| p.starts_with(&it.path)));
     let directory = containing.map(|it| it.path.clone()).max().filter(|_| directories.len() > 1);
     let Some(directory) = directory else { return RunError::Failed(reason) };
-    // The ports reopen too soon for the controller to notice an exit, and it would reject the next registration
-    // until this session has expired.
+    // The ports reopen too soon for the controller to notice an exit, and it would reject the next
+    // registration until this session has expired.
     broker.replicas.disks().fail_at(&directory, &reason);
     let mut images = broker.membership.images.changes();
     let is_fenced = || broker.image().brokers.get(&broker.options.id).is_none_or(|it| it.fenced);
@@ -147,8 +148,9 @@ async fn disk_failed(broker: &Broker, path: Option<&Path>, reason: String) -> Ru
     RunError::DirectoryFailed { directory, reason }
 }
 
-/// Controlled shutdown: the controller moves leaderships away first, within a bound.
-async fn leave(broker: &Broker) {
+/// Performs a controlled shutdown: waits up to [`CONTROLLED_SHUTDOWN_TIMEOUT`] for the controller
+/// to move leaderships away.
+async fn controlled_shutdown(broker: &Broker) {
     let has_no_controller = broker.membership.rejection.reply().is_some();
     if has_no_controller || !broker.settings.bool("controlled.shutdown.enable") {
         return;
@@ -156,15 +158,16 @@ async fn leave(broker: &Broker) {
     tracing::info!("controlled shutdown");
     broker.membership.intent.send_replace(Intent::ShutDown);
     let mut granted = broker.membership.may_shutdown.clone();
-    if tokio::time::timeout(LEAVE_TIMEOUT, granted.wait_for(|it| *it)).await.is_err() {
+    if tokio::time::timeout(CONTROLLED_SHUTDOWN_TIMEOUT, granted.wait_for(|it| *it)).await.is_err()
+    {
         tracing::warn!(
             "controlled shutdown timed out after {} s; stopping anyway",
-            LEAVE_TIMEOUT.as_secs()
+            CONTROLLED_SHUTDOWN_TIMEOUT.as_secs()
         );
     }
 }
 
-/// Closes all logs, and says that nothing in them needs recovery.
+/// Closes all logs, and writes the clean shutdown markers.
 async fn close(broker: &Broker) -> Result<(), RunError> {
     let (replicas, epoch) = (broker.replicas.clone(), broker.membership.epoch());
     blocking::run(move || replicas.close(epoch)).await.map_err(failed)?;
@@ -172,8 +175,8 @@ async fn close(broker: &Broker) -> Result<(), RunError> {
     Ok(())
 }
 
-/// Resolves at SIGTERM or SIGINT. From this call on, these no longer end the process at once. Must be called inside a
-/// tokio runtime.
+/// Resolves at SIGTERM or SIGINT. From this call on, these no longer end the process at once. Must
+/// be called inside a tokio runtime.
 pub fn stop_signal() -> Result<impl Future<Output = ()>, RunError> {
     let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
     let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! The ports of this broker: bound before it tells anybody where it is.
+//! Binds the ports of this broker, before it advertises any address.
 
 use std::io;
 
@@ -9,11 +9,11 @@ use super::{RunError, failed};
 use crate::server::{self, Bound};
 
 pub(super) struct Ports {
-    /// For clients and other brokers.
+    /// The listeners for clients and other brokers.
     pub(super) listeners: Vec<Bound>,
-    /// Where others are told to reach these.
+    /// The advertised addresses of `listeners`.
     pub(super) advertised: Vec<metadata::Listener>,
-    /// Where this broker is watched (`janus.metrics.listener`).
+    /// The listeners of the metrics endpoint (`janus.metrics.listener`).
     pub(super) metrics: Vec<TcpListener>,
 }
 

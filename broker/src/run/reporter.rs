@@ -1,5 +1,5 @@
-//! The broker's side of a recovery: it sends its metadata when a controller asks, and its log ends while any partition
-//! awaits them.
+//! The broker's side of a metadata recovery: it sends its metadata when a controller asks, and its
+//! log end offsets while any partition awaits them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,16 @@ use crate::blocking;
 use crate::broker::Broker;
 use crate::control::{MetadataCheckpoint, OfferRequest, Published};
 
-/// An image of a million partitions takes seconds.
+/// The timeout for sending one copy. An image of a million partitions takes seconds.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
-/// A report is repeated even if the metadata does not change: it may have been lost, or an offline log may have opened.
+/// A report is repeated even if the metadata does not change: it may have been lost, or an offline
+/// log may have opened.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-/// Bounds the rate of reports, and keeps the search for awaiting partitions off the path of a failover.
+/// Bounds the rate of reports, and keeps the search for awaiting partitions off the path of a
+/// failover.
 const REPORT_DELAY: Duration = Duration::from_millis(100);
 
-/// Responds to each collection once.
+/// Sends this broker's metadata when a controller requests it, once for each collection round.
 pub(super) async fn offer_metadata(
     broker: Arc<Broker>,
     checkpoint: MetadataCheckpoint,
@@ -92,7 +94,7 @@ async fn report(broker: &Arc<Broker>, checkpoint: &MetadataCheckpoint) -> Result
     client.report_logs(to_request(broker, copy).await?).await.map(drop)
 }
 
-/// The logs, and the metadata from before the latest recovery.
+/// Reads the state of the logs, and the metadata from before the latest recovery.
 async fn read(
     broker: &Arc<Broker>,
     checkpoint: &MetadataCheckpoint,
@@ -115,8 +117,8 @@ async fn read(
     read.await.map_err(internal)?
 }
 
-/// A recovery from an older copy brings deleted topics back. Their new, empty logs must not count as complete, or the
-/// topic would assign its offsets a second time.
+/// A recovery from an older copy brings deleted topics back. Their new, empty logs must not count
+/// as complete, or the topic would assign its offsets a second time.
 fn mark_deleted_logs(image: &ClusterImage, superseded: &ClusterImage, report: &mut LogReport) {
     let deleted = deletion_proof::deleted_topics(superseded);
     for (id, partition) in image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id)) {

@@ -1,4 +1,4 @@
-//! The log directories: opened, locked, and asked what an earlier run left.
+//! Opens and locks the log directories, and reads the state that the previous run left.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,15 +15,16 @@ use crate::blocking;
 use crate::control::{MetadataCheckpoint, Received};
 use crate::replica::LogDirectory;
 
-/// What the log directories say.
+/// The open log directories and the state that was read from them.
 pub(super) struct Storage {
-    /// Other processes are kept out for as long as this lives.
+    /// The directory locks, which exclude other processes until they are dropped.
     pub(super) locks: Vec<FormattedDirectory>,
     pub(super) directories: Vec<LogDirectory>,
     /// The entries of `log.dirs` whose disk has failed.
     pub(super) offline: Vec<PathBuf>,
     pub(super) cluster_id: ClusterId,
-    /// The broker epoch that ended with a clean stop; `None`: logs may lack what was acknowledged.
+    /// The broker epoch of the last clean shutdown. If `None`, the logs may lack acknowledged
+    /// records.
     pub(super) previous_epoch: Option<i64>,
 }
 
@@ -48,7 +49,7 @@ impl Storage {
             locks.push(open);
         }
         let cluster_id = cluster_id.ok_or_else(|| configuration("log.dirs is empty"))?;
-        // Clean is only what every directory says is clean.
+        // The shutdown was clean only if every directory has a clean shutdown marker.
         let previous_epoch = directories.iter().map(|it| it.clean_epoch).min().flatten();
         Ok(Self { locks, directories, offline, cluster_id, previous_epoch })
     }
@@ -69,7 +70,7 @@ impl Storage {
     }
 }
 
-/// Reads what the directories show of the metadata store that they belong to.
+/// Reads the metadata checkpoint, or else the log evidence that identifies the metadata store.
 pub(super) fn stored_metadata(directories: &[LogDirectory]) -> (MetadataCheckpoint, Received) {
     let paths: Vec<PathBuf> = directories.iter().map(|it| it.path.clone()).collect();
     let (checkpoint, stored) = MetadataCheckpoint::open(&paths);
@@ -77,8 +78,9 @@ pub(super) fn stored_metadata(directories: &[LogDirectory]) -> (MetadataCheckpoi
     (checkpoint, Received::resume(stored, logs))
 }
 
-/// For directories without a checkpoint, such as those of an older release or of Apache Kafka. `None` if they have no
-/// logs. Unreadable logs are reported when they are opened.
+/// Derives the store's mark from the topic ids of the logs, for directories without a checkpoint,
+/// such as those of an older release or of Apache Kafka. `None` if they have no logs. Unreadable
+/// logs are reported when they are opened.
 fn mark_of_logs(directories: &[LogDirectory]) -> Option<Mark> {
     let entries = directories.iter().flat_map(|it| fs::read_dir(&it.path)).flatten().flatten();
     let logs = entries.filter(|entry| {
@@ -90,13 +92,13 @@ fn mark_of_logs(directories: &[LogDirectory]) -> Option<Mark> {
     (!topics.is_empty()).then(|| Mark::of_logs(ids, topics))
 }
 
-/// The controllers do not take this broker for one of theirs.
-pub(super) fn foreign_cluster(locks: &[FormattedDirectory], refusal: &str) -> RunError {
+/// The error for a broker that the controllers reject as not belonging to their cluster.
+pub(super) fn foreign_cluster(locks: &[FormattedDirectory], reason: &str) -> RunError {
     let files: Vec<PathBuf> = locks.iter().map(|it| it.path.join("meta.properties")).collect();
     let files: Vec<_> = files.iter().map(|it| it.display().to_string()).collect();
     let cluster = locks.first().map(|it| it.cluster_id.to_string()).unwrap_or_default();
     configuration(format!(
-        "the controllers rejected this broker: {refusal}; {} names cluster {cluster}: point log.dirs at \
+        "the controllers rejected this broker: {reason}; {} names cluster {cluster}: point log.dirs at \
          this cluster's directory, the controllers' addresses at that cluster, or \
          janus.cluster.secret.file at its secret",
         files.join(", ")

@@ -1,7 +1,8 @@
-//! What brokers and tools exchange about strays and halted replicas, and how a restore is planned.
+//! The messages that brokers and tools exchange about strays and halted replicas, and the planning
+//! of a restore.
 //!
-//! A stray is a log, or the end of one, that a broker keeps but does not serve. `docs/operations/strays.md` has the
-//! rules. This crate does no IO.
+//! A stray is a log, or the end of one, that a broker keeps but does not serve.
+//! `docs/operations/strays.md` has the rules. This crate does no I/O.
 
 mod protocol;
 mod report;

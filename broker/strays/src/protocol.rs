@@ -1,4 +1,5 @@
-//! The JanusStrays API: JSON in a Kafka frame, so that a tool needs no more than a bootstrap address.
+//! The JanusStrays API: JSON in a Kafka frame, so that a tool needs no more than a bootstrap
+//! address.
 //!
 //! ApiVersions does not list it. Every broker that lists the feature `janus.version` supports it.
 
@@ -16,7 +17,8 @@ pub enum StraysRequest {
     /// Like `List`, but only counts the strays.
     Status,
     Delete(StrayId),
-    /// A halted follower keeps what its leader lacks as a stray, and replicates again.
+    /// Makes a halted follower copy the records that its leader lacks to a stray, and replicate
+    /// again.
     Resume {
         topic_id: Uuid,
         partition: i32,
@@ -33,7 +35,8 @@ pub enum StraysRequest {
         topic_id: Uuid,
         replicas: Vec<Vec<i32>>,
     },
-    /// Makes the broker the leader of an existing partition, with a stray or else with its halted replica.
+    /// Makes the broker the leader of an existing partition, with a stray or else with its halted
+    /// replica.
     Replace {
         topic_id: Uuid,
         partition: i32,
@@ -44,7 +47,7 @@ pub enum StraysRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StraysResponse {
     pub error: Option<String>,
-    /// For `List` and `Status`.
+    /// Filled only for `List` and `Status`.
     pub report: Report,
 }
 

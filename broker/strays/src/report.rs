@@ -1,4 +1,4 @@
-//! What a broker keeps without serving or replicating it.
+//! A broker's report of its strays, halted followers and offline replicas.
 
 use std::fmt;
 
@@ -28,7 +28,7 @@ pub struct Stray {
     pub end_offset: i64,
     /// The leader epoch of its last record.
     pub last_epoch: Option<i32>,
-    /// A lower bound.
+    /// A lower bound of the high watermark that the log had.
     pub high_watermark: i64,
     pub size_bytes: u64,
 }
@@ -70,7 +70,8 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether the stray becomes the replica's log again when its partition is assigned to the broker.
+    /// Whether the stray becomes the replica's log again when its partition is assigned to the
+    /// broker.
     pub fn returns(self) -> bool {
         matches!(self, Self::Unassigned | Self::Unknown)
     }
@@ -110,7 +111,7 @@ pub struct Offline {
     pub error: String,
 }
 
-/// The strays or replicas that an operator means. The default is all of them.
+/// An operator's filter for strays or replicas. The default matches all of them.
 #[derive(Clone, Debug, Default)]
 pub struct Selection {
     /// A topic, or the directory of one stray.

@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::protocol::StraysRequest;
 use crate::report::{Reason, Report, Selection, Stray};
 
-/// More than the assignment of one topic has room for.
+/// A bound on partition indexes. The assignment of one topic cannot hold this many partitions.
 const PARTITIONS_MAX: i32 = 150_000;
 
 /// A topic in the metadata.
@@ -25,7 +25,7 @@ pub struct RestoreOptions {
     pub rename: Option<String>,
     /// Replace the logs of partitions that exist.
     pub replace: bool,
-    /// Create partitions without a stray empty.
+    /// Create partitions that have no stray as empty partitions.
     pub allow_missing: bool,
     /// A random id, for a topic that cannot have its original one.
     pub new_topic_id: Uuid,
@@ -38,7 +38,7 @@ pub struct Source {
     pub partition: i32,
     pub start_offset: i64,
     pub end_offset: i64,
-    /// `None`: a halted replica.
+    /// The stray, or `None` if the source is a halted replica.
     pub stray: Option<Stray>,
     topic: String,
     topic_id: Option<Uuid>,
@@ -120,7 +120,8 @@ pub fn plan_restore(
         replaced: Vec::new(),
         requests: Vec::new(),
     };
-    // Under its original id, an empty partition would reuse the offsets of a log that may still exist.
+    // Under its original id, an empty partition would reuse the offsets of a log that may still
+    // exist.
     let allow_missing = options.allow_missing || first.topic_id != Some(topic_id);
     let mut replicas = Vec::new();
     for copies in sources.chunk_by(|a, b| a.partition == b.partition) {
@@ -150,7 +151,7 @@ pub fn plan_restore(
 }
 
 impl Plan {
-    /// What to send to which broker, in order.
+    /// The requests to send, in order, each with the id of its broker.
     pub fn requests(&self) -> &[(i32, StraysRequest)] {
         &self.requests
     }
@@ -174,7 +175,8 @@ impl Plan {
     }
 }
 
-/// Halted replicas take precedence: they are the current incident, and strays may be from earlier ones.
+/// Halted replicas take precedence: they are the current incident, and strays may be from earlier
+/// ones.
 fn select(
     reports: &BTreeMap<i32, Report>,
     selection: &Selection,
@@ -220,7 +222,8 @@ mod tests {
 
     const ID: Uuid = Uuid::from_u128(7);
 
-    /// Plans for strays given as (broker, partition, end offset), with one partition of `orders` under `existing`.
+    /// Plans for strays given as (broker, partition, end offset), with one partition of `orders`
+    /// under `existing`.
     fn plan(
         strays: &[(i32, i32, i64)],
         existing: Option<Uuid>,

@@ -1,4 +1,4 @@
-//! The high watermark of a partition, up to which every replica in sync has the records, and the low watermark,
+//! The high watermark, below which every in-sync replica has all records, and the low watermark,
 //! below which no replica has any.
 
 use metadata::BrokerId;
@@ -7,21 +7,21 @@ use mutants::Mutant;
 use super::{Leader, UNKNOWN_OFFSET};
 
 impl Leader {
-    /// Whether the high watermark has reached the end that the log had when this leadership began. Before
-    /// that, it may be below what the previous leader told clients (KIP-207).
+    /// Whether the high watermark has reached the start offset of this leader epoch. Until then, it
+    /// may be lower than the one that the previous leader reported to clients (KIP-207).
     pub fn knows_the_end(&self, high_watermark: i64) -> bool {
         high_watermark >= self.epoch_start_offset || mutants::active(Mutant::NameTheEndTooEarly)
     }
 
-    /// The low watermark: no replica of a broker that is alive has anything below it.
+    /// The smallest log start offset among the replicas on live brokers.
     pub fn low_watermark(&self, log_start_offset: i64, is_alive: impl Fn(BrokerId) -> bool) -> i64 {
         let alive = self.followers.iter().filter(|(id, _)| is_alive(**id));
         alive.map(|(_, it)| it.log_start_offset).fold(log_start_offset, i64::min)
     }
 
-    /// The high watermark that the fetches so far prove: everything that the whole (maximal) ISR
-    /// has. It never goes back, and it stands still while the ISR is below `min_isr` (KIP-966: what
-    /// is above it then may be lost with one more replica).
+    /// The smallest log end offset in the maximal ISR. The high watermark never decreases, and does
+    /// not advance while the ISR is smaller than `min_isr` (KIP-966: the records above it could be
+    /// lost with one more replica).
     pub fn high_watermark(&self, current: i64, log_end_offset: i64, min_isr: usize) -> i64 {
         if !self.has_enough_in_sync(min_isr) {
             return current;
@@ -59,14 +59,14 @@ mod tests {
     }
 
     #[test]
-    fn the_high_watermark_never_goes_back() {
+    fn the_high_watermark_never_decreases() {
         let mut leader = Leader::new(1, &partition(&[1, 2], &[1, 2]), 10, 0);
         leader.fetched(2, 1, 3, 10, 5);
         assert_eq!(leader.high_watermark(8, 10, 1), 8);
     }
 
     #[test]
-    fn what_an_earlier_process_had_counts_for_nothing() {
+    fn a_fetch_with_a_stale_broker_epoch_is_ignored() {
         let mut leader = Leader::new(1, &partition(&[1, 2], &[1, 2]), 0, 0);
         assert!(leader.fetched(2, 4, 6, 10, 1));
         assert!(!leader.fetched(2, 3, 10, 10, 2), "the machine lost it with its power");
@@ -91,9 +91,9 @@ mod tests {
     fn a_follower_joins_only_with_the_log_start_of_its_leader() {
         let mut leader = Leader::new(1, &partition(&[1, 2], &[1]), 10, 0);
         leader.fetched(2, 1, 10, 10, 1);
-        leader.starts_at(2, 0, 10);
+        leader.update_log_start(2, 0, 10);
         assert!(!leader.may_join(2, 10));
-        leader.starts_at(2, 10, 10);
+        leader.update_log_start(2, 10, 10);
         assert!(leader.may_join(2, 10));
     }
 
@@ -101,10 +101,10 @@ mod tests {
     fn the_low_watermark_waits_for_every_replica_that_is_alive() {
         let mut leader = Leader::new(1, &partition(&[1, 2, 3], &[1, 2]), 0, 0);
         assert_eq!(leader.low_watermark(7, |_| true), UNKNOWN_OFFSET);
-        assert!(leader.starts_at(2, 5, 0));
-        assert!(!leader.starts_at(2, 5, 0));
+        assert!(leader.update_log_start(2, 5, 0));
+        assert!(!leader.update_log_start(2, 5, 0));
         assert_eq!(leader.low_watermark(7, |id| id != 3), 5);
-        leader.starts_at(3, 9, 0);
+        leader.update_log_start(3, 9, 0);
         assert_eq!(leader.low_watermark(7, |id| id == 3), 7);
     }
 }

@@ -6,8 +6,8 @@ use metadata::BrokerId;
 
 use super::Leader;
 
-/// A consumer that returns this often without progress cannot reach the follower, or the follower cannot read the
-/// record. The leader then serves that offset.
+/// Redirects of one consumer for the same offset. After these, the consumer cannot reach the
+/// follower or the follower cannot read the record, so the leader serves that offset.
 const ATTEMPTS_MAX: u8 = 3;
 /// Consumers whose last redirect is remembered.
 const CONSUMERS_MAX: usize = 64;
@@ -19,7 +19,7 @@ struct Redirect {
     attempts: u8,
 }
 
-/// The most recent last.
+/// The last redirect of each consumer, oldest first.
 #[derive(Debug, Default)]
 pub(super) struct Redirects(VecDeque<Redirect>);
 
@@ -64,7 +64,7 @@ mod tests {
             Leader::new(1, &metadata::Partition { isr: vec![1, 2, 3].into(), ..partition }, 10, 0);
         for (id, start, end) in [(2, 0, 8), (3, 5, 9), (4, 0, 10)] {
             leader.fetched(id, 1, end, 10, 0);
-            leader.starts_at(id, start, 0);
+            leader.update_log_start(id, start, 0);
         }
         leader
     }

@@ -11,10 +11,10 @@ use tokio::sync::mpsc;
 use super::{Change, Fetcher, FetcherOptions, Halts, Partition, ReplicaKey, Throttles};
 use crate::limits::FETCHER_QUEUE;
 
-/// Whom a replica follows from now on.
+/// The leader that a replica follows from now on.
 pub struct Assignment {
     pub partition: Arc<Partition>,
-    /// The leader and its epoch. `None`: the replica follows nobody.
+    /// The leader and its epoch, or `None` if the replica stops fetching.
     pub leader: Option<(BrokerId, i32)>,
 }
 
@@ -43,14 +43,15 @@ impl Fetchers {
         }
     }
 
-    /// A partition changes its fetcher only with its leader epoch, which fences the responses to the previous one.
+    /// A partition changes its fetcher only with its leader epoch, which fences the responses to
+    /// the previous one.
     pub(in crate::replica) fn configure(&self, settings: &Settings) {
         self.per_leader
             .store(settings.i32("num.replica.fetchers").unsigned_abs(), Ordering::Relaxed);
     }
 
-    /// Tells the fetchers what changes for them. All of one update go together: after a broker's death there may
-    /// be 100,000.
+    /// Sends the changed assignments to the fetchers, in one message for each fetcher: a broker
+    /// failure may change 100,000 partitions.
     pub async fn assign(&self, assignments: Vec<Assignment>) {
         let per_leader = self.per_leader.load(Ordering::Relaxed);
         let mut changes: BTreeMap<FetcherId, Vec<Change>> = BTreeMap::new();
@@ -94,7 +95,8 @@ impl Fetchers {
     }
 }
 
-/// The partitions of one leader are often every nth of a topic, so a plain remainder would give them all to one fetcher.
+/// Selects the fetcher of a partition by hash. A leader often has every nth partition of a topic,
+/// so a plain remainder would give them all to one fetcher.
 fn number((topic_id, partition): ReplicaKey, fetchers: u32) -> u32 {
     const GOLDEN_RATIO: u32 = 0x9e37_79b9;
     let hash = (topic_id.as_u128() as u32)

@@ -1,5 +1,5 @@
-//! The follower's replication throttle: the replica fetcher omits throttled partitions from its fetch session while
-//! `follower.replication.throttled.rate` is exceeded.
+//! The follower's replication throttle: the replica fetcher omits throttled partitions from its
+//! fetch session while `follower.replication.throttled.rate` is exceeded.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +8,8 @@ use tokio::time::Instant;
 
 use super::{Fetcher, FetcherOptions, Following, ReplicaKey, Throttles};
 
-/// How soon the next partition gets its turn if the previous one has nothing to fetch.
+/// The delay before the next throttled partition is admitted, if the previous one has nothing to
+/// fetch.
 const TURN_INTERVAL: Duration = Duration::from_millis(50);
 
 pub(super) fn is_throttled(
@@ -21,8 +22,8 @@ pub(super) fn is_throttled(
 }
 
 impl Fetcher {
-    /// Queues the throttled partitions of the next request, and adds those whose turn it is. Returns them, and how
-    /// many bytes each may fetch.
+    /// Queues the throttled partitions of the next request, and admits as many from the queue as
+    /// the rate allows. Returns those, and how many bytes each may fetch.
     pub(super) fn apply_throttle(&mut self) -> (BTreeSet<ReplicaKey>, i32) {
         let (mut admitted, mut bytes_max) = (BTreeSet::new(), self.options.partition_bytes_max);
         self.throttled_until = None;
@@ -37,13 +38,13 @@ impl Fetcher {
         let queued: Vec<ReplicaKey> = self.stale.extract_if(.., applies).collect();
         queued.iter().for_each(|key| self.throttled.push(*key));
         let allowance = self.throttles.follower.allowance();
-        let mut room = allowance.unwrap_or(0);
-        bytes_max = bytes_max.min(i32::try_from(room).unwrap_or(i32::MAX)).max(1);
-        while room > 0
+        let mut budget = allowance.unwrap_or(0);
+        bytes_max = bytes_max.min(i32::try_from(budget).unwrap_or(i32::MAX)).max(1);
+        while budget > 0
             && let Some(key) = self.throttled.pop()
         {
             if applies(&key) {
-                room = room.saturating_sub(bytes_max as usize);
+                budget = budget.saturating_sub(bytes_max as usize);
                 admitted.insert(key);
             }
             self.stale.insert(key);

@@ -1,6 +1,6 @@
-//! What a leader appends: the batches of producers and coordinators, and transaction markers.
+//! Appends on the leader: batches from producers and coordinators, and transaction markers.
 //!
-//! With `wait`, the slot of the completion is settled when the batch may be acknowledged.
+//! `wait` names a slot of a [`Completion`], which is settled when the batch may be acknowledged.
 
 use std::sync::Arc;
 
@@ -20,21 +20,21 @@ type Wait<'a> = Option<(&'a Arc<Completion>, usize)>;
 /// When a batch may be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acknowledge {
-    /// When this replica has it, after a sync if `flush.messages` requires one.
+    /// Once the leader has appended it, and synced it if `flush.messages` requires that.
     WhenFlushed,
-    /// When that holds for the whole ISR.
+    /// Once the whole ISR has appended it, and synced it if `flush.messages` requires that.
     WhenReplicated,
 }
 
 impl Partition {
     /// The configuration to validate a batch against, if this replica accepts appends.
     pub fn config_for_append(&self, acks_all: bool) -> Result<LogConfig, ReplicaError> {
-        let state = self.look();
+        let state = self.lock_quietly();
         state.replica.may_append(acks_all)?;
         Ok(state.log.as_ref().ok_or_else(gone)?.config().clone())
     }
 
-    /// Appends what a producer sent.
+    /// Appends a producer's validated batches as the leader.
     pub fn append(
         self: &Arc<Self>,
         record_set: Validated,
@@ -65,7 +65,8 @@ impl Partition {
         self.append_transactional_in_epoch(leader_epoch, record_set, None, wait, now_ms)
     }
 
-    /// Like [`Self::append_in_epoch`], for a batch that a coordinator writes in a producer's transaction.
+    /// Like [`Self::append_in_epoch`], for a batch that a coordinator writes in a producer's
+    /// transaction.
     pub fn append_transactional_in_epoch(
         self: &Arc<Self>,
         leader_epoch: i32,
@@ -94,7 +95,8 @@ impl Partition {
         })
     }
 
-    /// If the log [supersedes](Log::supersedes) the marker, returns a completion for the replication of its current end.
+    /// If the log [supersedes](Log::supersedes) the marker, returns a completion for the
+    /// replication of its current end.
     pub fn await_superseding(
         self: &Arc<Self>,
         marker: &Marker,

@@ -1,7 +1,9 @@
-//! Syncs of a replica's log, which run without its lock, and the acknowledgements that wait for them.
+//! Syncs of a replica's log, which run without its lock, and the acknowledgements that wait for
+//! them.
 //!
-//! While the log needs a flush, a leader keeps its high watermark at or below the recovery point, and a follower
-//! does not report its log end. Followers fetch during the leader's sync, so the syncs of all replicas overlap.
+//! While the log needs a flush, a leader keeps its high watermark at or below the recovery point,
+//! and a follower does not report its log end. Followers fetch during the leader's sync, so the
+//! syncs of all replicas overlap.
 
 use std::sync::Arc;
 
@@ -15,7 +17,8 @@ impl State {
         self.log.as_ref().is_some_and(Log::needs_flush)
     }
 
-    /// Call it after the log has changed, before the high watermark can move.
+    /// Limits acknowledgements to the recovery point while the log needs a flush. Call it after the
+    /// log has changed, before the high watermark can advance.
     pub(super) fn update_flush_limit(&mut self) {
         if let Some(log) = &self.log {
             let limit = log.needs_flush().then(|| log.recovery_point());
@@ -25,18 +28,18 @@ impl State {
 }
 
 impl Partition {
-    /// Starts a sync if one is needed and none is under way.
+    /// Requests a sync if the log needs one and none is queued or running.
     pub(super) fn request_flush(self: &Arc<Self>, state: &mut State) {
         if state.needs_flush() && !std::mem::replace(&mut state.is_flush_requested, true) {
             self.disks.flusher().request(self.clone());
         }
     }
 
-    /// Blocks for one sync, and requests the next if appends have made it necessary. After an error, the next
-    /// append or the periodic maintenance retries.
+    /// Blocks for one sync, and requests the next if appends have made it necessary. After an
+    /// error, the next append or the periodic maintenance retries.
     pub(in crate::replica) fn flush_requested(self: &Arc<Self>) {
         let has_succeeded = self.flush(|log| log.plan_flush(log.log_end_offset()));
-        let mut state = self.look();
+        let mut state = self.lock_quietly();
         state.is_flush_requested = false;
         if has_succeeded {
             self.request_flush(&mut state);
@@ -77,11 +80,11 @@ impl Partition {
         has_succeeded
     }
 
-    /// Returns once the log needs no flush, or is gone.
+    /// Returns once the log needs no flush, or has been closed or deleted.
     pub async fn wait_until_flushed(&self) {
         loop {
             let flushed = self.flushed.notified();
-            if !self.look().needs_flush() {
+            if !self.lock_quietly().needs_flush() {
                 return;
             }
             flushed.await;

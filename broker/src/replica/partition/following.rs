@@ -1,7 +1,8 @@
-//! What a replica does as a follower: it appends what its leader sends, and truncates what its leader does
-//! not have. Each call names the leader epoch under which it fetched, and fails when that is over.
+//! The follower side of a replica: appends fetched records, and truncates diverging ones. Each call
+//! passes the leader epoch of its fetch, and fails if that epoch is no longer current.
 //!
-//! Where the leader lacks records that may be committed, the follower halts instead ([`replica_state::TruncationGuard`]).
+//! If the leader lacks records that may be committed, the follower halts instead of truncating
+//! ([`replica_state::TruncationGuard`]).
 
 use std::sync::Arc;
 
@@ -15,21 +16,22 @@ use super::Partition;
 use super::state::{State, append_failed, change_failed, gone, perform, unwritable};
 use crate::replica::ReplicaError;
 
-/// What a follower's next fetch reports.
+/// The follower's position, as reported in its next Fetch request.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchPosition {
     pub offset: i64,
-    /// -1 for a log without epochs.
+    /// The last leader epoch of the log, or -1 if it has none.
     pub last_epoch: i32,
     pub log_start_offset: i64,
-    /// `None` unless the topic is compacted.
+    /// How far the log is durably compacted. `None` unless the topic is compacted.
     pub compacted_offset: Option<i64>,
     /// The position must not be reported before [`Partition::wait_until_flushed`] has returned.
     pub awaits_flush: bool,
 }
 
 impl State {
-    /// The log, if this replica follows in `leader_epoch` and is not halted.
+    /// The offsets of the log. Fails unless this replica follows in `leader_epoch` and is not
+    /// halted.
     pub(super) fn following(&self, leader_epoch: i32) -> Result<FollowerLog, ReplicaError> {
         self.replica.follows(leader_epoch)?;
         match self.halt {
@@ -49,8 +51,8 @@ impl State {
 }
 
 impl Partition {
-    /// Appends what this follower fetched under `leader_epoch`, and takes over high watermark and
-    /// log start. Returns where this log begins now.
+    /// Appends records fetched in `leader_epoch`, and adopts the leader's high watermark and log
+    /// start offset. Returns the new local log start offset.
     pub fn append_fetched(
         self: &Arc<Self>,
         leader_epoch: i32,
@@ -63,10 +65,14 @@ impl Partition {
         let is_deleted = self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(gone)?;
-        // The leader has everything that this log has.
+        // The leader has every record of this log, so the log is no longer the last copy.
         log.set_hold(None).map_err(|error| change_failed(&self.disks, error.into()))?;
         let mut follow_offsets = |log: &mut Log| {
-            replica.followed(leader_high_watermark, log.log_end_offset(), perform);
+            replica.update_follower_high_watermark(
+                leader_high_watermark,
+                log.log_end_offset(),
+                perform,
+            );
             if leader_log_start_offset > log.log_start_offset() {
                 let to = leader_log_start_offset.min(replica.high_watermark());
                 log.advance_log_start_offset(to, Reason::LeaderLogStart)
@@ -75,13 +81,14 @@ impl Partition {
             }
             Ok::<(), ReplicaError>(())
         };
-        // After an unclean election, the first batch may overlap this log's last one. Only an empty log accepts that.
+        // After an unclean election, the first batch may overlap this log's last one. Only an empty
+        // log accepts that.
         if is_deleted {
             follow_offsets(log)?;
         }
         for chunk in record_set.into_iter().filter(|it| !it.is_empty()) {
-            // The space that a full disk has released is for deletions.
-            if !self.disks.are_sound() {
+            // The reserved space that was released on a full disk is only for deletions.
+            if !self.disks.are_writable() {
                 follow_offsets(log)?;
                 return Err(unwritable());
             }
@@ -97,7 +104,8 @@ impl Partition {
         Ok(log_start_offset)
     }
 
-    /// The leader said where this follower's log differs: truncates to the last common offset.
+    /// Handles a diverging epoch in a Fetch response: truncates to the last common offset, or halts
+    /// if that could remove committed records.
     pub fn truncate_diverging(
         &self,
         leader_epoch: i32,
@@ -119,15 +127,17 @@ impl Partition {
             false => Reason::Diverged,
         };
         self.truncate(&mut state, to, reason)?;
-        // This replica may still be in the ISR, and the response to its next fetch may never arrive.
+        // This replica may still be in the ISR, and the response to its next fetch may never
+        // arrive.
         if to == leader_log_start_offset {
             self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         }
         Ok(())
     }
 
-    /// A leader forgets the epochs below its log start, so it cannot tell whether records there have diverged. Empties
-    /// a log that ends there with uncommitted records. Returns whether the leader has deleted all that the log had.
+    /// Empties a log that has uncommitted records and ends at or below the leader's log start
+    /// offset. The leader forgets the epochs below that offset, so it cannot detect divergence
+    /// there. Returns whether the leader has deleted every offset of this log.
     fn drop_unverified(
         &self,
         state: &mut State,
@@ -159,7 +169,8 @@ impl Partition {
         truncated.map(drop).map_err(|error| change_failed(&self.disks, error))
     }
 
-    /// The leader no longer has what this follower would fetch next: starts over at its log start.
+    /// Handles OFFSET_OUT_OF_RANGE: empties the log and restarts it at `offset`, the leader's log
+    /// start offset. Halts instead if that could remove committed records.
     pub fn restart_at(&self, leader_epoch: i32, offset: i64) -> Result<(), ReplicaError> {
         let mut state = self.lock();
         let halt = state.guard.out_of_range(&state.following(leader_epoch)?, offset);
@@ -171,19 +182,19 @@ impl Partition {
         let State { log, replica, .. } = state;
         let log = log.as_mut().ok_or_else(gone)?;
         let restarted = log.truncate_fully_and_start_at(offset, Reason::LeaderLogStart);
-        // As above.
+        // Records may be gone even if the truncation has failed.
         replica.truncated(log.log_end_offset());
         restarted.map_err(|error| change_failed(&self.disks, error))?;
         replica.restarted_at(offset);
         Ok(())
     }
 
-    /// Takes over the leader's bound for the removal of tombstones and markers.
+    /// Adopts the leader's bound for the removal of tombstones and markers.
     pub fn set_removal_bound(&self, offset: i64) {
-        self.look().replica.set_removal_bound(offset);
+        self.lock_quietly().replica.set_removal_bound(offset);
     }
 
-    /// Fails unless this replica still follows in this epoch.
+    /// The position for the next fetch. Fails unless this replica still follows in `leader_epoch`.
     pub fn fetch_position(
         self: &Arc<Self>,
         leader_epoch: i32,
@@ -202,11 +213,11 @@ impl Partition {
     }
 
     pub fn halt(&self) -> Option<Halt> {
-        self.look().halt
+        self.lock_quietly().halt
     }
 
     pub fn describe_halt(&self) -> Option<Halted> {
-        let state = self.look();
+        let state = self.lock_quietly();
         let FollowerLog { end_offset, last_epoch, high_watermark, .. } = state.follower_log()?;
         Some(Halted {
             topic: self.id.topic.to_string(),
@@ -220,22 +231,23 @@ impl Partition {
     }
 
     pub fn note_unclean_election(&self, leader_epoch: i32) {
-        self.look().guard.note_unclean_election(leader_epoch);
+        self.lock_quietly().guard.note_unclean_election(leader_epoch);
     }
 
     pub fn missed_unclean_election(&self) -> bool {
-        self.look().missed_unclean_election()
+        self.lock_quietly().missed_unclean_election()
     }
 
     /// Records on disk that the log of a halted replica may be the last copy.
     pub fn hold_halted(&self) -> Result<(), StorageError> {
-        match &mut *self.look() {
+        match &mut *self.lock_quietly() {
             State { log: Some(log), halt: Some(halt), .. } => log.set_hold(Some(halt.offset)),
             _ => Ok(()),
         }
     }
 
-    /// Ends a halt whose records have been copied to a stray. Returns false if it has ended otherwise.
+    /// Truncates a halted replica whose records have been copied to a stray, and ends the halt.
+    /// Returns false if `halt` is no longer the current halt.
     pub fn truncate_halted(&self, halt: Halt) -> Result<bool, ReplicaError> {
         let mut state = self.lock();
         if state.halt != Some(halt) {

@@ -1,7 +1,8 @@
 //! Detects logs that differ within one leader epoch.
 //!
-//! A restored metadata store may give an epoch to a second leader before it is rejected. Replication compares only epochs
-//! and offsets. So a follower whose last batch predates a recovery first fetches that batch again, and compares it.
+//! A restored metadata store may give an epoch to a second leader before it is rejected.
+//! Replication compares only epochs and offsets. So a follower whose last batch predates a recovery
+//! first fetches that batch again, and compares it.
 
 use metadata::recovery::EPOCHS_SKIPPED;
 use partition_log::Reason;
@@ -11,18 +12,20 @@ use super::Partition;
 use crate::replica::ReplicaError;
 
 impl Partition {
-    /// The offset and epoch of the last record, if there was a recovery between it and `leader_epoch`.
+    /// The offset and epoch of the last record, if there was a recovery between it and
+    /// `leader_epoch`.
     pub fn record_before_recovery(&self, leader_epoch: i32) -> Option<(i64, i32)> {
         if leader_epoch < EPOCHS_SKIPPED {
             return None;
         }
-        let log = self.look().follower_log().filter(|it| it.start_offset < it.end_offset)?;
+        let log =
+            self.lock_quietly().follower_log().filter(|it| it.start_offset < it.end_offset)?;
         let epoch = log.last_epoch.filter(|it| *it <= leader_epoch - EPOCHS_SKIPPED)?;
         Some((log.end_offset - 1, epoch))
     }
 
-    /// Compares the last batch with the first one in `fetched`. If they conflict, the whole epoch has diverged: the
-    /// follower halts, or truncates it and returns true.
+    /// Compares the last batch with the first one in `fetched`. If they conflict, the whole epoch
+    /// has diverged: the follower halts, or truncates it and returns true.
     pub fn truncate_fork(&self, leader_epoch: i32, fetched: &[u8]) -> Result<bool, ReplicaError> {
         let Some((own, leaders)) = self.last_batch().zip(first_header(fetched)) else {
             return Ok(false);
@@ -41,7 +44,7 @@ impl Partition {
         self.truncate(&mut state, start, Reason::Diverged).map(|()| true)
     }
 
-    /// `None` if it is unreadable.
+    /// The header of the last batch in the log, or `None` if it is unreadable.
     fn last_batch(&self) -> Option<BatchHeader> {
         let read = self
             .read_log(|log, _| log.read(log.log_end_offset() - 1, 1, log.log_end_offset(), true))?;
@@ -53,7 +56,8 @@ fn first_header(record_set: &[u8]) -> Option<BatchHeader> {
     batches(record_set).next()?.ok().map(|(_, header)| header)
 }
 
-/// Compaction removes and rewrites batches, but keeps their offsets and producers.
+/// Whether two batches of the same epoch differ in a way that compaction cannot explain. Compaction
+/// removes and rewrites batches, but keeps their offsets and producers.
 fn conflicts(own: &BatchHeader, leaders: &BatchHeader, is_compacted: bool) -> bool {
     let identity =
         |it: &BatchHeader| (it.base_offset, it.last_offset_delta, it.producer_id, it.base_sequence);

@@ -1,8 +1,8 @@
-//! One replica of one partition on this broker: its log, its role, and the requests that wait for it.
+//! One replica of one partition on this broker: its log, its role, and its delayed requests.
 //!
-//! Everything happens under one short lock: append, fetch, become leader or follower. It is never held
-//! across an await or a cold read. The crate `replica` judges offsets and epochs, [`Log`] keeps the bytes;
-//! this folder joins the two, and wakes the requests that wait.
+//! Appends, fetches and role changes run under one short-lived lock, which is never held across an
+//! await or a read from disk. The crate `replica_state` tracks offsets and epochs, and [`Log`]
+//! stores the records. This module connects the two and completes delayed requests.
 
 mod appending;
 mod flushing;
@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 pub use self::appending::Acknowledge;
 pub use self::reading::{Fetch, Fetched, Reader};
 use self::state::{State, change_failed, gone, perform};
-use super::checkpoints::Kept;
+use super::checkpoints::CheckpointOffsets;
 use super::waiting::Signal;
 use super::{Disks, ReplicaError};
 use crate::metrics::Traffic;
@@ -37,10 +37,11 @@ pub struct Partition {
     pub traffic: Arc<Traffic>,
     disks: Arc<Disks>,
     state: Mutex<State>,
-    /// What the checkpoint files say of this replica.
-    kept: Mutex<Option<Kept>>,
-    rests: Rests,
-    /// Held by the cleaner, and by a move to another log directory, which needs segments that only grow.
+    /// The offsets of this replica that were last passed to the checkpoint files.
+    checkpointed: Mutex<Option<CheckpointOffsets>>,
+    idle: IdleFlags,
+    /// Held by the cleaner, and by a move to another log directory, which needs segments that only
+    /// grow.
     pub(super) rewriting: Mutex<()>,
     /// Held while files are synced by path, and while a move changes their paths.
     pub(super) syncing: Mutex<()>,
@@ -48,24 +49,25 @@ pub struct Partition {
     flushed: Notify,
 }
 
-/// What need not be looked at again before something happens to the replica, however much time passes. Most of
-/// 100,000 replicas rest, and to look at each of them every few seconds costs more than all else in an idle cluster.
+/// The periodic checks that can skip this replica until it next changes. Most of 100,000 replicas
+/// are idle, and checking each of them every few seconds would dominate the cost of an idle
+/// cluster.
 #[derive(Default)]
-struct Rests {
+struct IdleFlags {
     isr: AtomicBool,
     disk: AtomicBool,
 }
 
-/// What appending as leader did.
+/// The result of an append on the leader.
 #[derive(Clone, Copy, Debug)]
 pub struct LeaderAppended {
     pub appended: Appended,
     pub log_start_offset: i64,
-    /// Even acks=1 has to wait.
+    /// The log needs a sync, so even an acks=1 producer has to wait.
     pub awaits_flush: bool,
 }
 
-/// What a scrape wants to know of a replica.
+/// The metrics of a replica at one moment.
 #[derive(Clone, Copy, Debug)]
 pub struct Measured {
     pub offsets: Offsets,
@@ -73,15 +75,16 @@ pub struct Measured {
     pub segments: usize,
     /// The topic's `min.insync.replicas`.
     pub min_isr: usize,
-    /// Records that it lacks as a follower.
+    /// How far this follower is behind the leader's high watermark. `None` unless it follows.
     pub follower_lag: Option<i64>,
     pub oldest_transaction_start_ms: Option<i64>,
 }
 
-/// What the checkpoint files are to say of a replica.
+/// The new offsets of a replica for the checkpoint files.
 pub(super) struct Checkpoint {
-    pub(super) kept: Kept,
-    /// The log was truncated since they were written, and must hear when they are.
+    pub(super) checkpointed: CheckpointOffsets,
+    /// The log's truncation count, if it was truncated since the last checkpoint. Pass it to
+    /// [`Log::checkpointed`] once the files are written.
     pub(super) truncations: Option<u32>,
 }
 
@@ -94,7 +97,7 @@ pub struct Offsets {
     pub log_end_offset: i64,
 }
 
-/// A subscription that ends with this value, also where a wait is cancelled.
+/// Unsubscribes on drop, so that a cancelled wait does not leak its subscription.
 struct Subscription<'a> {
     partition: &'a Partition,
     key: usize,
@@ -129,52 +132,54 @@ impl Partition {
             traffic,
             disks,
             state: Mutex::new(state),
-            kept: Mutex::default(),
-            rests: Rests::default(),
+            checkpointed: Mutex::default(),
+            idle: IdleFlags::default(),
             rewriting: Mutex::default(),
             syncing: Mutex::default(),
             flushed: Notify::new(),
         }
     }
 
-    /// Makes the high watermark survive a kill.
+    /// Sets the slot that persists the high watermark, so that it survives a process kill.
     pub(super) fn with_slot(self, slot: HighWatermarkSlot) -> Self {
-        self.look().slot = Some(slot);
+        self.lock_quietly().slot = Some(slot);
         self
     }
 
-    /// Lets `switch` move the log, given the high watermark, and takes the slot that it returns. `None` if the
-    /// replica is halted or its log is gone.
+    /// Calls `switch` with the log and the high watermark to move the log to another directory, and
+    /// adopts the high watermark slot that it returns. `None` if the replica is halted or its log
+    /// is gone.
     pub(super) fn relocate<E>(
         &self,
         switch: impl FnOnce(&mut Log, i64) -> Result<HighWatermarkSlot, E>,
     ) -> Option<Result<(), E>> {
         let State { log, replica, slot, halt: None, .. } = &mut *self.lock() else { return None };
-        *self.kept.lock().expect("no panic under this lock") = None;
+        *self.checkpointed.lock().expect("no panic under this lock") = None;
         Some(switch(log.as_mut()?, replica.high_watermark()).map(|new| *slot = Some(new)))
     }
 
     pub(super) fn leader_epoch(&self) -> i32 {
-        self.look().replica.leader_epoch()
+        self.lock_quietly().replica.leader_epoch()
     }
 
-    /// For whatever may change the replica.
+    /// Locks the state for an operation that may change the replica, and clears the idle flags.
     fn lock(&self) -> MutexGuard<'_, State> {
-        let state = self.look();
-        self.rests.isr.store(false, Ordering::Relaxed);
-        self.rests.disk.store(false, Ordering::Relaxed);
+        let state = self.lock_quietly();
+        self.idle.isr.store(false, Ordering::Relaxed);
+        self.idle.disk.store(false, Ordering::Relaxed);
         state
     }
 
-    /// For what leaves the replica as it is.
-    fn look(&self) -> MutexGuard<'_, State> {
+    /// Locks the state without clearing the idle flags, for operations that need no periodic check
+    /// afterwards.
+    fn lock_quietly(&self) -> MutexGuard<'_, State> {
         if let Ok(state) = self.state.try_lock() {
             return state;
         }
         self.disks.wait(|| self.state.lock()).expect("no panic under this lock")
     }
 
-    /// Takes over leadership and ISR as the controller committed them.
+    /// Applies the leader and ISR that the controller has committed.
     pub fn apply(
         self: &Arc<Self>,
         partition: &metadata::Partition,
@@ -203,14 +208,14 @@ impl Partition {
                 }
             }
             Applied::Following { .. } => {
-                // The next leader may have the records.
+                // A new leader ends the halt, because it may have the missing records.
                 *halt = halt.filter(|_| partition.leader.is_none());
                 if mutants::active(Mutant::TruncateToHighWatermark) {
                     log.truncate_to(replica.high_watermark(), Reason::Diverged).ok();
                 }
                 if !leader_may_lack_records
                     && log.hold().is_none()
-                    && let Some(damage) = replica.cut_damage(partition, me)
+                    && let Some(damage) = replica.take_truncation_offset(partition, me)
                 {
                     match log.truncate_damaged(damage) {
                         Ok(end) => {
@@ -229,27 +234,29 @@ impl Partition {
         applied
     }
 
-    /// The ISR change to propose now. Nothing else is proposed before it is settled.
+    /// Returns the ISR change to propose now. No other change is proposed while it is pending.
     pub fn propose_isr(&self, peers: &Peers<'_>) -> Proposed {
-        let mut state = self.look();
+        let mut state = self.lock_quietly();
         let log_end_offset = state.log_end_offset();
         let proposed = state.replica.propose_isr(log_end_offset, peers);
-        let rests = proposed == Proposed::Nothing && !state.replica.awaits_follower(log_end_offset);
-        self.rests.isr.store(rests, Ordering::Relaxed);
+        let idle =
+            proposed == Proposed::Nothing && !state.replica.has_lagging_follower(log_end_offset);
+        self.idle.isr.store(idle, Ordering::Relaxed);
         proposed
     }
 
-    /// Whether there is nothing to propose before something happens here, as long as no broker falls silent.
-    pub fn isr_rests(&self) -> bool {
-        self.rests.isr.load(Ordering::Relaxed)
+    /// Whether ISR checks can skip this replica until it changes, provided that no broker stops
+    /// fetching.
+    pub fn is_isr_idle(&self) -> bool {
+        self.idle.isr.load(Ordering::Relaxed)
     }
 
-    /// Whether everything is synced, and the checkpoint files know it.
-    pub fn disk_rests(&self) -> bool {
-        self.rests.disk.load(Ordering::Relaxed)
+    /// Whether the log is fully synced and the checkpoint files are up to date.
+    pub fn is_disk_idle(&self) -> bool {
+        self.idle.disk.load(Ordering::Relaxed)
     }
 
-    /// The controller certainly refused the proposal.
+    /// Clears a pending ISR change that the controller has definitely rejected.
     pub fn withdraw_isr(&self, proposal: &IsrProposal) {
         let mut state = self.lock();
         let log_end_offset = state.log_end_offset();
@@ -269,7 +276,7 @@ impl Partition {
         loop {
             let waits = {
                 let replica = &mut self.lock().replica;
-                replica.looks(key);
+                replica.rearm(key);
                 replica.leader(-1).is_ok() && replica.high_watermark() < offset
             };
             if !waits {
@@ -284,12 +291,12 @@ impl Partition {
     }
 
     pub fn offsets(&self) -> Result<Offsets, ReplicaError> {
-        self.look().offsets().ok_or_else(gone)
+        self.lock_quietly().offsets().ok_or_else(gone)
     }
 
     /// `None` once the replica was deleted or its disk failed.
     pub fn measure(&self) -> Option<Measured> {
-        let state = self.look();
+        let state = self.lock_quietly();
         let (log, offsets) = (state.log.as_ref()?, state.offsets()?);
         Some(Measured {
             offsets,
@@ -301,8 +308,8 @@ impl Partition {
         })
     }
 
-    /// Runs `work` on the log if this broker leads the partition under `current_leader_epoch` (-1:
-    /// any), with the high watermark.
+    /// Runs `work` with the log and the high watermark, if this broker leads the partition in
+    /// `current_leader_epoch` (-1 matches any epoch).
     pub fn with_leader_log<T>(
         &self,
         current_leader_epoch: i32,
@@ -314,11 +321,12 @@ impl Partition {
         Ok(work(log.as_mut().ok_or_else(gone)?, replica.high_watermark()))
     }
 
-    /// Whether this replica can say where the log ends for clients: a new leader has to hear from its
-    /// followers first (KIP-207). Once true, it stays so under one leadership.
+    /// Whether the high watermark may be reported to clients as the latest offset. A new leader
+    /// must first advance it to the start of its epoch (KIP-207). Once true, it stays true for the
+    /// leader epoch.
     pub fn knows_the_end(&self) -> bool {
-        let replica = &self.look().replica;
-        // A replica that does not lead refuses the request for that reason.
+        let replica = &self.lock_quietly().replica;
+        // A follower rejects the request anyway, with NOT_LEADER_OR_FOLLOWER.
         replica.leader(-1).map_or(true, |it| it.knows_the_end(replica.high_watermark()))
     }
 
@@ -329,7 +337,7 @@ impl Partition {
         log.as_mut().map(|log| work(log, replica.high_watermark()))
     }
 
-    /// Swaps the segments that compaction made in; `None` once the log is deleted.
+    /// Swaps in the segments that compaction has written. `None` once the log is deleted.
     pub fn finish_cleaning(
         &self,
         cleaned: Cleaned,
@@ -337,7 +345,8 @@ impl Partition {
     ) -> Option<Result<i64, CleanError>> {
         let (finished, directory) = self.with_log(|log, _| {
             let finished = log.finish_cleaning(cleaned, now_ms);
-            // Files and segments no longer agree: the broker ends, and the next start opens the log again.
+            // The files no longer match the segments in memory. Stop the broker, so that the next
+            // start reopens the log.
             if let Err(CleanError::Storage(error)) = &finished
                 && log.is_damaged()
             {
@@ -346,40 +355,44 @@ impl Partition {
             (finished, log.directory().to_owned())
         })?;
         Some(finished.and_then(|offset| {
-            // The other replicas remove tombstones and markers once they learn of this offset.
+            // Sync first: the other replicas remove tombstones and markers once they learn of this
+            // offset.
             partition_log::sync_directory(&directory)?;
-            self.look().synced_cleaned_offset = offset;
+            self.lock_quietly().synced_cleaned_offset = offset;
             Ok(offset)
         }))
     }
 
     /// How far all other replicas are known to have compacted their logs.
     pub fn removal_bound(&self) -> i64 {
-        self.look().replica.removal_bound()
+        self.lock_quietly().replica.removal_bound()
     }
 
-    /// Shows `read` the log and the high watermark, whether this broker leads or follows. `None` once the log is deleted.
+    /// Calls `read` with the log and the high watermark, in any role. `None` once the log is
+    /// deleted.
     pub fn read_log<T>(&self, read: impl FnOnce(&Log, i64) -> T) -> Option<T> {
-        let state = self.look();
+        let state = self.lock_quietly();
         state.log.as_ref().map(|log| read(log, state.replica.high_watermark()))
     }
 
-    /// Takes note of what the checkpoint files say of this replica from now on. `None`: they say so already, or the
-    /// log is gone. `truncations` is there where the log had to be truncated since they were written.
+    /// Returns the offsets to checkpoint, and remembers them as checkpointed. `None` if the log is
+    /// gone, or if they are unchanged and the log was not truncated since the last checkpoint.
     pub(super) fn checkpoint(&self) -> Option<Checkpoint> {
-        let state = self.look();
+        let state = self.lock_quietly();
         let log = state.log.as_ref()?;
-        let now = Kept::of(log, state.replica.high_watermark());
+        let now = CheckpointOffsets::of(log, state.replica.high_watermark());
         let truncations = log.corrects_checkpoints();
-        let is_news = self.kept.lock().expect("no panic under this lock").replace(now) != Some(now);
-        let rests = log.is_at_rest() && truncations.is_none() && !is_news;
-        self.rests.disk.store(rests, Ordering::Relaxed);
-        (is_news || truncations.is_some()).then_some(Checkpoint { kept: now, truncations })
+        let has_changed =
+            self.checkpointed.lock().expect("no panic under this lock").replace(now) != Some(now);
+        let idle = log.is_at_rest() && truncations.is_none() && !has_changed;
+        self.idle.disk.store(idle, Ordering::Relaxed);
+        (has_changed || truncations.is_some())
+            .then_some(Checkpoint { checkpointed: now, truncations })
     }
 
-    /// Deletes the segments that are older or larger than retention allows, and wakes followers: they
-    /// delete as much. Forgets producers that have been silent for too long. `None` once the replica is
-    /// deleted.
+    /// Deletes the segments that exceed the retention time or size, and wakes followers so that
+    /// they advance their log start offsets too. Also expires idle producers. `None` once the
+    /// replica is deleted, or while its configuration may be outdated.
     pub fn retain(&self, now_ms: i64) -> Option<Result<Removed, StorageError>> {
         if !self.has_current_config() {
             return None;
@@ -396,8 +409,8 @@ impl Partition {
         Some(removed)
     }
 
-    /// DeleteRecords: everything below `offset` (-1: the high watermark) goes. Returns the new low
-    /// watermark.
+    /// Handles DeleteRecords: deletes the records below `offset` (-1 means the high watermark).
+    /// Returns the new log start offset.
     pub fn delete_records(&self, offset: i64) -> Result<i64, ReplicaError> {
         let mut guard = self.lock();
         let State { log, replica, .. } = &mut *guard;
@@ -415,8 +428,8 @@ impl Partition {
         Ok(log.log_start_offset())
     }
 
-    /// The offset below which no broker that is alive has any record. The subscription hears of the next
-    /// move.
+    /// The smallest log start offset among the replicas on live brokers. Rearms `subscription`, so
+    /// that the caller is notified of the next change.
     pub fn low_watermark(
         &self,
         subscription: usize,
@@ -424,26 +437,29 @@ impl Partition {
     ) -> Result<i64, ReplicaError> {
         let mut guard = self.lock();
         let State { log, replica, .. } = &mut *guard;
-        replica.looks(subscription);
+        replica.rearm(subscription);
         let log_start_offset = log.as_ref().ok_or_else(gone)?.log_start_offset();
         Ok(replica.leader(-1)?.low_watermark(log_start_offset, is_alive))
     }
 
     /// Whether this broker leads, and no other replica can have been elected meanwhile.
     pub fn leads_alone(&self) -> bool {
-        matches!(self.look().replica.role(), Role::Leader(leader) if !leader.may_be_replaced())
+        matches!(
+            self.lock_quietly().replica.role(),
+            Role::Leader(leader) if !leader.may_be_replaced()
+        )
     }
 
-    /// When this broker began to lead; `None`: it does not.
+    /// When this broker's leader epoch began, or `None` if it is not the leader.
     pub fn leads_since_ms(&self) -> Option<i64> {
-        match self.look().replica.role() {
+        match self.lock_quietly().replica.role() {
             Role::Leader(leader) => Some(leader.since_ms),
             _ => None,
         }
     }
 
     pub fn min_isr(&self) -> usize {
-        self.look().replica.min_isr()
+        self.lock_quietly().replica.min_isr()
     }
 
     pub fn configure(self: &Arc<Self>, config: LogConfig, min_isr: usize) {
@@ -458,8 +474,8 @@ impl Partition {
         state.record_high_watermark(&self.disks);
     }
 
-    /// Ends the replica: producers and fetchers are told to look elsewhere. The log is handed out,
-    /// to be closed or deleted.
+    /// Stops the replica: fails the delayed producers and wakes all readers, so that clients find
+    /// the new leader. Returns the log, for the caller to close or delete.
     pub fn take_log(&self) -> Option<Log> {
         let mut state = self.lock();
         state.replica.end(perform);

@@ -12,11 +12,12 @@ use crate::replica::ReplicaError;
 /// What kind of reader fetches, and how far it may read.
 #[derive(Clone, Copy, Debug)]
 pub enum Reader {
-    /// Up to the high watermark, or the last stable offset.
+    /// A consumer, which reads up to the high watermark or the last stable offset.
     Client { read_committed: bool, accepts_follower: bool },
-    /// This broker itself: up to the log end.
+    /// This broker itself, which reads up to the log end offset.
     Local,
-    /// Up to the log end. The fetch acknowledges everything below its offset.
+    /// A follower, which reads up to the log end offset. Its fetch acknowledges all records below
+    /// the fetch offset.
     Follower { id: BrokerId, epoch: i64, compacted_offset: i64 },
 }
 
@@ -30,11 +31,11 @@ impl Reader {
 pub struct Fetch {
     pub offset: i64,
     pub max_bytes: usize,
-    /// -1: the client does not say.
+    /// The leader epoch that the reader expects, or -1 if it sent none.
     pub current_leader_epoch: i32,
-    /// -1: the client does not say.
+    /// The epoch of the last record that the reader has, or -1 if it sent none.
     pub last_fetched_epoch: i32,
-    /// Where the log of the follower that reads begins.
+    /// The log start offset of the fetching follower.
     pub log_start_offset: i64,
     pub reader: Reader,
     /// Return one batch even when it is larger than `max_bytes`.
@@ -46,23 +47,24 @@ pub struct Fetched {
     pub high_watermark: i64,
     pub last_stable_offset: i64,
     pub log_start_offset: i64,
-    /// The reader's log differs from here: (epoch, end offset) of the largest common epoch.
+    /// If the reader's log has diverged: the largest common epoch and its end offset.
     pub diverging: Option<(i32, i64)>,
     pub data: Option<Read>,
     /// For a `read_committed` consumer: finds the aborted transactions in `data`.
     pub aborts: AbortLookup,
     /// For a follower of a compacted topic: how far all other replicas have compacted.
     pub removal_bound: Option<i64>,
-    /// There are records from the fetch offset on that this reader may see, sent or not.
+    /// Whether the reader may see records at or after the fetch offset, even if they did not fit
+    /// into `data`.
     pub has_more: bool,
-    /// A fetch just made this follower fit to join the ISR.
+    /// Whether this fetch made the follower eligible to join the ISR.
     pub may_join_isr: bool,
 }
 
 impl Partition {
-    /// Plans a read. A follower's fetch also acknowledges everything below its offset.
+    /// Plans a read. A follower's fetch also acknowledges all records below its offset.
     ///
-    /// `subscription` is the reader's, so that the next move wakes it again.
+    /// Rearms the reader's `subscription`, so that the next offset change wakes it again.
     pub fn fetch(
         &self,
         fetch: &Fetch,
@@ -71,7 +73,7 @@ impl Partition {
     ) -> Result<Fetched, ReplicaError> {
         let mut state = self.lock();
         if let Some(key) = subscription {
-            state.replica.looks(key);
+            state.replica.rearm(key);
         }
         let on_follower = state.admit(fetch)?;
         let (log, high_watermark) =
@@ -140,7 +142,7 @@ impl Partition {
         offset: i64,
         candidates: &[BrokerId],
     ) -> Option<BrokerId> {
-        self.look().replica.read_replica(consumer, offset, candidates)
+        self.lock_quietly().replica.read_replica(consumer, offset, candidates)
     }
 }
 

@@ -1,19 +1,20 @@
-//! Where the log of a replica ends, for an election after a recovery.
+//! Reports the log end of a replica, for the leader election after a metadata recovery.
 
 use metadata::log_report::{LogEnd, LogState, OpenLog};
 
 use super::Partition;
 
 impl Partition {
-    /// False until the replica has a role, and between a recovery and its election.
+    /// Whether retention and compaction can trust the topic configuration. False until the replica
+    /// has a role, and between a metadata recovery and the election that follows it.
     pub fn has_current_config(&self) -> bool {
-        let state = self.look();
+        let state = self.lock_quietly();
         state.replica.leader_epoch() >= 0 && !state.awaits_log_ends
     }
 
-    /// `None` once the log is gone.
+    /// The state of the log for a log report, or `None` once the log is gone.
     pub fn log_state(&self) -> Option<LogState> {
-        let state = self.look();
+        let state = self.lock_quietly();
         let log = state.log.as_ref()?;
         let end = log.log_end_offset();
         // An epoch in which this replica led but appended nothing proves nothing about its records.

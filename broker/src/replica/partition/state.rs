@@ -1,4 +1,4 @@
-//! What a replica's lock guards: the log, and its twin without bytes in the crate `replica`.
+//! The state under a replica's lock: the log, and the state machine from `replica_state`.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::{Acknowledge, LeaderAppended, Offsets, Partition};
 use crate::replica::waiting::{Completion, Signal};
 use crate::replica::{Disks, ReplicaError};
 
-/// A produce request, and the number of the partition in it that waits.
+/// A delayed produce request, and the index of this partition in it.
 pub(super) type Producer = (Arc<Completion>, usize);
 
 pub(super) struct State {
@@ -26,11 +26,11 @@ pub(super) struct State {
     pub(super) awaits_log_ends: bool,
     /// The end of the last compaction whose files are durable.
     pub(super) synced_cleaned_offset: i64,
-    /// The flusher has this replica in its queue, or is syncing it.
+    /// Whether this replica is queued in the flusher or being synced.
     pub(super) is_flush_requested: bool,
 }
 
-/// Passes on to a waiting request what the core decided.
+/// Delivers an effect of the state machine to a delayed request.
 pub(super) fn perform(effect: Effect<'_, Producer, Arc<Signal>>) {
     match effect {
         Effect::Settled((completion, slot), outcome) => {
@@ -73,7 +73,8 @@ impl State {
         self.follower_log().is_some_and(|log| self.guard.missed_unclean_election(&log))
     }
 
-    /// Call it after the high watermark may have moved.
+    /// Persists the high watermark, and forgets the transactions that completed below it. Call it
+    /// whenever the high watermark may have changed.
     pub(super) fn record_high_watermark(&mut self, disks: &Disks) {
         let high_watermark = self.replica.high_watermark();
         if let Some(log) = &mut self.log {
@@ -118,9 +119,9 @@ impl State {
         write: impl FnOnce(&mut Log, i32) -> Result<Appended, AppendError>,
     ) -> Result<LeaderAppended, ReplicaError> {
         let leader_epoch = self.replica.may_append(acks_all)?;
-        // On a full disk a small batch may still fit after a larger one was refused. That would break the
-        // producer's order.
-        if !disks.are_sound() {
+        // On a full disk a small batch may still fit after a larger one was rejected, which would
+        // reorder the producer's records.
+        if !disks.are_writable() {
             return Err(unwritable());
         }
         let log = self.log.as_mut().ok_or_else(gone)?;
@@ -148,8 +149,8 @@ impl State {
 }
 
 impl Partition {
-    /// A read that was planned under this replica's lock failed at `offset`. Returns what to say to
-    /// the reader: another replica may have the record, or none has.
+    /// Handles a planned read that failed at `offset`. Returns the error for the reader, which
+    /// depends on whether another replica may have the record.
     pub fn unreadable(&self, offset: i64, error: &ReadError) -> ReplicaError {
         unreadable(self, &mut self.lock(), offset, error)
     }
@@ -170,7 +171,7 @@ pub(super) fn unreadable(
         ReadError::Corrupt { .. } => error.to_string(),
     };
     let id = &partition.id;
-    match state.replica.damaged_at(offset) {
+    match state.replica.mark_unreadable(offset) {
         Err(refusal) => {
             tracing::warn!("{id}: {reason}; sending the consumer to the leader");
             refusal.into()
@@ -181,7 +182,7 @@ pub(super) fn unreadable(
             }
             ReplicaError::Storage(reason)
         }
-        // The client should ask again only where another replica may answer.
+        // Return a non-retriable error, because no other replica can serve the record.
         Ok(Damage { is_news, has_successor: false }) => {
             if is_news {
                 tracing::error!("{id}: {reason}; no other replica is in sync");
@@ -199,7 +200,7 @@ pub(super) fn gone() -> ReplicaError {
     ReplicaError::Storage("the replica is offline or was removed".into())
 }
 
-/// Nothing was appended. Where a disk is the reason, it is reported.
+/// Converts the error of a failed append, and reports an I/O error to [`Disks`].
 pub(super) fn append_failed(disks: &Disks, log: &Log, error: AppendError) -> ReplicaError {
     match &error {
         AppendError::Io(storage) if log.is_damaged() => disks.fail(storage),
