@@ -1,5 +1,5 @@
-//! Prints what a log costs on this machine: appends, reads, opening, and memory when idle. Times
-//! are those of the processor, so that a busy machine does not matter.
+//! Measures a log on this machine: appends, reads, opening, and idle memory. It reports CPU time,
+//! so other load on the machine does not affect the results.
 //!
 //! `cargo run --release -p partition-log --example figures [DIRECTORY]`
 
@@ -21,7 +21,7 @@ const CLEAN: Recovery = Recovery {
     worth: partition_log::Worth::Replaceable,
 };
 
-/// Time that this thread has spent on a processor.
+/// The CPU time of this thread.
 struct Instant(Duration);
 
 impl Instant {
@@ -66,7 +66,7 @@ fn appends(directory: &Path, bytes: usize) {
     let count = (512 << 20) / batch.len().max(2048);
     let mut spent = Duration::ZERO;
     for _ in 0..count / 100 {
-        // As it comes from a socket: each in a buffer of its own.
+        // Give each record set its own buffer, as if it had been read from a socket.
         let record_sets: Vec<Bytes> =
             (0..100).map(|_| BytesMut::from(&batch[..]).freeze()).collect();
         let started = Instant::now();
@@ -98,7 +98,7 @@ fn appends(directory: &Path, bytes: usize) {
     );
 }
 
-/// Reads from an offset to the end in fetches of 1 MiB, so many times; megabytes a second.
+/// Reads from an offset to the log end `times` times, in fetches of 1 MiB. Returns MB/s.
 fn read(log: &Log, from: i64, times: usize) -> f64 {
     let started = Instant::now();
     let mut bytes = 0;

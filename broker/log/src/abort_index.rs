@@ -1,7 +1,8 @@
 //! The aborted transactions whose markers are in one segment: Kafka's `.txnindex`.
 //!
-//! The newest entries are in memory, so that reads at the end of the log stay off the disk. Of the others, memory holds
-//! one summary per block, which tells a lookup whether to read the block and whether it has changed on disk.
+//! The newest entries are in memory, so that reads at the end of the log need no disk access. For
+//! older entries, memory holds one summary per block, which tells a lookup whether to read the
+//! block and whether it has changed on disk.
 
 use std::ops::Range;
 
@@ -21,7 +22,8 @@ pub struct AbortedTransaction {
     pub first_offset: i64,
     /// The offset of the marker.
     pub last_offset: i64,
-    /// Every transaction that started below this offset had ended with the marker. Only Kafka reads it.
+    /// Every transaction that started below this offset was complete once the marker was written.
+    /// Only Kafka reads this field.
     pub last_stable_offset: i64,
 }
 

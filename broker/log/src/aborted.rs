@@ -1,7 +1,8 @@
 //! Finds the aborted transactions that overlap a range of offsets.
 //!
-//! An abort is indexed in the segment of its marker, which may come many segments after the records. A lookup is planned
-//! together with its read under the partition's lock, so that both see the same side of a compaction.
+//! An abort is indexed in the segment of its marker, which may come many segments after the
+//! records. A lookup is planned together with its read under the partition's lock, so that a
+//! compaction cannot complete between the two.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::disk::{DiskFile, PlannedFile, StorageError};
 use crate::log::Log;
 use crate::read::{Read, ReadError};
 
-/// The transaction indexes that matter for a range of offsets, as they were at one moment.
+/// A snapshot of the transaction indexes that are relevant to a range of offsets.
 #[derive(Debug, Default)]
 pub struct AbortLookup {
     indexes: Vec<(Arc<AbortIndex>, Option<PlannedFile>)>,

@@ -1,4 +1,4 @@
-//! Appending: what a leader assigns, and what a follower takes over.
+//! Appends to the log, as the leader (which assigns offsets) or as a follower (which keeps them).
 
 use std::ops::Range;
 
@@ -18,13 +18,13 @@ use crate::removal::Reason;
 use crate::segment::{AppendFailure, Segment};
 use crate::validate::{Batches, Validated};
 
-/// What an append did.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
-    /// Offset of the first record; of the original where the batch was there already.
+    /// Offset of the first record. For a duplicate, this is the offset of the original batch.
     pub base_offset: i64,
     pub last_offset: i64,
-    /// The broker's clock where the topic stamps records with it, else -1.
+    /// The append time if the topic uses `LogAppendTime`, otherwise -1.
     pub log_append_time_ms: i64,
     pub bytes: usize,
     pub records: u64,
@@ -39,19 +39,20 @@ enum Origin {
     Follower,
 }
 
-/// How long the first batch of an idempotent producer may be on its way to a new log. After that any batch may be the
-/// first: producers of a topic that was deleted and made again go on where they were.
+/// How long after its creation a log requires unknown idempotent producers to start at sequence 0.
+/// Later, any first sequence is accepted, because producers of a deleted and recreated topic
+/// continue their sequences.
 const FIRST_BATCH_MS: i64 = 2_000;
-/// Below this size, what a follower received is copied out of the buffer it came in.
+/// A follower copies record sets below this size out of the fetch response buffer.
 const DETACHED_BYTES_MAX: usize = 16 * 1024;
-/// Offsets that one segment can span.
+/// The maximum range of offsets in one segment.
 const SPAN_MAX: i64 = i32::MAX as i64;
 
 impl Log {
     /// Validates and appends a record set in one step, for callers that hold no contended lock.
     ///
     /// All batches of the record set are appended, or none. A client's request may hold only one
-    /// batch per partition (`INVALID_RECORD` otherwise); that rule is the API's.
+    /// batch per partition (`INVALID_RECORD` otherwise), but the Produce handler enforces that.
     pub fn append_as_leader(
         &mut self,
         record_set: Bytes,
@@ -62,7 +63,8 @@ impl Log {
         self.append_validated(validated, leader_epoch, now_ms)
     }
 
-    /// Checks the producer's sequence and transaction, assigns offsets and the leader epoch, and appends.
+    /// Checks the producer's sequence and transaction, assigns offsets and the leader epoch, and
+    /// appends.
     pub fn append_validated(
         &mut self,
         Validated { record_set, mut batches, guard, has_sequences, .. }: Validated,
@@ -94,8 +96,9 @@ impl Log {
                 return Err(ProducerError::Unverified { producer_id }.into());
             }
         }
-        // In a new log, the previous batch may have been rejected because this broker did not know the partition yet
-        // (KAFKA-15591). Only the first leader can tell: a new replica of an old partition may not know all producers.
+        // In a new log, the previous batch may have been rejected because this broker did not know
+        // the partition yet (KAFKA-15591). Only the first leader can tell: a new replica of an old
+        // partition may not know all producers.
         let is_new = leader_epoch == 0 && now_ms.saturating_sub(self.created_ms) < FIRST_BATCH_MS;
         self.producers.check(sequenced, |header| {
             if is_new { Some(0) } else { self.verifications.first_sequence(header) }
@@ -123,14 +126,14 @@ impl Log {
         self.write(bytes, batches, Origin::Leader, now_ms)
     }
 
-    /// Appends what a leader sent, as it is. A batch that is cut off at the end is ignored.
+    /// Appends batches fetched from the leader, unchanged. A partial batch at the end is ignored.
     pub fn append_as_follower(
         &mut self,
         record_set: Bytes,
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
         self.prepare_append()?;
-        // The other leader may have ended the transactions.
+        // The current leader may have ended the transactions that were being verified here.
         self.verifications.clear();
         let mut checked: Batches = Vec::new();
         let mut next_offset = self.log_end_offset;
@@ -143,7 +146,8 @@ impl Log {
             header.check_crc(&record_set[range.clone()])?;
             if header.base_offset < next_offset {
                 if checked.is_empty() && self.starts_inside(&header) {
-                    // The leader's log starts inside this batch, and it sends whole ones.
+                    // The leader's log start offset is inside this batch, and it sends whole
+                    // batches.
                     self.truncate_fully_and_start_at(header.base_offset, Reason::LeaderLogStart)
                         .map_err(storage)?;
                 } else {
@@ -163,8 +167,8 @@ impl Log {
         self.write(detach(record_set.slice(..whole)), &checked, Origin::Follower, now_ms)
     }
 
-    /// Gaps that compaction left may take the batches of one append further apart than one
-    /// segment can hold.
+    /// Writes each batch separately, because gaps left by compaction can make one append span more
+    /// offsets than a segment can hold.
     fn write_one_by_one(
         &mut self,
         record_set: Bytes,
@@ -193,7 +197,7 @@ impl Log {
         self.log_start_offset == self.log_end_offset && header.next_offset() > self.log_end_offset
     }
 
-    /// Writes offsets, epoch and perhaps the time into the headers.
+    /// Sets the base offset, the leader epoch and, if necessary, the timestamp in each header.
     fn assign(
         &self,
         record_set: Bytes,
@@ -227,7 +231,7 @@ impl Log {
         origin: Origin,
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
-        if self.damaged {
+        if self.has_failed {
             return Err(AppendError::Offline);
         }
         let (Some((_, first)), Some((_, last))) = (batches.first(), batches.last()) else {
@@ -241,7 +245,7 @@ impl Log {
             });
         };
         let (base_offset, last_offset) = (first.base_offset, last.last_offset());
-        self.roll_where_due(bytes.len(), batches, now_ms)?;
+        self.maybe_roll(bytes.len(), batches, now_ms)?;
         for (_, header) in batches {
             let entry = EpochEntry {
                 epoch: header.partition_leader_epoch,
@@ -253,8 +257,8 @@ impl Log {
         match active.append(&self.home, &self.config, &bytes, batches) {
             Ok(()) => (),
             Err(AppendFailure::Unchanged(error)) => return Err(error.into()),
-            Err(AppendFailure::Damaged(error)) => {
-                self.damaged = true;
+            Err(AppendFailure::PartialWrite(error)) => {
+                self.has_failed = true;
                 return Err(error.into());
             }
         }
@@ -287,8 +291,8 @@ impl Log {
         Ok(appended)
     }
 
-    /// Seals the active segment where the append would make it too large or too old.
-    fn roll_where_due(
+    /// Rolls a new segment if the append would make the active one too large or too old.
+    fn maybe_roll(
         &mut self,
         len: usize,
         batches: &[(Range<usize>, BatchHeader)],
@@ -303,8 +307,8 @@ impl Log {
         let due = active.is_full(&self.config, len, last.last_offset())
             || active.size > 0
                 && active.age_ms(max_timestamp, now_ms) > self.segment_ms(active.base_offset);
-        // Offsets may be missing before the first batch. The segment begins where the one before ends all the same:
-        // so recovery sees when that one lost something.
+        // Even if there is an offset gap before the first batch, start the new segment at the log
+        // end offset, so that recovery can detect when the previous segment has lost its tail.
         let base_offset = match last.last_offset() - self.log_end_offset <= i64::from(i32::MAX) {
             true => self.log_end_offset,
             false => first.base_offset,
@@ -315,7 +319,8 @@ impl Log {
         }
     }
 
-    /// `segment.ms` less this segment's jitter, which its base offset and directory decide.
+    /// `segment.ms` minus the segment's jitter, which is derived from its base offset and
+    /// directory.
     fn segment_ms(&self, base_offset: i64) -> i64 {
         let segment_ms = match self.config.compact {
             true => self.config.segment_ms.min(self.config.max_compaction_lag_ms),
@@ -330,11 +335,11 @@ impl Log {
         segment_ms - i64::from(spread) % jitter_ms
     }
 
-    /// Seals the active segment and begins one at `base_offset`.
+    /// Seals the active segment and creates a new one at `base_offset`.
     pub(crate) fn roll(&mut self, base_offset: i64, now_ms: i64) -> Result<(), StorageError> {
         let active = self.segments.last_mut().expect("a log has an active segment");
         if active.base_offset == base_offset {
-            // Nothing is in it: time passed, or an index limit of zero.
+            // The active segment is empty. The roll was triggered by time or by a zero index size.
             return Ok(());
         }
         active.seal(&self.home)?;
@@ -348,10 +353,10 @@ impl Log {
     }
 }
 
-/// The bytes to patch: the same memory where nobody else holds it, else a copy.
+/// Returns the record set as a mutable buffer, copying it only if it is shared.
 ///
-/// They stay in the tail cache, which counts their length. So they must not keep a much larger
-/// buffer alive: a request may be one small batch within a megabyte of anything.
+/// The buffer stays in the tail cache, which accounts only for its length. It must therefore not
+/// retain a much larger allocation, such as a 1 MiB request that contains one small batch.
 fn own(record_set: Bytes) -> Vec<u8> {
     if !record_set.is_unique() {
         return record_set.to_vec();
@@ -363,8 +368,8 @@ fn own(record_set: Bytes) -> Vec<u8> {
     bytes
 }
 
-/// A follower's bytes need no patch. Few of them are copied, so that they do not keep the buffer
-/// alive that they were received in; many of them are most of that buffer.
+/// Copies a small fetched record set so that it does not retain the whole response buffer. A large
+/// one makes up most of that buffer and is kept as is, since followers do not modify batches.
 fn detach(record_set: Bytes) -> Bytes {
     match record_set.len() < DETACHED_BYTES_MAX {
         true => Bytes::copy_from_slice(&record_set),

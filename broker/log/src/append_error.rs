@@ -7,7 +7,8 @@ use records::BatchError;
 use crate::disk::StorageError;
 use crate::producers::ProducerError;
 
-/// Records that a response lists. A compressed batch may hold millions of invalid ones.
+/// The maximum number of record errors in a response. A compressed batch may hold millions of
+/// invalid records.
 const RECORD_ERRORS_MAX: usize = 1_000;
 
 /// Why nothing was appended. Each variant is one Kafka error code.
@@ -107,10 +108,10 @@ pub enum RecordError {
 /// The rejected records of a batch (KIP-467).
 #[derive(Debug, Default)]
 pub struct RecordErrors {
-    /// The first of them, each with its index in the batch.
+    /// The first errors, each with the index of its record in the batch.
     pub listed: Vec<(i32, RecordError)>,
     pub total: usize,
-    /// Whether any of them, listed or not, has an invalid timestamp.
+    /// Whether any rejected record, listed or not, has an invalid timestamp.
     pub has_invalid_timestamp: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Buffers of large reads, kept for the next ones: faulting in fresh memory costs more than the read.
+//! A pool of buffers for large reads, because page faults on fresh memory cost more than the read.
 
 use std::sync::{Arc, Mutex};
 
@@ -32,7 +32,8 @@ impl BufferPool {
         Self { free: Mutex::default(), bytes_max }
     }
 
-    /// Gives `fill` a buffer of `len` bytes with arbitrary contents. It returns how many it has overwritten.
+    /// Calls `fill` with a buffer of `len` bytes with arbitrary contents. `fill` returns the number
+    /// of bytes that it has written.
     pub(crate) fn fill<E>(
         self: &Arc<Self>,
         len: usize,
@@ -47,7 +48,8 @@ impl BufferPool {
         Ok(Bytes::from_owner(pooled).slice(..filled))
     }
 
-    /// Never more than twice as large, because responses are accounted by their length.
+    /// Returns a buffer of at most `2 * len` bytes, because responses are accounted by their
+    /// length.
     fn take(&self, len: usize) -> Vec<u8> {
         let mut free = lock(&self.free);
         let Some(index) = free.buffers.iter().rposition(|it| (len..=2 * len).contains(&it.len()))

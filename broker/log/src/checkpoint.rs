@@ -1,7 +1,6 @@
-//! Kafka's checkpoint files: one per log directory and kind, and the mark of a clean shutdown.
+//! Kafka's checkpoint files, one of each kind per log directory, and the clean shutdown file.
 //!
-//! The text is a version, a count, and a line for each entry. Files are replaced as a whole, so a
-//! reader sees the old ones or the new ones.
+//! A file contains a version, a count, and one line per entry. Files are replaced atomically.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -10,13 +9,13 @@ use uuid::Uuid;
 
 use crate::disk::{self, StorageError};
 
-/// Up to where each log is on disk for sure: recovery starts there.
+/// The offset up to which each log is flushed. Recovery starts there.
 pub const RECOVERY_POINTS: &str = "recovery-point-offset-checkpoint";
 /// The high watermark of each replica.
 pub const HIGH_WATERMARKS: &str = "replication-offset-checkpoint";
-/// Where each log starts, where DeleteRecords or retention moved that.
+/// The start offset of each log, if DeleteRecords or retention has moved it.
 pub const LOG_START_OFFSETS: &str = "log-start-offset-checkpoint";
-/// Up to where each compacted log has been cleaned.
+/// The offset up to which each compacted log has been cleaned.
 pub const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 const LOG_DIRS: &str = "janus-log-dirs";
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
@@ -29,7 +28,7 @@ pub type Offsets = BTreeMap<(String, i32), i64>;
 pub enum CheckpointError {
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// Remove the file to go on without what it says: recovery then starts from the beginning.
+    /// The file can be deleted to continue without it. Recovery then starts from the beginning.
     #[error("{} line {line}: expected {expected}", path.display())]
     Malformed { path: PathBuf, line: usize, expected: &'static str },
 }
@@ -40,7 +39,7 @@ impl CheckpointError {
     }
 }
 
-/// Reads a checkpoint of a log directory; empty where the file is missing.
+/// Reads a checkpoint of a log directory. The result is empty if the file is missing.
 pub fn read(log_directory: &Path, name: &str) -> Result<Offsets, CheckpointError> {
     let path = log_directory.join(name);
     let mut offsets = Offsets::new();
@@ -61,8 +60,8 @@ pub fn read(log_directory: &Path, name: &str) -> Result<Offsets, CheckpointError
     Ok(offsets)
 }
 
-/// Replaces a checkpoint of a log directory. After a power cut it says this, or what it said before;
-/// to exclude the latter, call [`sync`].
+/// Atomically replaces a checkpoint of a log directory. A power loss may restore the previous
+/// contents unless [`sync`] is called.
 pub fn write<'a>(
     log_directory: &Path,
     name: &str,
@@ -76,13 +75,14 @@ pub fn write<'a>(
     disk::write_atomically(&log_directory.join(name), format!("0\n{count}\n{lines}").as_bytes())
 }
 
-/// The ids of all log directories of the broker when it last used this one; `None` if they are unknown.
+/// The ids of all log directories of the broker when it last used this one; `None` if they are
+/// unknown.
 pub fn read_log_dirs(log_directory: &Path) -> Option<Vec<Uuid>> {
     let lines = read_lines(&log_directory.join(LOG_DIRS)).ok().filter(|it| !it.is_empty())?;
     lines.iter().map(|fields| fields.first()?.parse().ok()).collect()
 }
 
-/// Durable on return.
+/// Records the ids of the broker's log directories. The file is durable on return.
 pub fn write_log_dirs(log_directory: &Path, ids: &[Uuid]) -> Result<(), StorageError> {
     let lines: String = ids.iter().map(|id| format!("{id}\n")).collect();
     let text = format!("0\n{}\n{lines}", ids.len());
@@ -90,12 +90,12 @@ pub fn write_log_dirs(log_directory: &Path, ids: &[Uuid]) -> Result<(), StorageE
     sync(log_directory)
 }
 
-/// Makes the checkpoints durable that were written so far.
+/// Makes all previously written checkpoints durable.
 pub fn sync(log_directory: &Path) -> Result<(), StorageError> {
     disk::sync_directory(log_directory)
 }
 
-/// The entries of a checkpoint, split at blanks; none where the file is missing.
+/// Reads the entries of a checkpoint, split at whitespace. A missing file has no entries.
 pub(crate) fn read_lines(path: &Path) -> Result<Vec<Vec<String>>, CheckpointError> {
     // Kafka creates its checkpoints empty, and writes them later.
     let bytes = disk::read_small(path)?.filter(|it| !it.is_empty());
@@ -117,15 +117,15 @@ pub(crate) fn read_lines(path: &Path) -> Result<Vec<Vec<String>>, CheckpointErro
     Ok(entries)
 }
 
-/// Marks a log directory as closed properly by the broker registered under `broker_epoch`.
+/// Writes the clean shutdown file, with the epoch of the broker's registration.
 pub fn mark_clean_shutdown(log_directory: &Path, broker_epoch: i64) -> Result<(), StorageError> {
     let text = format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}");
     disk::write_atomically(&log_directory.join(CLEAN_SHUTDOWN), text.as_bytes())?;
     disk::sync_directory(log_directory)
 }
 
-/// Whether the directory was closed properly, and by which broker epoch (-1 where Kafka wrote none).
-/// The mark stays until [`clear_clean_shutdown`], which must come before the first append.
+/// The broker epoch in the clean shutdown file (-1 if Kafka wrote none), or `None` without that
+/// file. The file stays until [`clear_clean_shutdown`], which must precede the first append.
 pub fn clean_shutdown(log_directory: &Path) -> Result<Option<i64>, StorageError> {
     let Some(bytes) = disk::read_small(&log_directory.join(CLEAN_SHUTDOWN))? else {
         return Ok(None);
@@ -139,7 +139,7 @@ pub fn clean_shutdown(log_directory: &Path) -> Result<Option<i64>, StorageError>
     Ok(Some(epoch.unwrap_or(-1)))
 }
 
-/// Removes the mark of a clean shutdown.
+/// Removes the clean shutdown file.
 pub fn clear_clean_shutdown(log_directory: &Path) -> Result<(), StorageError> {
     disk::remove(&log_directory.join(CLEAN_SHUTDOWN))?;
     disk::sync_directory(log_directory)

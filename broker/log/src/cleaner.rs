@@ -1,25 +1,26 @@
-//! Log compaction: of each key, the latest record stays (Kafka's `cleanup.policy=compact`).
+//! Log compaction (`cleanup.policy=compact`), which retains the latest record of each key.
 //!
 //! ```text
-//!  cleanable()        how dirty is the log? (under the partition's lock)
-//!  plan_cleaning()    which files, and what must survive
-//!  CleanPlan::execute two passes over sealed segments, no lock: an OffsetMap of the dirty part,
-//!                     then copies of all segments up to there, without what it supersedes
+//!  cleanable()        measures the dirty section (under the partition's lock)
+//!  plan_cleaning()    selects the segments, and collects producer and transaction state
+//!  CleanPlan::execute runs without the lock: builds an OffsetMap of the dirty section, then
+//!                     copies all segments up to its end without the superseded records
 //!  finish_cleaning()  swaps the copies in, unless the log changed meanwhile
 //! ```
 //!
-//! Offsets never change: a batch keeps its first and last offset, and a segment keeps its base. A
-//! tombstone stays until `delete.retention.ms` after the first cleaning that saw it, so that slow
-//! readers learn of it; the batch carries that time (KIP-534). A batch that holds the last sequence
-//! number of a known producer stays, empty if need be, and so does the last batch of a cleaning.
+//! Offsets never change: a batch keeps its first and last offset, and a segment keeps its base
+//! offset. A tombstone is retained for `delete.retention.ms` after the first cleaning that saw it,
+//! so that slow consumers still read it; the batch stores this delete horizon (KIP-534). A batch
+//! that holds the last sequence number of a known producer is retained even if it becomes empty,
+//! and so is the last batch of a cleaning.
 //!
-//! Cleaning stops at the last stable offset. Aborted records are removed and supersede nothing. A marker
-//! whose transaction has no batch left expires like a tombstone. Neither is removed while another
-//! replica may need it ([`CleanPlan::with_removal_bound`]).
+//! Cleaning stops at the last stable offset. Aborted records are removed and supersede nothing. A
+//! marker whose transaction has no batch left expires like a tombstone. Neither is removed while
+//! another replica may need it ([`CleanPlan::with_removal_bound`]).
 //!
-//! A crash at any point leaves a whole log: copies have the suffix `.cleaned` until all are synced,
-//! `.swap` from when they count, with the batches' file renamed last at each step; opening the log
-//! removes the former and finishes with the latter.
+//! A crash at any point leaves a consistent log. The copies have the suffix `.cleaned` until all
+//! are synced, and `.swap` once the replacement is committed; each step renames the `.log` file
+//! last. Opening the log deletes `.cleaned` files and completes the swap of `.swap` files.
 
 mod filter;
 mod transactions;
@@ -39,10 +40,10 @@ use crate::disk::{PlannedFile, StorageError};
 use crate::log::Log;
 use crate::offset_map::OffsetMap;
 use crate::removal::{Extent, Reason, Removal};
-use crate::segment::{AppendFailure, Home, Segment, Walk, WalkError};
+use crate::segment::{AppendFailure, Home, ScanError, Scanner, Segment};
 use crate::shared::FileId;
 
-/// Bytes of a copy that are written at once.
+/// The size of the write buffer for a cleaned segment.
 const WRITE_BYTES: usize = 512 * 1024;
 
 /// How much of a compacted log could be cleaned.
@@ -50,7 +51,7 @@ const WRITE_BYTES: usize = 512 * 1024;
 pub struct Cleanable {
     /// Where the last cleaning ended.
     pub first_dirty_offset: i64,
-    /// Nothing from here on may be cleaned yet.
+    /// Records at or above this offset may not be cleaned yet.
     pub first_uncleanable_offset: i64,
     pub clean_bytes: u64,
     pub dirty_bytes: u64,
@@ -59,7 +60,7 @@ pub struct Cleanable {
 }
 
 impl Cleanable {
-    /// The share of the log that is dirty.
+    /// The fraction of the cleanable bytes that is dirty.
     pub fn dirty_ratio(&self) -> f64 {
         match self.clean_bytes + self.dirty_bytes {
             0 => 0.0,
@@ -67,34 +68,34 @@ impl Cleanable {
         }
     }
 
-    /// Whether cleaning is worth it by the topic's configuration. Of several logs, clean the one
-    /// with the highest ratio first.
+    /// Whether the topic's configuration calls for a cleaning. If several logs are due, the caller
+    /// should clean the one with the highest dirty ratio first.
     pub fn is_due(&self, config: &LogConfig) -> bool {
         self.dirty_bytes > 0
             && (self.overdue || self.dirty_ratio() > config.min_cleanable_dirty_ratio)
     }
 }
 
-/// A cleaning that did not happen. The log is as it was.
+/// Why a cleaning failed. The log is unchanged.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
     #[error("compaction was cancelled")]
     Cancelled,
-    /// The log changed while it was cleaned: plan again.
+    /// The log changed during the cleaning, which must be planned again.
     #[error("the log was truncated or replaced during compaction")]
     Superseded,
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// A batch cannot be opened: the log cannot be cleaned until it is gone.
+    /// A batch cannot be decoded. The log cannot be cleaned until that batch is deleted.
     #[error("{} at byte {position}: {error}", path.display())]
     Corrupt { path: PathBuf, position: u64, error: BatchError },
 }
 
-impl From<WalkError> for CleanError {
-    fn from(error: WalkError) -> Self {
+impl From<ScanError> for CleanError {
+    fn from(error: ScanError) -> Self {
         match error {
-            WalkError::Storage(error) => Self::Storage(error),
-            WalkError::Corrupt { path, position, error } => Self::Corrupt { path, position, error },
+            ScanError::Storage(error) => Self::Storage(error),
+            ScanError::Corrupt { path, position, error } => Self::Corrupt { path, position, error },
         }
     }
 }
@@ -116,11 +117,11 @@ struct Source {
 #[derive(Debug)]
 struct ActiveProducer {
     epoch: i16,
-    /// Where its last batch of data in this epoch ends.
+    /// The last offset of the producer's last data batch in this epoch.
     last_offset: Option<i64>,
 }
 
-/// A cleaning, planned. Execute it without the partition's lock.
+/// A planned cleaning. Execute it without the partition's lock.
 #[derive(Debug)]
 pub struct CleanPlan {
     home: Home,
@@ -133,7 +134,7 @@ pub struct CleanPlan {
     truncations: u32,
 }
 
-/// Copies that wait to be swapped in with [`Log::finish_cleaning`].
+/// Cleaned segments, ready to be swapped in by [`Log::finish_cleaning`].
 #[derive(Debug)]
 pub struct Cleaned {
     groups: Vec<Group>,
@@ -151,7 +152,7 @@ pub struct CleanStatistics {
     pub records_written: u64,
 }
 
-/// Segments and the one that takes their place.
+/// Consecutive source segments and the cleaned segment that replaces them.
 #[derive(Debug)]
 struct Group {
     sources: Vec<FileId>,
@@ -159,9 +160,8 @@ struct Group {
 }
 
 impl Log {
-    /// How much of the log could be cleaned since the last cleaning. Only what is below
-    /// the last stable offset is cleaned, and only whole segments: otherwise
-    /// one that it stands in would be due again and again.
+    /// Computes the cleanable range of the log. It contains only whole segments below the last
+    /// stable offset; otherwise the segment that contains that offset would be cleaned repeatedly.
     pub fn cleanable(&self, high_watermark: i64, now_ms: i64) -> Result<Cleanable, StorageError> {
         let stable_offset = self.last_stable_offset(high_watermark);
         let known = self.log_start_offset..=self.log_end_offset;
@@ -204,16 +204,16 @@ impl Log {
         if self.config.max_compaction_lag_ms == i64::MAX || segment.size == 0 {
             return Ok(false);
         }
-        let first = match segment.walk(&self.home, 0)?.next_header() {
+        let first = match segment.scan(&self.home, 0)?.next_header() {
             Ok(first) => first.map(|(_, header)| header.max_timestamp).filter(|it| *it >= 0),
-            Err(WalkError::Storage(error)) => return Err(error),
-            Err(WalkError::Corrupt { .. }) => None,
+            Err(ScanError::Storage(error)) => return Err(error),
+            Err(ScanError::Corrupt { .. }) => None,
         };
         let first_ms = first.unwrap_or(segment.modified_ms);
         Ok(now_ms.saturating_sub(first_ms) > self.config.max_compaction_lag_ms)
     }
 
-    /// Plans the cleaning of what is cleanable.
+    /// Plans the cleaning of the given range.
     pub fn plan_cleaning(&self, cleanable: Cleanable) -> Result<CleanPlan, StorageError> {
         let mut sources = Vec::new();
         for pair in self.segments.windows(2) {
@@ -248,9 +248,9 @@ impl Log {
         })
     }
 
-    /// Swaps the copies in. Returns where the next cleaning begins.
+    /// Swaps in the cleaned segments. Returns the first dirty offset for the next cleaning.
     pub fn finish_cleaning(&mut self, cleaned: Cleaned, now_ms: i64) -> Result<i64, CleanError> {
-        let superseded = self.damaged
+        let superseded = self.has_failed
             || cleaned.truncations != self.truncations
             || cleaned.groups.iter().any(|group| self.range_of(group).is_none());
         if superseded {
@@ -259,8 +259,8 @@ impl Log {
             }
             return Err(CleanError::Superseded);
         }
-        // Where a rename fails, files and segments no longer agree: the log has to be opened again.
-        self.damaged = true;
+        // If a rename fails, the files no longer match `segments`, and the log must be reopened.
+        self.has_failed = true;
         let delete_at_ms = now_ms.saturating_add(self.config.file_delete_delay_ms);
         let extent = Extent::Superseded(self.log_start_offset, cleaned.end_offset);
         let removal = Removal::begin(&self.home.directory, extent, Reason::Compaction);
@@ -276,14 +276,14 @@ impl Log {
             group.cleaned.restage(&self.home, "")?;
             self.segments.splice(range, [group.cleaned]);
         }
-        self.damaged = false;
+        self.has_failed = false;
         self.directory_changes += 1;
         self.tail.forget_before(cleaned.end_offset);
         self.cleaned_offset = Some(cleaned.end_offset);
         Ok(cleaned.end_offset)
     }
 
-    /// Where the sources of a group stand; `None` where one is gone.
+    /// The indexes of a group's source segments, or `None` if any of them has left the log.
     fn range_of(&self, group: &Group) -> Option<Range<usize>> {
         let source = group.sources.first()?;
         let first = self.segments.iter().position(|segment| segment.file_id() == *source)?;
@@ -294,13 +294,14 @@ impl Log {
 }
 
 impl CleanPlan {
-    /// Keeps the tombstones and markers that a replica may need if it has compacted only up to `offset`.
+    /// Keeps the tombstones and markers that a replica may need if it has compacted only up to
+    /// `offset`.
     pub fn with_removal_bound(self, offset: i64) -> Self {
         Self { removal_bound: offset, ..self }
     }
 
-    /// Copies the segments without what later records supersede. `progress` hears of every block
-    /// read or written: it may sleep (`log.cleaner.io.max.bytes.per.second`) or cancel.
+    /// Copies the segments without their superseded records. `progress` is called for every block
+    /// read or written, and may throttle (`log.cleaner.io.max.bytes.per.second`) or cancel.
     pub fn execute(
         self,
         map: &mut OffsetMap,
@@ -337,28 +338,28 @@ impl CleanPlan {
     }
 }
 
-/// A cleaning under way.
+/// A cleaning in progress.
 struct Cleaning<'a> {
     plan: &'a CleanPlan,
     transactions: Transactions<'a>,
     map: &'a mut OffsetMap,
     now_ms: i64,
-    /// The map knows every key up to here.
+    /// The offset map covers all dirty records below this offset.
     end_offset: i64,
     statistics: CleanStatistics,
     progress: &'a mut dyn FnMut(usize) -> ControlFlow<()>,
 }
 
 impl<'a> Cleaning<'a> {
-    /// Notes the latest offset of every key of the dirty part, or of as much of it as fits.
+    /// Builds the offset map for the dirty section, or for as much of it as fits.
     fn map_dirty_part(&mut self) -> Result<(), CleanError> {
         let Cleanable { first_dirty_offset, first_uncleanable_offset, .. } = self.plan.cleanable;
         for source in &self.plan.sources {
             if source.end_offset <= first_dirty_offset {
                 continue;
             }
-            let mut walk = source.walk()?;
-            while let Some((at, header, batch)) = walk.next_batch()? {
+            let mut scan = source.scan()?;
+            while let Some((at, header, batch)) = scan.next_batch()? {
                 if header.base_offset >= first_uncleanable_offset {
                     return Ok(());
                 }
@@ -388,7 +389,7 @@ impl<'a> Cleaning<'a> {
         Ok(())
     }
 
-    /// Neighbours that fit into one segment together, so that segments do not dwindle.
+    /// Groups adjacent segments that fit into one, so that small segments do not accumulate.
     fn groups(&self) -> Vec<&'a [Source]> {
         let config = &self.plan.config;
         let end = self.plan.sources.partition_point(|it| it.base_offset < self.end_offset);
@@ -434,8 +435,8 @@ impl<'a> Cleaning<'a> {
         let mut buffer = BytesMut::new();
         let mut batches = Vec::new();
         for source in sources {
-            let mut walk = source.walk()?;
-            while let Some((at, header, batch)) = walk.next_batch()? {
+            let mut scan = source.scan()?;
+            while let Some((at, header, batch)) = scan.next_batch()? {
                 self.step(batch.len())?;
                 self.statistics.bytes_read += batch.len() as u64;
                 self.statistics.records_read += header.records_count as u64;
@@ -476,7 +477,7 @@ impl<'a> Cleaning<'a> {
         self.step(buffer.len())?;
         let appended = cleaned.append(&self.plan.home, &self.plan.config, buffer, batches);
         appended.map_err(|failure| match failure {
-            AppendFailure::Unchanged(error) | AppendFailure::Damaged(error) => error,
+            AppendFailure::Unchanged(error) | AppendFailure::PartialWrite(error) => error,
         })?;
         buffer.clear();
         batches.clear();
@@ -504,8 +505,8 @@ impl<'a> Cleaning<'a> {
 }
 
 impl Source {
-    fn walk(&self) -> Result<Walk, CleanError> {
-        Ok(Walk::new(self.file.open()?.ok_or(CleanError::Superseded)?, 0, self.size))
+    fn scan(&self) -> Result<Scanner, CleanError> {
+        Ok(Scanner::new(self.file.open()?.ok_or(CleanError::Superseded)?, 0, self.size))
     }
 
     fn corrupt(&self, position: u32, error: BatchError) -> CleanError {

@@ -1,18 +1,18 @@
-//! A topic's configuration as plain numbers. Who reads Kafka's property names makes one of these.
+//! The log settings of a topic as plain values. The caller parses them from Kafka's properties.
 
 use records::{Codec, TimestampType};
 
-/// What a partition's log needs of its topic's configuration. Names are those of Kafka's topic
-/// settings; times are milliseconds.
+/// The topic configuration that a log uses. Fields are named after Kafka's topic configs, and times
+/// are in milliseconds.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
-    /// A segment that would grow beyond this is sealed first. At most 2^31 - 1.
+    /// The log rolls before a segment would exceed this size. At most 2^31 - 1.
     pub segment_bytes: u32,
-    /// A segment whose first batch is this old is sealed.
+    /// The log rolls when the first batch of the active segment is this old.
     pub segment_ms: i64,
     /// Up to this much is subtracted from `segment_ms`, so that partitions do not roll together.
     pub segment_jitter_ms: i64,
-    /// Size at which an index counts as full, which seals its segment.
+    /// The log rolls when an index of the active segment reaches this size.
     pub segment_index_bytes: u32,
     /// Bytes of log between two index entries.
     pub index_interval_bytes: u32,
@@ -20,8 +20,8 @@ pub struct LogConfig {
     pub retention_ms: i64,
     /// Size of the log beyond which the oldest segments are removed; -1: no limit.
     pub retention_bytes: i64,
-    /// Largest batch a producer may send, and what the records of a compressed one may inflate to
-    /// is bounded by a multiple of it.
+    /// The largest batch that a producer may send. The limit on the decompressed size of a batch is
+    /// a multiple of it.
     pub max_message_bytes: u32,
     /// `cleanup.policy` contains `delete`.
     pub delete: bool,
@@ -31,24 +31,25 @@ pub struct LogConfig {
     pub delete_retention_ms: i64,
     pub min_compaction_lag_ms: i64,
     pub max_compaction_lag_ms: i64,
-    /// Share of a log that must be dirty before it is worth cleaning.
+    /// The fraction of a log that must be dirty before it is cleaned.
     pub min_cleanable_dirty_ratio: f64,
-    /// How long a removed file stays under the name `.deleted`.
+    /// How long a deleted file stays on disk with the suffix `.deleted`.
     pub file_delete_delay_ms: i64,
-    /// Records after which an append syncs; `i64::MAX`: never.
+    /// The number of unflushed records that requires a flush; `i64::MAX`: never.
     pub flush_messages: i64,
-    /// Age of the oldest unsynced record at which [`crate::Log::flush_is_due`]; `i64::MAX`: never.
+    /// The age of the oldest unflushed record at which [`crate::Log::flush_is_due`] returns true;
+    /// `i64::MAX`: never.
     pub flush_ms: i64,
     pub timestamp_type: TimestampType,
     /// How far a record's timestamp may lie before the broker's clock.
     pub timestamp_before_max_ms: i64,
     /// How far a record's timestamp may lie after the broker's clock.
     pub timestamp_after_max_ms: i64,
-    /// `compression.type`; `None`: what the producer chose.
+    /// `compression.type`; `None` keeps the producer's codec.
     pub compression: Option<Codec>,
-    /// False: compressed batches are validated by their header where possible.
+    /// If false, compressed batches are validated by their header alone when possible.
     pub validate_compressed_records: bool,
-    /// A producer that wrote nothing for this long is forgotten.
+    /// A producer's state expires after this long without a write.
     pub producer_id_expiration_ms: i64,
 }
 
@@ -80,9 +81,9 @@ impl LogConfig {
         producer_id_expiration_ms: 24 * 60 * 60 * 1000,
     };
 
-    /// What the records of one batch may take when they are decompressed.
+    /// The maximum decompressed size of one batch.
     pub(crate) fn inflated_bytes_max(&self) -> usize {
-        // Text compresses tenfold and more; a thousandfold is an attack.
+        // Allow for text, which compresses tenfold or more, but not for decompression bombs.
         (self.max_message_bytes as usize).saturating_mul(64).max(64 << 20)
     }
 }

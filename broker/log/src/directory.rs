@@ -1,5 +1,5 @@
-//! The files of a partition's directory: their names, what an unclean stop left of them, and the
-//! small ones.
+//! The files of a partition directory: naming, cleanup after an unclean shutdown, and small
+//! metadata files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,28 +13,28 @@ use crate::config::LogConfig;
 use crate::disk::{self, DirectoryEntry, DiskFile, StorageError};
 use crate::log::LogError;
 use crate::removal::{Extent, Reason, Removal};
-use crate::segment::{FileSizes, Home, REPLACED_SUFFIXES, Segment, Walk, WalkError};
+use crate::segment::{FileSizes, Home, REPLACED_SUFFIXES, ScanError, Scanner, Segment};
 use crate::shared::segment_path;
 
 const METADATA: &str = "partition.metadata";
 pub(crate) const HOLD: &str = "janus-hold";
-const TRUNCATED: &str = "truncated-recovery-point";
+const CHECKPOINT_LIMIT: &str = "truncated-recovery-point";
 
-/// What the name of a directory says: `<topic>-<partition>`, or that its log is no longer one.
+/// The kind of a directory, parsed from its name: `<topic>-<partition>`, deleted, or stray.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionDirectory {
     Partition {
         topic: String,
         partition: i32,
     },
-    /// Renamed by [`crate::DeletedLog::rename`] (or Kafka): remove it.
+    /// Renamed by [`crate::DeletedLog::rename`] (or by Kafka), and waiting to be removed.
     Deleted,
     /// Kept, but not served.
     Stray,
 }
 
 impl PartitionDirectory {
-    /// Reads a name; `None` where it is no partition's.
+    /// Parses a directory name. Returns `None` if it is not the name of a partition directory.
     pub fn parse(name: &str) -> Option<Self> {
         if name.ends_with("-delete") && name.contains('.') {
             return Some(Self::Deleted);
@@ -48,7 +48,8 @@ impl PartitionDirectory {
     }
 }
 
-/// `<topic>-<partition>.<unique>-<kind>` beside `path`. As in Kafka, the topic is shortened to fit a file name.
+/// The sibling of `path` named `<topic>-<partition>.<unique>-<kind>`. As in Kafka, the topic is
+/// shortened to fit a file name.
 pub(crate) fn retired_path(path: &Path, unique: Uuid, kind: &str) -> PathBuf {
     const NAME_BYTES_MAX: usize = 255;
     let name = path.file_name().unwrap_or_default().to_string_lossy();
@@ -56,11 +57,12 @@ pub(crate) fn retired_path(path: &Path, unique: Uuid, kind: &str) -> PathBuf {
     let name = stray.map_or(&*name, |(name, _)| name);
     let (topic, partition) = name.rsplit_once('-').unwrap_or((name, "0"));
     let suffix = format!("-{partition}.{}-{kind}", unique.simple());
-    let room = topic.floor_char_boundary(NAME_BYTES_MAX.saturating_sub(suffix.len()));
-    path.with_file_name(format!("{}{suffix}", &topic[..room]))
+    let topic_bytes = topic.floor_char_boundary(NAME_BYTES_MAX.saturating_sub(suffix.len()));
+    path.with_file_name(format!("{}{suffix}", &topic[..topic_bytes]))
 }
 
-/// A file with batches that were truncated from the log: `<start offset>-<end offset>-<time>.truncated`.
+/// A file with batches that were truncated from the log:
+/// `<start offset>-<end offset>-<time>.truncated`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TailCopy {
     pub(crate) start_offset: i64,
@@ -81,7 +83,7 @@ impl TailCopy {
     }
 }
 
-/// What a directory holds when its log is opened.
+/// The files in a partition directory when its log is opened.
 #[derive(Debug)]
 pub(crate) struct Listing {
     entries: Vec<DirectoryEntry>,
@@ -90,12 +92,12 @@ pub(crate) struct Listing {
 }
 
 impl Listing {
-    /// Of a directory that was made a moment ago.
+    /// The listing of a newly created directory.
     pub(crate) fn empty() -> Self {
         Self { entries: Vec::new(), was_deleting: false }
     }
 
-    /// Lists the directory, after removing what a deletion or a cleaning left half done.
+    /// Lists the directory after cleaning up any interrupted deletion or compaction.
     pub(crate) fn read(home: &Home) -> Result<Self, LogError> {
         let entries = disk::list(&home.directory)?;
         let left = [".deleted", ".cleaned", ".tmp", ".swap"];
@@ -124,7 +126,7 @@ impl Listing {
         Ok(Some(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or(0)))
     }
 
-    /// How long a file is; 0 where there is none of that name.
+    /// The length of a file, or 0 if it does not exist.
     pub(crate) fn len_of(&self, name: &str) -> u64 {
         self.entries.iter().find(|entry| entry.name == name).map_or(0, |entry| entry.len)
     }
@@ -134,7 +136,7 @@ impl Listing {
         snapshots(&self.entries)
     }
 
-    /// The topic that the directory says it belongs to.
+    /// The topic id in `partition.metadata`.
     pub(crate) fn topic_id(&self, directory: &Path) -> Result<Option<Uuid>, LogError> {
         match self.has(METADATA) {
             true => read_topic_id(&directory.join(METADATA)),
@@ -142,26 +144,26 @@ impl Listing {
         }
     }
 
-    /// The first segment that is no file.
+    /// The base offset of the first segment whose `.log` path is a directory.
     pub(crate) fn unreadable(&self) -> Option<i64> {
         let unreadable = self.entries.iter().filter(|entry| entry.is_directory);
         unreadable.filter_map(|entry| parse_name(&entry.name, "log")).min()
     }
 
-    /// Up to where the checkpoints of the log directory are right, after a truncation.
-    pub(crate) fn truncated(&self, directory: &Path) -> Result<Option<i64>, LogError> {
-        if !self.has(TRUNCATED) {
+    /// The offset up to which the log directory's checkpoints are valid, if a truncation set one.
+    pub(crate) fn checkpoint_limit(&self, directory: &Path) -> Result<Option<i64>, LogError> {
+        if !self.has(CHECKPOINT_LIMIT) {
             return Ok(None);
         }
-        let bytes = disk::read_small(&directory.join(TRUNCATED))?.unwrap_or_default();
-        // Unreadable: nothing is known to be synced.
+        let bytes = disk::read_small(&directory.join(CHECKPOINT_LIMIT))?.unwrap_or_default();
+        // If the file is malformed, assume that nothing is flushed.
         Ok(Some(String::from_utf8_lossy(&bytes).trim().parse().unwrap_or(0)))
     }
 
-    /// The segments in order; those without whole indexes get new ones.
+    /// Loads the segments in offset order, and rebuilds missing or incomplete indexes.
     ///
-    /// Where the log is irreplaceable, a segment that cannot be read is kept among the others, and
-    /// an error to whoever reads it; else it refuses the log.
+    /// An unreadable segment is an error, unless the log is irreplaceable. In that case the segment
+    /// is kept, and only reads of it fail.
     pub(crate) fn segments(
         &self,
         home: &Home,
@@ -214,7 +216,7 @@ impl Listing {
     }
 }
 
-/// Makes missing or torn indexes anew from the headers of the batches.
+/// Rebuilds missing or incomplete indexes from the batch headers.
 fn rebuild_indexes(
     segment: &mut Segment,
     home: &Home,
@@ -226,24 +228,24 @@ fn rebuild_indexes(
         "rebuilding missing indexes"
     );
     segment.reset_indexes(home)?;
-    let mut walk = segment.walk(home, 0)?;
+    let mut scan = segment.scan(home, 0)?;
     loop {
-        match walk.next_header() {
+        match scan.next_header() {
             Ok(Some((at, header))) if segment.spans(header.last_offset()) => {
-                segment.note(&header, at, config.index_interval_bytes);
+                segment.index_batch(&header, at, config.index_interval_bytes);
                 if header.is_control() {
                     segment.invalidate_aborts(home)?;
                 }
             }
-            Err(WalkError::Storage(error)) => return Err(error),
-            // Recovery or the first read finds out about what is torn.
-            Ok(_) | Err(WalkError::Corrupt { .. }) => return segment.seal(home),
+            Err(ScanError::Storage(error)) => return Err(error),
+            // Stop at an invalid batch. Recovery or the first read will detect it.
+            Ok(_) | Err(ScanError::Corrupt { .. }) => return segment.seal(home),
         }
     }
 }
 
-/// Removes unfinished files, and finishes a replacement that had begun: its `.swap` files are
-/// whole, the segments that they replace may be gone.
+/// Removes temporary files and completes interrupted swaps. The `.swap` files are complete, and the
+/// segments that they replace may already be deleted.
 fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError> {
     let path = |name: &str| home.directory.join(name);
     for entry in entries {
@@ -260,7 +262,8 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
         let removal =
             Removal::begin(&home.directory, Extent::Superseded(*swap, end), Reason::Compaction);
         if entries.iter().any(|entry| parse_name(&entry.name, "index.swap") == Some(*swap)) {
-            // No file has its final name yet, and the copy may have no transaction index to overwrite this one.
+            // No file has its final name yet, and the copy may have no transaction index to
+            // overwrite this one.
             disk::remove(&segment_path(&home.directory, *swap, "txnindex"))?;
         }
         for replaced in entries.iter().filter_map(|entry| parse_name(&entry.name, "log")) {
@@ -280,7 +283,7 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
                 continue;
             };
             let swapped = path(&entry.name);
-            // An index without its log: the stop came before the replacement counted.
+            // An index without a `.log.swap` file belongs to a swap that was never committed.
             match swaps.contains(&base_offset) {
                 true => {
                     disk::rename(&swapped, &segment_path(&home.directory, base_offset, suffix))?
@@ -295,9 +298,9 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
 fn end_of_file(path: &Path, base_offset: i64) -> Result<i64, LogError> {
     let file = Arc::new(DiskFile::open(path)?);
     let size = size_of(path, file.len()?)?;
-    let mut walk = Walk::new(file, 0, size);
+    let mut scan = Scanner::new(file, 0, size);
     let mut end = base_offset;
-    while let Some((_, header)) = walk.next_header()? {
+    while let Some((_, header)) = scan.next_header()? {
         end = header.next_offset();
     }
     Ok(end)
@@ -326,23 +329,23 @@ fn snapshots(entries: &[DirectoryEntry]) -> Vec<i64> {
 pub(crate) fn parse_name(name: &str, suffix: &str) -> Option<i64> {
     let digits = name.strip_suffix(suffix)?.strip_suffix('.')?;
     let all_digits = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
-    // Beyond this there would be no room for offsets within the segment.
+    // Reject base offsets so large that offsets within the segment could overflow.
     let offset = digits.parse().ok().filter(|offset: &i64| *offset < i64::MAX - (1 << 33));
     offset.filter(|_| all_digits)
 }
 
-/// The topic that a partition's directory says it belongs to; `None` where it does not say.
+/// The topic id in a partition directory's `partition.metadata`, or `None` if it has none.
 pub fn topic_id_of(directory: &Path) -> Result<Option<Uuid>, LogError> {
     read_topic_id(&directory.join(METADATA))
 }
 
-/// The file that says it, to sync it.
+/// Opens `partition.metadata` so that it can be synced.
 pub(crate) fn metadata_file(directory: &Path) -> Result<DiskFile, StorageError> {
     DiskFile::open(&directory.join(METADATA))
 }
 
 fn read_topic_id(path: &Path) -> Result<Option<Uuid>, LogError> {
-    // An empty one was not written yet when its process or its machine stopped.
+    // The file is empty if the process or machine crashed before it was written.
     let written = disk::read_small(path)?.filter(|bytes| !bytes.is_empty());
     let Some(bytes) = written else { return Ok(None) };
     let text = String::from_utf8_lossy(&bytes);
@@ -363,7 +366,8 @@ fn read_topic_id(path: &Path) -> Result<Option<Uuid>, LogError> {
     topic_id.map(Some).ok_or_else(|| unreadable("topic_id is not a UUID in base64url"))
 }
 
-/// Whether `partition.metadata` is what an interrupted write of this topic id leaves: a prefix, perhaps padded with zeros.
+/// Whether `partition.metadata` is what an interrupted write of this topic id leaves: a prefix,
+/// perhaps padded with zeros.
 pub fn has_torn_topic_id(directory: &Path, topic_id: Uuid) -> bool {
     let Ok(Some(bytes)) = disk::read_small(&directory.join(METADATA)) else { return false };
     metadata_text(topic_id).starts_with(String::from_utf8_lossy(&bytes).trim_end_matches('\0'))
@@ -378,18 +382,17 @@ fn metadata_text(topic_id: Uuid) -> String {
     format!("version: 0\ntopic_id: {}", URL_SAFE_NO_PAD.encode(topic_id.as_bytes()))
 }
 
-/// Writes down that the checkpoints of the log directory are right up to `offset` only; durable on
-/// return.
-pub(crate) fn write_truncated(directory: &Path, offset: i64) -> Result<(), StorageError> {
-    disk::write_atomically(&truncated_path(directory), offset.to_string().as_bytes())?;
+/// Durably records that the log directory's checkpoints are valid only up to `offset`.
+pub(crate) fn write_checkpoint_limit(directory: &Path, offset: i64) -> Result<(), StorageError> {
+    disk::write_atomically(&checkpoint_limit_path(directory), offset.to_string().as_bytes())?;
     disk::sync_directory(directory)
 }
 
-/// Takes that back.
-pub(crate) fn remove_truncated(directory: &Path) -> Result<(), StorageError> {
-    disk::remove(&truncated_path(directory))
+/// Removes the file written by [`write_checkpoint_limit`].
+pub(crate) fn remove_checkpoint_limit(directory: &Path) -> Result<(), StorageError> {
+    disk::remove(&checkpoint_limit_path(directory))
 }
 
-fn truncated_path(directory: &Path) -> PathBuf {
-    directory.join(TRUNCATED)
+fn checkpoint_limit_path(directory: &Path) -> PathBuf {
+    directory.join(CHECKPOINT_LIMIT)
 }

@@ -1,7 +1,7 @@
-//! Every access of this crate to a disk. One module, so that a simulated disk can take its place.
+//! All disk access of this crate. It is in one module so that a simulated disk can replace it.
 //!
-//! Errors carry what was attempted on which file. Nothing here retries: a failed write or sync is
-//! the caller's to judge.
+//! Errors name the operation and the file. Nothing here retries: the caller decides how to handle a
+//! failed write or sync.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSliceMut, Write};
@@ -15,8 +15,8 @@ use bytes::Bytes;
 use crate::buffers::BufferPool;
 use crate::removal::{self, Removal};
 
-/// A file system call that failed. The replica is offline until its directory is opened again;
-/// `KAFKA_STORAGE_ERROR` to clients.
+/// A failed file system call. The replica is offline until its directory is reopened, and clients
+/// receive `KAFKA_STORAGE_ERROR`.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {operation} {}: {source}", path.display())]
 pub struct StorageError {
@@ -26,19 +26,20 @@ pub struct StorageError {
 }
 
 impl StorageError {
-    /// The disk or a quota is full: what was there still is, and the same call may succeed later.
+    /// Whether the disk or a quota is full. Existing data is intact, and a retry may succeed.
     pub fn is_out_of_space(&self) -> bool {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
-    /// This process has run out of something, not the disk: descriptors or memory.
+    /// Whether the process ran out of file descriptors or memory, which is not a disk failure.
     pub fn is_out_of_resources(&self) -> bool {
         use rustix::io::Errno;
         let scarce = [Errno::MFILE, Errno::NFILE, Errno::NOMEM, Errno::AGAIN];
         Errno::from_io_error(&self.source).is_some_and(|error| scarce.contains(&error))
     }
 
-    /// A file could not be opened for lack of descriptors, so nothing was written or synced through it.
+    /// A file could not be opened for lack of descriptors, so nothing was written or synced through
+    /// it.
     pub fn is_out_of_descriptors(&self) -> bool {
         use rustix::io::Errno;
         matches!(Errno::from_io_error(&self.source), Some(Errno::MFILE | Errno::NFILE))
@@ -67,7 +68,7 @@ pub(crate) enum ReadMode<'a> {
     CachedOnly(&'a Arc<BufferPool>),
 }
 
-/// An open file that is read and written at positions.
+/// An open file with positional reads and writes.
 #[derive(Debug)]
 pub(crate) struct DiskFile {
     path: PathBuf,
@@ -80,13 +81,13 @@ impl DiskFile {
         Self::open_with(path, OpenOptions::new().read(true).write(true))
     }
 
-    /// Opens a file for reading and writing; makes it where it is missing.
+    /// Opens a file for reading and writing, and creates it if it is missing.
     pub(crate) fn open_or_create(path: &Path) -> Result<Self> {
         let mut options = OpenOptions::new();
         Self::open_with(path, options.read(true).write(true).create(true).truncate(false))
     }
 
-    /// Opens a file for reading and writing, empty whether or not it was there.
+    /// Creates or truncates a file, and opens it for reading and writing.
     pub(crate) fn create(path: &Path) -> Result<Self> {
         let mut options = OpenOptions::new();
         Self::open_with(path, options.read(true).write(true).create(true).truncate(true))
@@ -107,7 +108,8 @@ impl DiskFile {
         Ok(metadata.len())
     }
 
-    /// Fails if `path` no longer names this file. Writes would still succeed, and be gone at the next start.
+    /// Fails if `path` no longer names this file. Writes would still succeed, and be gone at the
+    /// next start.
     pub(crate) fn check_is_at(&self, path: &Path) -> Result<()> {
         let is_replaced = match (self.file.metadata(), path.metadata()) {
             (Ok(open), Ok(named)) => (open.dev(), open.ino()) != (named.dev(), named.ino()),
@@ -121,12 +123,12 @@ impl DiskFile {
         Ok(())
     }
 
-    /// Reads up to `len` bytes from `position`; fewer only where the file ends.
+    /// Reads `len` bytes from `position`, or fewer if the file ends first.
     pub(crate) fn read_at(&self, position: u64, len: usize) -> Result<Bytes> {
         self.read_into(Bytes::new(), position, len)
     }
 
-    /// Like [`Self::read_at`].
+    /// Like [`Self::read_at`], with the blocking behavior and buffer source given by `mode`.
     pub(crate) fn read_with(&self, mode: ReadMode<'_>, position: u64, len: usize) -> Result<Bytes> {
         let read = match mode {
             ReadMode::Blocking => return self.read_at(position, len),
@@ -160,8 +162,8 @@ impl DiskFile {
         }
     }
 
-    /// Like [`Self::read_at`], into the memory of `used` where nobody else holds it: fresh memory
-    /// costs more than the read.
+    /// Like [`Self::read_at`], but reuses the allocation of `used` if it is not shared, because
+    /// fresh memory costs more than the read.
     pub(crate) fn read_into(&self, mut used: Bytes, position: u64, len: usize) -> Result<Bytes> {
         let mut buffer = Vec::new();
         if used.is_unique() {
@@ -180,7 +182,7 @@ impl DiskFile {
                 }
             }
         }
-        // The memory may be larger than what was asked for.
+        // The read may have filled spare capacity beyond `len`.
         buffer.truncate(len);
         Ok(buffer.into())
     }
@@ -215,7 +217,7 @@ impl DiskFile {
         Ok(copy)
     }
 
-    /// Allocates blocks without writing them. Does nothing where the file system cannot.
+    /// Allocates blocks without writing them. Does nothing if the file system does not support it.
     pub(crate) fn allocate(&self, len: u64) -> Result<()> {
         match rustix::fs::fallocate(&self.file, rustix::fs::FallocateFlags::empty(), 0, len) {
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => Ok(()),
@@ -223,15 +225,15 @@ impl DiskFile {
         }
     }
 
-    /// Sets when the file counts as written last.
+    /// Sets the file's modification time.
     pub(crate) fn set_modified_ms(&self, modified_ms: i64) -> Result<()> {
         let since = Duration::from_millis(u64::try_from(modified_ms).unwrap_or(0));
         let modified = UNIX_EPOCH.checked_add(since).unwrap_or(UNIX_EPOCH);
         self.file.set_modified(modified).map_err(StorageError::of("date", &self.path))
     }
 
-    /// Makes the next reads come from the disk. After a failed writeback Linux marks the pages clean
-    /// and keeps them, so the page cache can hold records that the disk lacks.
+    /// Makes the next reads come from the disk. After a failed writeback Linux marks the pages
+    /// clean and keeps them, so the page cache can hold records that the disk lacks.
     pub(crate) fn drop_cached_pages(&self) -> Result<()> {
         // Only clean pages are dropped.
         let synced = self.sync();
@@ -258,7 +260,7 @@ pub(crate) enum PlannedFile {
 impl PlannedFile {
     const OPEN_MAX: usize = 6;
 
-    /// The file number `index` of a plan.
+    /// Wraps the file at position `index` of a plan. It stays open only if it is among the first.
     pub(crate) fn new(index: usize, file: Arc<DiskFile>) -> Self {
         if index < Self::OPEN_MAX { Self::Open(file) } else { Self::Closed(file.path.clone()) }
     }
@@ -282,20 +284,20 @@ impl PlannedFile {
     }
 }
 
-/// A name in a directory.
+/// An entry of a directory listing.
 #[derive(Clone, Debug)]
 pub(crate) struct DirectoryEntry {
     pub(crate) name: String,
     pub(crate) len: u64,
     pub(crate) modified_ms: i64,
-    /// A directory where a segment's file should be. Without it, the segment's records would be
-    /// missing and nobody would notice.
+    /// The entry is a directory with the name of a `.log` file. If such entries were not listed,
+    /// the segment's records would silently be missing.
     pub(crate) is_directory: bool,
 }
 
-/// Takes `bytes` on the disk of a directory and gives them back: an error where there is no room.
-pub(crate) fn claim_room(directory: &Path, bytes: usize) -> Result<()> {
-    // In few writes: a slow disk takes its time for each.
+/// Writes and deletes a temporary file of `bytes` bytes. Fails if the disk has no space for it.
+pub(crate) fn probe_free_space(directory: &Path, bytes: usize) -> Result<()> {
+    // Use large writes, because each write has a high latency on a slow disk.
     static BLOCK: [u8; 1 << 20] = [0; 1 << 20];
     let path = directory.join("room.tmp");
     let claimed = File::create(&path).and_then(|mut file| {
@@ -308,7 +310,8 @@ pub(crate) fn claim_room(directory: &Path, bytes: usize) -> Result<()> {
     claimed.map_err(StorageError::of("write", &path))
 }
 
-/// The regular files of a directory; names that are not UTF-8 are none of ours.
+/// Lists the regular files of a directory, and subdirectories named `*.log`. Names that are not
+/// UTF-8 are skipped.
 pub(crate) fn list(directory: &Path) -> Result<Vec<DirectoryEntry>> {
     let error = |source| StorageError::new("list", directory, source);
     let mut entries = Vec::new();
@@ -334,9 +337,9 @@ fn modified_ms(metadata: &fs::Metadata) -> i64 {
     since.and_then(|since| i64::try_from(since.as_millis()).ok()).unwrap_or(0)
 }
 
-/// Makes a directory where it is missing. True: it was, so nothing is in it.
+/// Creates a directory if it is missing. Returns true if it was created, and so is empty.
 pub(crate) fn create_directory(directory: &Path) -> Result<bool> {
-    // A start asks for 100,000 of them, and they are there.
+    // Fast path for startup, which may call this for 100,000 existing directories.
     if directory.is_dir() {
         return Ok(false);
     }
@@ -344,7 +347,7 @@ pub(crate) fn create_directory(directory: &Path) -> Result<bool> {
     Ok(true)
 }
 
-/// Makes the names in a directory durable.
+/// Syncs a directory, which makes file creations, renames and deletions in it durable.
 pub fn sync_directory(directory: &Path) -> Result<()> {
     File::open(directory)
         .and_then(|directory| directory.sync_all())
@@ -359,7 +362,7 @@ fn check_unprotected(operation: &'static str, path: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Takes a file of records out of its log.
+/// Renames a file or directory that contains records, which removes them from the log.
 pub(crate) fn rename_records(from: &Path, to: &Path, _: &Removal) -> Result<()> {
     fs::rename(from, to).map_err(StorageError::of("rename", from))
 }
@@ -401,7 +404,7 @@ pub(crate) fn remove_directory(directory: &Path, _: &Removal) -> Result<()> {
     }
 }
 
-/// The contents of a small file; `None` where it is missing.
+/// Reads a small file. Returns `None` if it is missing.
 pub(crate) fn read_small(path: &Path) -> Result<Option<Vec<u8>>> {
     match fs::read(path) {
         Ok(bytes) => Ok(Some(bytes)),
@@ -421,14 +424,14 @@ pub(crate) fn write_atomically(path: &Path, contents: &[u8]) -> Result<()> {
     rename(&temporary, path)
 }
 
-/// Writes a small file that is not there. A process killed meanwhile leaves none, or an empty one;
-/// so may a machine that stops, where the file system keeps a name and loses what it named.
+/// Writes a new small file without syncing. A process crash may leave it missing or empty. So may a
+/// power loss, if the file system persists the name but not the contents.
 pub(crate) fn write_new(path: &Path, contents: &[u8]) -> Result<()> {
     fs::write(path, contents).map_err(StorageError::of("write", path))
 }
 
-/// Replaces a small file whose loss with the machine does no harm: a killed process leaves the old
-/// contents or the new ones.
+/// Atomically replaces a small file without syncing, for files that may be lost in a power failure.
+/// A process crash leaves the old or the new contents.
 pub(crate) fn write_unsynced(path: &Path, contents: &[u8]) -> Result<()> {
     let temporary = temporary(path);
     fs::write(&temporary, contents).map_err(StorageError::of("write", &temporary))?;

@@ -1,8 +1,8 @@
-//! Where each leader epoch began in the log (KIP-101, KIP-279), in Kafka's `leader-epoch-checkpoint`.
+//! The start offset of each leader epoch (KIP-101, KIP-279), in Kafka's `leader-epoch-checkpoint`.
 //!
-//! Two replicas find the point where their logs part by comparing these. The file is synced before
-//! the recovery point passes the first batch of a new epoch: what lies behind the recovery point is
-//! known from the file, what lies after it from the batches.
+//! Replicas compare these entries to find where their logs diverge. The file is synced before the
+//! recovery point passes the first batch of a new epoch. Epochs below the recovery point are
+//! therefore read from the file, and later ones from the batches.
 
 use std::path::{Path, PathBuf};
 
@@ -25,7 +25,7 @@ pub struct EpochEntry {
     pub start_offset: i64,
 }
 
-/// The epochs of a log, both numbers strictly rising.
+/// The leader epoch cache of a log. Epochs and start offsets both strictly increase.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Epochs {
     entries: Vec<EpochEntry>,
@@ -55,7 +55,7 @@ impl Epochs {
         self.entries.last().copied()
     }
 
-    /// Starts an epoch; what contradicts it is dropped. True where that changed something.
+    /// Adds an epoch and removes conflicting entries. Returns whether the cache changed.
     pub(crate) fn insert(&mut self, entry: EpochEntry) -> bool {
         let needed = entry.epoch >= 0
             && entry.start_offset >= 0
@@ -72,7 +72,7 @@ impl Epochs {
         needed
     }
 
-    /// The same for an epoch that was found in a batch, which counts only where it is newer than all that are known.
+    /// Like [`Self::insert`], for the epoch of a batch. It is added only if it is the newest.
     pub(crate) fn insert_newer(&mut self, entry: EpochEntry) -> bool {
         self.last().is_none_or(|last| last.epoch < entry.epoch) && self.insert(entry)
     }
@@ -89,7 +89,7 @@ impl Epochs {
         let higher = self.entries.partition_point(|entry| entry.epoch <= requested);
         match (higher.checked_sub(1), self.entries.get(higher)) {
             (_, None) => UNDEFINED,
-            // Its records are gone: the follower may go on where the log begins.
+            // The requested epoch precedes the log, so it ends at the first known offset.
             (None, Some(first)) => (requested, first.start_offset),
             (Some(floor), Some(higher)) => (self.entries[floor].epoch, higher.start_offset),
         }
@@ -109,7 +109,8 @@ impl Epochs {
         changed
     }
 
-    /// Drops the epochs that end before the log's new start; the one it lies in begins there now.
+    /// Drops the epochs that end before the new log start offset, and moves the start of the epoch
+    /// that contains this offset up to it.
     pub(crate) fn truncate_start(&mut self, start_offset: i64) -> bool {
         let after = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(containing) = after.checked_sub(1) else { return false };
@@ -123,7 +124,7 @@ impl Epochs {
         self.entries.clear();
     }
 
-    /// Writes the checkpoint, where a killed process finds it again.
+    /// Writes the checkpoint without syncing it, which is enough to survive a process crash.
     pub(crate) fn write(&self, directory: &Path) -> Result<(), StorageError> {
         disk::write_unsynced(&path(directory), self.text().as_bytes())
     }
@@ -137,7 +138,7 @@ impl Epochs {
     }
 }
 
-/// The checkpoint, to sync it.
+/// Opens the checkpoint file so that it can be synced.
 pub(crate) fn file(directory: &Path) -> Result<DiskFile, StorageError> {
     DiskFile::open(&path(directory))
 }

@@ -1,9 +1,10 @@
-//! High watermarks that survive a kill.
+//! High watermarks that survive a process crash.
 //!
-//! Kafka's checkpoint file is seconds old when a process dies, and a replica that restarts from it would take
-//! committed records for uncommitted ones. This file has a slot for each replica, overwritten in the page cache
-//! whenever the high watermark moves. It is never synced, and other versions do not update it, so an entry carries a
-//! CRC and the leader epoch of its last record: it applies only to a log that has this record.
+//! Kafka's checkpoint file is seconds old when a process dies, and a replica that restarts from it
+//! would treat committed records as uncommitted. This file has a slot for each replica, overwritten
+//! in the page cache whenever the high watermark moves. It is never synced, and other versions do
+//! not update it, so an entry carries a CRC and the leader epoch of the last committed record: it
+//! applies only to a log that has this record.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,8 @@ use crate::disk::{self, DiskFile, StorageError};
 use crate::log::Log;
 
 const FILE_NAME: &str = "janus-high-watermarks";
-/// CRC of the rest, topic id, partition, offset, leader epoch, zeros. No slot crosses a sector.
+/// A slot contains a CRC of the remaining bytes, the topic id, partition, offset, leader epoch and
+/// zero padding. No slot crosses a sector boundary.
 const SLOT_BYTES: usize = 64;
 
 /// Topic id and partition.
@@ -30,13 +32,13 @@ struct Entry {
     epoch: i32,
 }
 
-/// The file of one log directory.
+/// The high watermark file of one log directory.
 #[derive(Debug)]
 pub struct HighWatermarks {
     path: PathBuf,
     existed: bool,
     file: Option<Arc<DiskFile>>,
-    /// The slots in use, with what they said when the file was read.
+    /// The slots in use, with their values at the time the file was read.
     entries: BTreeMap<Key, Entry>,
     free: Vec<u64>,
 }
@@ -84,11 +86,12 @@ impl HighWatermarks {
             }
             (log.epoch_of(offset - 1) == Some(entry.epoch)).then_some(offset)
         });
-        // Above the recovery point, a power loss may have undone a truncation: the checkpoint is about other records.
+        // Above the recovery point, a power loss may have undone a truncation, so the checkpointed
+        // high watermark may refer to different records.
         checkpointed.min(log.recovery_point()).max(recorded.unwrap_or(0))
     }
 
-    /// The slot of a replica. Drop it before it is released.
+    /// Returns the slot of a replica. The caller must drop it before [`Self::release`] frees it.
     pub fn slot(&mut self, key: Key) -> Result<HighWatermarkSlot, StorageError> {
         let file = self.file()?;
         let end = ((self.entries.len() + self.free.len()) * SLOT_BYTES) as u64;

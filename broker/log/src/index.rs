@@ -1,20 +1,21 @@
 //! The sparse indexes of a segment: offset to position (`.index`) and timestamp to offset
 //! (`.timeindex`), in Kafka's format.
 //!
-//! New entries collect in memory and are written in groups; older ones are searched in the file by
-//! a few positioned reads. So an index costs no memory map and no memory that grows with the log.
-//! It is never synced: after an unclean stop it is made anew from the log.
+//! New entries are buffered in memory and written in groups. Older ones are searched in the file
+//! with a few positional reads. An index therefore needs no memory map, and its memory does not
+//! grow with the log. Writes are not synced: after an unclean shutdown, recovery rebuilds the
+//! unflushed part from the log.
 
 use std::sync::Arc;
 
 use crate::disk::{DiskFile, ReadMode, StorageError};
 
-/// Entries that are written together.
+/// The number of buffered entries that triggers a write.
 const PENDING_MAX: usize = 64;
 /// Bytes that one step of a search reads.
 const BLOCK_BYTES: usize = 4096;
 
-/// An entry of fixed size whose key only rises within an index.
+/// A fixed-size index entry. Keys increase within an index.
 pub(crate) trait IndexEntry: Copy {
     const BYTES: usize;
     fn key(&self) -> i64;
@@ -46,8 +47,8 @@ impl IndexEntry for OffsetEntry {
     }
 }
 
-/// Nothing up to offset base + `relative_offset` is younger than `timestamp`, which the batch that
-/// ends there has.
+/// `timestamp` is the largest timestamp up to offset base + `relative_offset`, and belongs to the
+/// batch that ends at that offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TimeEntry {
     pub(crate) timestamp: i64,
@@ -110,7 +111,7 @@ impl<E: IndexEntry> Index<E> {
         !self.pending.is_empty()
     }
 
-    /// Writes what is only in memory.
+    /// Writes the buffered entries to the file.
     pub(crate) fn write(&mut self, file: &DiskFile) -> Result<(), StorageError> {
         let mut bytes = Vec::with_capacity(self.pending.len() * E::BYTES);
         self.pending.iter().for_each(|entry| entry.encode(&mut bytes));
@@ -148,8 +149,8 @@ impl<E: IndexEntry> Index<E> {
         }
     }
 
-    /// Forgets the entries from the first one that `keep` refuses, or whose key does not rise: there
-    /// a machine stopped before all was written.
+    /// Truncates the index at the first entry that `keep` rejects or whose key does not increase.
+    /// The latter indicates a write that a machine crash left incomplete.
     pub(crate) fn truncate(
         &mut self,
         file: &DiskFile,
@@ -200,7 +201,7 @@ fn read_entries<E: IndexEntry>(
     Ok(bytes.chunks_exact(E::BYTES).map(E::decode).collect())
 }
 
-/// Halves the range of blocks until one is left, then searches that one in memory.
+/// Finds the block by binary search in the file, then searches that block in memory.
 fn search<E: IndexEntry>(
     file: &DiskFile,
     mode: ReadMode<'_>,

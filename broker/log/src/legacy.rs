@@ -7,7 +7,7 @@ use records::LegacyHeader;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::shared::segment_path;
 
-/// Kafka's default `socket.request.max.bytes`. A larger size field is taken for corruption.
+/// Kafka's default `socket.request.max.bytes`. A larger size field is treated as corruption.
 const MESSAGE_BYTES_MAX: usize = 100 << 20;
 
 /// A segment with an intact message in an old format.
@@ -20,7 +20,7 @@ pub struct LegacySegment {
 /// Checks the oldest message of the log in `directory`, since an upgraded topic has its old formats
 /// at the start. Changes nothing.
 pub fn find_legacy_segment(directory: &Path) -> Result<Option<LegacySegment>, StorageError> {
-    // Saves the listing for most logs of a broker that has very many.
+    // Avoid listing the directory for most logs, which matters on a broker with very many.
     if let Ok(file) = DiskFile::open(&segment_path(directory, 0, "log"))
         && file.len()? > 0
     {

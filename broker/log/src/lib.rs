@@ -1,4 +1,4 @@
-//! One partition's log, in the format that Kafka has on disk.
+//! One partition's log, in Kafka's on-disk format.
 //!
 //! ```text
 //!  leader:   Validated --> append_validated: patches headers -.
@@ -8,32 +8,36 @@
 //!  read --> tail cache, or a ColdRead: a plan that runs without the partition's lock
 //! ```
 //!
-//! Read `log`, `validate`, `append`, `read`, `segment`, `index`, `tail`, `open`, `cleaner`, then the rest. All
-//! IO blocks and goes through `disk`; all time is an argument; a [`Log`] has one writer at a time,
-//! which its owner sees to with a lock. What takes long is a plan made under that lock and executed
-//! without it: [`ColdRead`], [`TimestampSearch`], [`FlushPlan`], [`CleanPlan`].
+//! Read `log`, `validate`, `append`, `read`, `segment`, `index`, `tail`, `open`, `cleaner`, then
+//! the rest. All I/O is blocking and goes through `disk`, and the current time is always an
+//! argument. A [`Log`] has one writer at a time, which its owner enforces with a lock. Slow
+//! operations are planned under that lock and executed without it: [`ColdRead`],
+//! [`TimestampSearch`], [`FlushPlan`], [`CleanPlan`].
 //!
 //! Invariants:
-//! - Batches stand in files in the order of their offsets. The end of a segment is at or before the
-//!   next one's base offset; only the last one is appended to.
+//! - Batches are stored in offset order. A segment ends at or before the next one's base offset,
+//!   and only the last segment is appended to.
 //! - `log_start_offset` and `recovery_point` are at most `log_end_offset`.
-//! - What is below the recovery point was synced, and the epochs of it too. It is never cut away.
+//! - Records below the recovery point are synced, and so are their leader epochs. Recovery never
+//!   truncates them.
 //! - Records are removed only with a [`Reason`], which `removal` logs.
 //! - A producer snapshot is written last: once the recovery point reaches it, everything below it
 //!   is on disk, indexes included, and is not read again when the log is opened.
-//! - What is in the tail cache is also in the file, is one piece, and ends at the log's end.
-//! - An index entry names a position where a batch begins; indexes may lag behind the log, and a
-//!   lookup that finds nothing starts at the segment's beginning.
-//! - A batch leaves this crate with a CRC that is right: the tail's were checked when they were
-//!   appended, those from the disk are checked when they are read.
-//! - After a write that failed and could not be undone, or a sync that failed, nothing is appended
-//!   any more, and the log does not close properly.
-//! - Nothing panics on any contents of any file, and no allocation is larger than the file at hand
-//!   or the limit of the configuration.
-//! - Every abort marker whose transaction has a batch in the log has an entry in the transaction index
-//!   of its segment, and every entry has its marker. Entries below the recovery point are synced.
+//! - The tail cache is contiguous, ends at the log end offset, and holds only batches that are also
+//!   in a segment file.
+//! - An index entry points to the start of a batch. Indexes may lag behind the log, and a lookup
+//!   that finds nothing starts at the beginning of the segment.
+//! - Every batch returned by this crate has a valid CRC: cached batches were checked on append, and
+//!   batches from disk are checked on read.
+//! - After a failed write that could not be undone, or a failed sync, the log rejects appends and
+//!   cannot be closed cleanly.
+//! - No file contents cause a panic, and no allocation exceeds the size of the file being read or
+//!   the configured limit.
+//! - Every abort marker whose transaction has a batch in the log has an entry in the transaction
+//!   index of its segment, and every entry has its marker. Entries below the recovery point are
+//!   synced.
 //!
-//! What this does not do: remote storage, and deciding what the high watermark is.
+//! This crate neither implements remote storage nor computes the high watermark.
 
 mod abort_index;
 mod aborted;
@@ -89,7 +93,7 @@ pub use producers::{ProducedBatch, ProducerError, ProducerState};
 pub use read::{ColdRead, Read, ReadError};
 pub use removal::Reason;
 pub use retention::{DeletedLog, Removed};
-pub use segment::WalkError;
+pub use segment::ScanError;
 pub use shared::Shared;
 pub use timestamps::{TimestampOffset, TimestampSearch};
 pub use validate::Validated;

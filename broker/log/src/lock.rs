@@ -1,4 +1,4 @@
-//! Locks whose data stays whole when a holder panics.
+//! Locks a mutex and ignores poisoning, for data that stays consistent when a holder panics.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

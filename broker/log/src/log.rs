@@ -1,4 +1,4 @@
-//! The log of one partition: its bounds, its epochs and syncing.
+//! The log of one partition: its offsets, leader epochs and flushing.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,12 +14,12 @@ use crate::disk::{self, DiskFile, PlannedFile, StorageError};
 use crate::epochs::{self, EpochEntry, Epochs};
 
 use crate::producers::{ProducerState, Producers};
-use crate::segment::{Home, Segment, WalkError};
+use crate::segment::{Home, ScanError, Segment};
 use crate::shared::segment_path;
 use crate::tail::Tail;
 use crate::verification::Verifications;
 
-/// One partition's log. Made by [`Log::open`].
+/// One partition's log, created by [`Log::open`].
 #[derive(Debug)]
 pub struct Log {
     pub(crate) home: Home,
@@ -30,18 +30,19 @@ pub struct Log {
     pub(crate) log_start_offset: i64,
     pub(crate) log_end_offset: i64,
     pub(crate) recovery_point: i64,
-    /// Up to where the log was compacted; `None`: never.
+    /// The offset up to which the log has been compacted, or `None` if it never was.
     pub(crate) cleaned_offset: Option<i64>,
-    /// The checkpoints may say that the log was synced or cleaned up to here, though it was truncated.
-    pub(crate) promised_offset: i64,
-    /// A file beside the log says that the checkpoints are right up to here only.
-    pub(crate) truncated: Option<i64>,
-    /// The first record that is known to be unreadable.
-    pub(crate) damage: Option<i64>,
+    /// The highest recovery point or cleaner offset that the checkpoint files may still contain,
+    /// even after a truncation.
+    pub(crate) checkpointed_offset: i64,
+    /// The offset in `checkpoint_limit-recovery-point`. The checkpoints are valid only up to it.
+    pub(crate) checkpoint_limit: Option<i64>,
+    /// The offset of the first record that is known to be unreadable.
+    pub(crate) first_corrupt_offset: Option<i64>,
     pub(crate) epochs: Epochs,
-    /// The epochs differ from the file.
+    /// The leader epoch cache has changes that are not in its checkpoint file.
     pub(crate) epochs_unwritten: bool,
-    /// The file of the epochs was not synced since it changed.
+    /// The leader epoch checkpoint has not been synced since it last changed.
     pub(crate) epochs_unsynced: bool,
     pub(crate) producers: Producers,
     /// A truncation has failed, so `producers` and the transaction index may not match the batches.
@@ -50,27 +51,27 @@ pub struct Log {
     /// Offset of the newest producer snapshot; -1: there is none.
     pub(crate) snapshot_offset: i64,
     pub(crate) tail: Arc<Tail>,
-    /// When this process made the log, if it did and the log begins at offset 0.
+    /// The creation time if this process created the log at offset 0, otherwise `i64::MIN`.
     pub(crate) created_ms: i64,
-    /// When something was appended last, or the log was opened.
+    /// The time of the last append, or the time the log was opened.
     pub(crate) appended_ms: i64,
     /// When the oldest record that is not synced was appended.
     pub(crate) unsynced_since_ms: Option<i64>,
-    /// Counts changes of the directory's names, and those of them that are synced.
+    /// Counts changes to the directory's entries. `directory_synced` is the count at the last sync.
     pub(crate) directory_changes: u64,
     pub(crate) directory_synced: u64,
-    /// Counts truncations: a sync that was planned before one says nothing about what came after.
+    /// Counts truncations. A truncation invalidates any flush that was planned before it.
     pub(crate) truncations: u32,
     /// Renamed files and when they may be removed.
     pub(crate) retired: Vec<(PathBuf, i64)>,
     pub(crate) tail_copies: Vec<TailCopy>,
     /// See [`Log::hold`].
     pub(crate) hold: Option<i64>,
-    /// A write or sync failed, and nobody knows what the disk holds.
-    pub(crate) damaged: bool,
+    /// A write or sync failed, so the state on disk is unknown.
+    pub(crate) has_failed: bool,
 }
 
-/// The start of a batch in the files of a log.
+/// A truncation point: the start of a batch in a segment file.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Cut {
     pub(crate) segment: usize,
@@ -78,19 +79,19 @@ pub(crate) struct Cut {
     pub(crate) offset: i64,
 }
 
-/// A log that cannot be opened or changed.
+/// Why a log cannot be opened or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The log directory is offline. `KAFKA_STORAGE_ERROR`.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// A checkpoint file makes no sense.
+    /// A checkpoint file is malformed.
     #[error(transparent)]
     Checkpoint(CheckpointError),
-    /// Bytes that were synced are no longer what they were. Another replica has them.
+    /// Flushed data is corrupt, and must be replicated from another replica.
     #[error("{} at byte {position}: {error}", path.display())]
     Corrupt { path: PathBuf, position: u64, error: BatchError },
-    /// What was synced is not there any more. Another replica has it.
+    /// Flushed records are missing, and must be replicated from another replica.
     #[error(
         "{} ends at offset {log_end_offset}, below its recovery point {recovery_point}; if the replica stays offline, \
          restart this broker to replicate it from the leader",
@@ -103,16 +104,16 @@ pub enum LogError {
     /// The directory belongs to another topic of the same name. `INCONSISTENT_TOPIC_ID`.
     #[error("{} belongs to topic id {found}, not {expected}", directory.display())]
     InconsistentTopicId { directory: PathBuf, found: Uuid, expected: Uuid },
-    /// The directory was written by something else or newer.
+    /// The directory was written by another program or a newer version.
     #[error("{}: {what}", path.display())]
     Unreadable { path: PathBuf, what: String },
 }
 
-impl From<WalkError> for LogError {
-    fn from(error: WalkError) -> Self {
+impl From<ScanError> for LogError {
+    fn from(error: ScanError) -> Self {
         match error {
-            WalkError::Storage(error) => Self::Storage(error),
-            WalkError::Corrupt { path, position, error } => Self::Corrupt { path, position, error },
+            ScanError::Storage(error) => Self::Storage(error),
+            ScanError::Corrupt { path, position, error } => Self::Corrupt { path, position, error },
         }
     }
 }
@@ -132,24 +133,24 @@ impl Log {
         self.log_start_offset
     }
 
-    /// Offset that the next record gets.
+    /// The offset that the next appended record will get.
     pub fn log_end_offset(&self) -> i64 {
         self.log_end_offset
     }
 
-    /// Everything before this offset is on disk for sure.
+    /// All records below this offset have been flushed to disk.
     pub fn recovery_point(&self) -> i64 {
         self.recovery_point
     }
 
-    /// Up to where the log was compacted; `None`: never.
+    /// The offset up to which the log has been compacted, or `None` if it never was.
     pub fn cleaned_offset(&self) -> Option<i64> {
         self.cleaned_offset
     }
 
-    /// The first record that was found to be unreadable when the log was opened.
+    /// The offset of the first record that was found to be unreadable when the log was opened.
     pub fn damage(&self) -> Option<i64> {
-        self.damage
+        self.first_corrupt_offset
     }
 
     /// Bytes of all segments, indexes excluded.
@@ -170,7 +171,7 @@ impl Log {
         &self.config
     }
 
-    /// Takes effect with the next append and the next deletion.
+    /// Replaces the configuration, which takes effect with the next append or retention check.
     pub fn update_config(&mut self, config: LogConfig) {
         self.config = config;
     }
@@ -180,7 +181,7 @@ impl Log {
         self.topic_id
     }
 
-    /// Writes down which topic the log belongs to; fails where it is another one's.
+    /// Writes the topic id to `partition.metadata`. Fails if the log has a different topic id.
     pub fn assign_topic_id(&mut self, topic_id: Uuid) -> Result<(), LogError> {
         match self.topic_id {
             Some(found) if found == topic_id => Ok(()),
@@ -202,7 +203,7 @@ impl Log {
         self.epochs.last().map(|entry| entry.epoch)
     }
 
-    /// Where each leader epoch began.
+    /// The start offset of each leader epoch.
     pub fn leader_epochs(&self) -> &[EpochEntry] {
         self.epochs.entries()
     }
@@ -212,12 +213,12 @@ impl Log {
         if mutants::active(Mutant::ForgetProducers) {
             self.producers.clear();
         }
-        // Written when the recovery point moves: until then, the batches say it.
+        // The next flush writes the checkpoint. Until then, recovery reads epochs from the batches.
         self.epochs_unwritten |= self.epochs.insert(EpochEntry { epoch, start_offset });
     }
 
-    /// The largest leader epoch not above `requested_epoch` and the offset where it ends, as
-    /// OffsetForLeaderEpoch answers it (KIP-101, KIP-279). `(-1, -1)`: not known.
+    /// The largest leader epoch not above `requested_epoch` and its end offset, as returned by
+    /// OffsetForLeaderEpoch (KIP-101, KIP-279). Returns `(-1, -1)` if the epoch is unknown.
     pub fn end_offset_for_epoch(&self, requested_epoch: i32) -> (i32, i64) {
         self.epochs.end_offset_for(requested_epoch, self.log_end_offset)
     }
@@ -227,7 +228,7 @@ impl Log {
         self.epochs.epoch_of(offset)
     }
 
-    /// What each idempotent producer wrote last (DescribeProducers), by producer id.
+    /// The state of each idempotent producer, by producer id (DescribeProducers).
     pub fn producers(&self) -> impl Iterator<Item = (i64, &ProducerState)> {
         self.producers.iter()
     }
@@ -236,41 +237,42 @@ impl Log {
         self.producers.get(id)
     }
 
-    /// Forgets producers that have been silent for `producer_id_expiration_ms`.
+    /// Expires producers that have not written for `producer_id_expiration_ms`.
     pub fn expire_producers(&mut self, now_ms: i64) {
         self.producers.expire(now_ms, self.config.producer_id_expiration_ms);
         self.verifications.expire(now_ms);
     }
 
-    /// After a truncation less is synced and cleaned. The checkpoints of the log directory are
-    /// written now and then, so they may say more. Until they are written again, a file beside the
-    /// log corrects them: an unclean stop would otherwise find batches torn that were promised to be
-    /// whole, and compaction would take new records for cleaned ones.
+    /// Lowers the recovery point and the cleaner offset after a truncation. The checkpoint files
+    /// are only written periodically, so `checkpoint_limit-recovery-point` overrides them until
+    /// then. Otherwise, after an unclean shutdown, recovery would treat a torn batch as corruption
+    /// of flushed data, and the cleaner would treat new records as already cleaned.
     pub(crate) fn correct_checkpoints(&mut self, end_offset: i64) -> Result<(), StorageError> {
-        let said = self.recovery_point.max(self.cleaned_offset.unwrap_or(0));
-        self.promised_offset = self.promised_offset.max(said);
+        let previous = self.recovery_point.max(self.cleaned_offset.unwrap_or(0));
+        self.checkpointed_offset = self.checkpointed_offset.max(previous);
         self.recovery_point = self.recovery_point.min(end_offset);
         self.cleaned_offset = self.cleaned_offset.map(|offset| offset.min(end_offset));
-        let corrected = self.truncated.unwrap_or(self.promised_offset);
+        let corrected = self.checkpoint_limit.unwrap_or(self.checkpointed_offset);
         if end_offset < corrected {
-            directory::write_truncated(&self.home.directory, end_offset)?;
-            self.truncated = Some(end_offset);
+            directory::write_checkpoint_limit(&self.home.directory, end_offset)?;
+            self.checkpoint_limit = Some(end_offset);
         }
         Ok(())
     }
 
-    /// Whether a file beside the log corrects the checkpoints; with how often the log was truncated,
-    /// which [`Self::checkpointed`] wants to know.
+    /// If `checkpoint_limit-recovery-point` overrides the checkpoints, returns the truncation count
+    /// to pass to [`Self::checkpointed`].
     pub fn corrects_checkpoints(&self) -> Option<u32> {
-        self.truncated.map(|_| self.truncations)
+        self.checkpoint_limit.map(|_| self.truncations)
     }
 
-    /// The checkpoints of the log directory say what the log said after so many truncations.
+    /// Reports that the checkpoints were written with the log's offsets as of this truncation
+    /// count. Removes the override unless the log has been truncated since.
     pub fn checkpointed(&mut self, truncations: u32) -> Result<(), StorageError> {
         if truncations == self.truncations {
-            self.promised_offset = 0;
-            if self.truncated.take().is_some() {
-                directory::remove_truncated(&self.home.directory)?;
+            self.checkpointed_offset = 0;
+            if self.checkpoint_limit.take().is_some() {
+                directory::remove_checkpoint_limit(&self.home.directory)?;
             }
         }
         Ok(())
@@ -291,8 +293,8 @@ impl Log {
             .is_some_and(|since| now_ms.saturating_sub(since) >= self.config.flush_ms)
     }
 
-    /// Whether `flush.messages` requires a sync before the records above the recovery point are acknowledged.
-    /// Appends never sync: that is left to the caller.
+    /// Whether `flush.messages` requires a sync before the records above the recovery point are
+    /// acknowledged. Appends never sync: that is left to the caller.
     pub fn needs_flush(&self) -> bool {
         self.log_end_offset.saturating_sub(self.recovery_point) >= self.config.flush_messages
     }
@@ -307,17 +309,17 @@ impl Log {
 
     fn execute(&mut self, plan: &FlushPlan) -> Result<(), StorageError> {
         if let Err(error) = plan.execute() {
-            // What the page cache dropped, a second attempt would call synced.
-            self.damaged |= !error.is_out_of_descriptors();
+            // A retry would succeed even if the kernel has dropped the dirty pages.
+            self.has_failed |= !error.is_out_of_descriptors();
             return Err(error);
         }
         self.flushed(plan);
         Ok(())
     }
 
-    /// What has to be synced to move the recovery point to `to` at least as far as whole segments
-    /// go: give [`Self::active_base_offset`] to sync the sealed ones, or the log end offset. The
-    /// plan runs without the partition's lock; report it with [`Self::flushed`].
+    /// Plans a flush that moves the recovery point to `to`. Pass [`Self::active_base_offset`] to
+    /// flush the sealed segments, or the log end offset to flush all. Execute the plan without the
+    /// partition's lock, then call [`Self::flushed`].
     pub fn plan_flush(&mut self, to: i64) -> Result<Option<FlushPlan>, StorageError> {
         let to = to.min(self.log_end_offset);
         match to <= self.recovery_point {
@@ -326,30 +328,31 @@ impl Log {
         }
     }
 
-    /// Whether nothing was appended for `quiet_ms`, and an unclean stop would cost reading.
-    pub fn may_rest(&self, now_ms: i64, quiet_ms: i64) -> bool {
-        self.would_be_read() && now_ms.saturating_sub(self.appended_ms) >= quiet_ms
+    /// Whether the log has been idle for `idle_ms`, and recovery would have to scan records.
+    pub fn may_rest(&self, now_ms: i64, idle_ms: i64) -> bool {
+        self.needs_recovery_scan() && now_ms.saturating_sub(self.appended_ms) >= idle_ms
     }
 
-    /// Whether the start after an unclean stop would read records of this log.
-    fn would_be_read(&self) -> bool {
+    /// Whether recovery after an unclean shutdown would scan records of this log.
+    fn needs_recovery_scan(&self) -> bool {
         self.active().size > 0 && self.snapshot_offset < self.log_end_offset
     }
 
-    /// Whether all is synced, and an unclean stop costs no reading: nothing becomes due before the log changes.
+    /// Whether everything is flushed and recovery would scan nothing. If so, no flush becomes due
+    /// until the log changes.
     pub fn is_at_rest(&self) -> bool {
-        self.recovery_point >= self.log_end_offset && !self.would_be_read()
+        self.recovery_point >= self.log_end_offset && !self.needs_recovery_scan()
     }
 
-    /// What has to be synced so that the next start reads next to nothing, whatever stops the
-    /// process: everything, the indexes included. [`Self::flushed`] adds a producer snapshot, by
-    /// which the next start knows.
+    /// Plans a flush of everything, including the indexes, so that the next startup reads almost
+    /// nothing even after a crash. [`Self::flushed`] then writes a producer snapshot, which tells
+    /// recovery that it can skip these records.
     pub fn plan_rest(&mut self) -> Result<FlushPlan, StorageError> {
         self.segments.last_mut().expect("a log has an active segment").seal(&self.home)?;
         self.plan_sync(self.log_end_offset, true)
     }
 
-    fn plan_sync(&mut self, to: i64, rests: bool) -> Result<FlushPlan, StorageError> {
+    fn plan_sync(&mut self, to: i64, is_full_flush: bool) -> Result<FlushPlan, StorageError> {
         // The segment that ends at the recovery point may have been sealed after it was synced.
         let first = self
             .segments
@@ -368,7 +371,7 @@ impl Log {
                 add(segment.abort_file(&self.home)?);
                 has_new_aborts = true;
             }
-            if rests || index + 1 < self.segments.len() {
+            if is_full_flush || index + 1 < self.segments.len() {
                 segment.index_files(&self.home)?.into_iter().for_each(&mut add);
             }
         }
@@ -395,15 +398,15 @@ impl Log {
             directory_changes: self.directory_changes,
             epochs,
             recovery_point: to,
-            rests,
+            is_full_flush,
             truncations: self.truncations,
         })
     }
 
-    /// Takes note of a plan that was executed.
+    /// Advances the recovery point after a plan was executed successfully.
     pub fn flushed(&mut self, plan: &FlushPlan) {
         // After a failed sync, a later one succeeds without the pages that the kernel has dropped.
-        if plan.truncations != self.truncations || self.damaged {
+        if plan.truncations != self.truncations || self.has_failed {
             return;
         }
         self.recovery_point = self.recovery_point.max(plan.recovery_point);
@@ -416,7 +419,7 @@ impl Log {
         if self.recovery_point >= self.log_end_offset {
             self.unsynced_since_ms = None;
         }
-        if plan.rests
+        if plan.is_full_flush
             && plan.recovery_point == self.log_end_offset
             && let Err(error) = self.write_snapshot(self.log_end_offset)
         {
@@ -424,8 +427,8 @@ impl Log {
         }
     }
 
-    /// Writes down what the producers wrote up to `offset`. It is the last thing that is written when
-    /// a log rests or a segment ends: what stands before it is on disk, or whole in the page cache.
+    /// Writes a producer snapshot at `offset`. This is the last write of a full flush or a segment
+    /// roll, so everything below `offset` is on disk or complete in the page cache.
     pub(crate) fn write_snapshot(&mut self, offset: i64) -> Result<(), StorageError> {
         if self.producers_are_stale {
             return Ok(());
@@ -439,15 +442,15 @@ impl Log {
         }
     }
 
-    /// Takes the log offline after a plan could not be executed: nothing is appended any more, and
-    /// it does not count as closed properly.
+    /// Takes the log offline after a plan failed. The log then rejects appends and cannot be closed
+    /// cleanly.
     pub fn failed(&mut self) {
-        self.damaged = true;
+        self.has_failed = true;
     }
 
-    /// Whether a write or sync failed such that nobody knows what the disk holds.
+    /// Whether a write or sync failed and left the state on disk unknown.
     pub fn is_damaged(&self) -> bool {
-        self.damaged
+        self.has_failed
     }
 
     /// Base offset of the active segment.
@@ -464,15 +467,15 @@ impl Log {
         self.segments.last().expect("a log has an active segment")
     }
 
-    /// Syncs the log and writes what makes the next start quick: indexes and producer snapshot.
-    /// Whoever closes all logs of a directory marks it clean afterwards.
+    /// Flushes the log and writes the indexes and a producer snapshot, which speed up the next
+    /// startup. The caller writes the clean shutdown file after closing all logs of a directory.
     pub fn close(&mut self) -> Result<(), StorageError> {
-        if self.damaged {
+        if self.has_failed {
             let earlier = std::io::Error::other("an earlier write or sync failed");
             return Err(StorageError::new("close", &self.home.directory, earlier));
         }
-        let rests = self.active().size == 0 || self.snapshot_offset == self.log_end_offset;
-        if !rests || self.recovery_point < self.log_end_offset {
+        let has_snapshot = self.active().size == 0 || self.snapshot_offset == self.log_end_offset;
+        if !has_snapshot || self.recovery_point < self.log_end_offset {
             let plan = self.plan_rest()?;
             self.execute(&plan)?;
         }
@@ -497,25 +500,25 @@ impl Drop for Log {
     }
 }
 
-/// Files to sync, and the recovery point that this reaches.
+/// The files to sync, and the resulting recovery point.
 #[derive(Debug)]
 pub struct FlushPlan {
     files: Vec<PlannedFile>,
-    /// Directories in which files were made, renamed or removed.
+    /// Directories in which files were created, renamed or removed.
     directories: Vec<PathBuf>,
     directory_changes: u64,
-    /// The leader epochs that their checkpoint says; it is one of `files`.
+    /// The contents of the leader epoch checkpoint, if that file is among `files`.
     epochs: Option<Epochs>,
     recovery_point: i64,
-    /// The indexes are complete, too.
-    rests: bool,
+    /// This is a full flush, which includes the complete indexes of the active segment.
+    is_full_flush: bool,
     truncations: u32,
 }
 
 impl FlushPlan {
-    /// Syncs the files. An error means that the page cache may have lost them: the log directory
-    /// is offline, and syncing again proves nothing. Say so with [`Log::failed`], unless the process
-    /// only ran out of file descriptors.
+    /// Syncs the files. After an error the page cache may have lost data and a retry proves
+    /// nothing, so the log directory is offline. Report the error with [`Log::failed`], unless the
+    /// process only ran out of file descriptors.
     pub fn execute(&self) -> Result<(), StorageError> {
         for file in &self.files {
             file.open()?.map_or(Ok(()), |file| file.sync())?;
@@ -530,7 +533,7 @@ mod tests {
 
     #[test]
     fn an_idle_log_is_small() {
-        // Beside these, a log has its directory's name, its list of segments and an empty tail.
+        // In addition, a log allocates its directory path, its segment list and an empty tail.
         let bytes = size_of::<Log>() + size_of::<Segment>() + size_of::<Tail>();
         assert!(bytes < 1024, "{bytes} bytes");
     }

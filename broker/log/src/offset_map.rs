@@ -1,8 +1,8 @@
-//! Which offset has the latest record of a key: the memory of a compaction, with a limit.
+//! The cleaner's bounded map from each key to the offset of its latest record.
 //!
-//! Keys are known by a hash of 128 bits: at a billion keys, two of them share one with a chance of
-//! 10^-21. Who may write to a topic may remove any of its keys anyway, so a collision made on
-//! purpose gains nothing.
+//! Keys are stored as 128-bit hashes. With a billion keys, the probability of a collision is about
+//! 10^-21. A deliberate collision gains nothing, because a client that may write to a topic can
+//! delete any of its keys anyway.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -31,13 +31,13 @@ impl OffsetMap {
         Self { slots: Vec::new(), used: 0, slots_max: slots_max.max(SLOTS_MIN) }
     }
 
-    /// Forgets all keys and returns the memory.
+    /// Removes all keys and frees the memory.
     pub fn clear(&mut self) {
         self.slots = Vec::new();
         self.used = 0;
     }
 
-    /// Keys in the map.
+    /// The number of keys in the map.
     pub fn len(&self) -> usize {
         self.used
     }
@@ -46,7 +46,7 @@ impl OffsetMap {
         self.used == 0
     }
 
-    /// Notes the latest offset of a key. False where the map has no room for another key.
+    /// Records the latest offset of a key. Returns false if the key is new and the map is full.
     pub fn insert(&mut self, key: &[u8], offset: i64) -> bool {
         if self.slots.is_empty() {
             self.slots = vec![Slot { hash: (0, 0), offset: EMPTY }; SLOTS_MIN];
@@ -69,7 +69,7 @@ impl OffsetMap {
         true
     }
 
-    /// The latest offset of a key; `None` where it is not in the map.
+    /// The latest offset of a key, or `None` if the key is not in the map.
     pub fn get(&self, key: &[u8]) -> Option<i64> {
         if self.slots.is_empty() {
             return None;

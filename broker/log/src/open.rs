@@ -1,11 +1,13 @@
-//! Opening a log: believing what was closed properly, and making good what was not.
+//! Loads a log and recovers it after an unclean shutdown, like Kafka's `LogLoader`.
 //!
-//! After a clean stop nothing is read but the end of the active segment. Otherwise what lies behind
-//! the recovery point is walked: every CRC is checked, the log is cut where the first batch is torn,
-//! and indexes, epochs and producers are made anew. A log that was at rest has nothing there.
+//! After a clean shutdown only the end of the active segment is read. Otherwise recovery scans the
+//! batches above the recovery point: it checks every CRC, truncates the log at the first torn
+//! batch, and rebuilds the indexes, leader epochs and producer state. A fully flushed log has
+//! nothing to scan.
 //!
-//! What was synced is never cut: where that is damaged, the log stays closed, and its records are
-//! fetched from another replica. Where no other has them, the damage is passed over instead.
+//! Recovery never truncates flushed records. If they are corrupt, the log fails to open, and its
+//! records are fetched from another replica. If no other replica has them, the corrupt batches are
+//! skipped instead.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,55 +25,59 @@ use crate::legacy::{self, LegacySegment};
 use crate::log::{Cut, Log, LogError};
 use crate::producers::Producers;
 use crate::removal::{Extent, Reason, Removal};
-use crate::segment::{Home, Segment, Walk, WalkError};
+use crate::segment::{Home, ScanError, Scanner, Segment};
 use crate::shared::{Shared, segment_path};
 use crate::verification::Verifications;
 
-/// What is known of a log before it is opened: what the checkpoints of the log directory say of it,
-/// and what it is worth.
+/// The inputs for opening a log: its entries in the log directory's checkpoints, and how much the
+/// cluster depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// 0 where the checkpoint does not name the log.
+    /// 0 if the checkpoint has no entry for the log.
     pub recovery_point: i64,
-    /// 0 where the checkpoint does not name the log.
+    /// 0 if the checkpoint has no entry for the log.
     pub log_start_offset: i64,
-    /// Up to where the log was compacted; `None` where the checkpoint does not name the log.
+    /// The offset up to which the log has been compacted; `None` if the checkpoint has no entry.
     pub cleaned_offset: Option<i64>,
-    /// What [`crate::topic_id_of`] says of the log's directory, where the caller has asked it: a start opens 100,000 logs,
-    /// and each file that is read twice takes its time.
+    /// The result of [`crate::topic_id_of`], if the caller already has it. This avoids reading the
+    /// file twice, which matters when startup opens 100,000 logs.
     pub topic_id: Option<Uuid>,
-    /// The log directory had the mark of a clean shutdown.
+    /// The log directory had a clean shutdown file.
     pub clean_shutdown: bool,
-    /// How much depends on the log.
+    /// How much the cluster depends on this log.
     pub worth: Worth,
-    /// The partition has other replicas, which would delete their records if this log started later.
+    /// The partition has other replicas, which would delete their records if this log started
+    /// later.
     pub replicated: bool,
 }
 
 impl Recovery {
-    /// A replicated log can learn its start from the leader again. For any other log the checkpoint may be the only
-    /// durable record of a deletion, and is doubted only if it lies beyond the end.
-    fn doubts_log_start(&self) -> bool {
+    /// Whether to distrust a checkpointed log start offset that the leader epochs do not confirm. A
+    /// replicated log can learn its start from the leader again. For any other log the checkpoint
+    /// may be the only durable record of a deletion, and is distrusted only if it is beyond the
+    /// end.
+    fn distrusts_log_start(&self) -> bool {
         self.replicated
             || self.clean_shutdown && (1..self.log_start_offset).contains(&self.recovery_point)
     }
 }
 
-/// How much a cluster depends on the records of a log, and so what is done where some are missing.
+/// How much the cluster depends on a log's records, which decides how missing ones are handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Worth {
-    /// Others have the records. A damaged log is refused; an end that is missing is fetched again.
+    /// Other replicas have the records. A corrupt log fails to open; a missing tail is refetched.
     #[default]
     Replaceable,
-    /// It may lead, and followers remove what their leader does not have. A log that is not whole is refused.
+    /// This replica may become the leader, and followers would then truncate the records that it
+    /// lacks. An incomplete log fails to open.
     CountedOn,
-    /// Nobody else has the records. What is damaged is passed over, so that all others can be read, and offsets that
-    /// were given once are not given again.
+    /// No other replica has the records. Corrupt batches are skipped so that the rest can be read,
+    /// and offsets that were already assigned are not reused.
     Irreplaceable,
 }
 
 impl Log {
-    /// Opens the log in `directory` (`<topic>-<partition>`), or makes an empty one.
+    /// Opens the log in `directory` (`<topic>-<partition>`), or creates an empty one.
     pub fn open(
         directory: &Path,
         config: LogConfig,
@@ -86,22 +92,22 @@ impl Log {
         let mut segments = listing.segments(&home, &config, irreplaceable)?;
         let created = segments.is_empty();
         if created {
-            let given =
+            let assigned =
                 if irreplaceable && !recovery.replicated { recovery.recovery_point } else { 0 };
-            let begin = recovery.log_start_offset.max(given).max(0);
+            let begin = recovery.log_start_offset.max(assigned).max(0);
             segments.push(Segment::create(&home, begin, now_ms)?);
         }
-        // A file of this length says that there are no epochs, and need not be read.
+        // Skip reading a file that is too short to contain an epoch.
         let has_epochs = listing.len_of(epochs::FILE_NAME) > epochs::EMPTY_FILE_BYTES;
         let epochs = if has_epochs { load_epochs(directory)? } else { None };
         let mut log_start_offset = recovery.log_start_offset.max(segments[0].base_offset);
-        let mut damage = listing.unreadable();
+        let mut first_corrupt_offset = listing.unreadable();
         if let Some(first) = epochs.as_ref().and_then(|epochs| epochs.entries().first()) {
-            // Followers delete everything below their leader's log start offset, so the first leader epoch has to
-            // confirm it. It moves with every deletion.
+            // Followers delete everything below their leader's log start offset, so check it
+            // against the start of the first leader epoch, which moves with every deletion.
             let base_offset = segments[0].base_offset;
             let confirmed = first.start_offset.max(base_offset);
-            if log_start_offset > confirmed && recovery.doubts_log_start() {
+            if log_start_offset > confirmed && recovery.distrusts_log_start() {
                 tracing::warn!(
                     "{}: ignoring the checkpointed log start offset {log_start_offset}, because the \
                      leader epochs start at {confirmed}",
@@ -117,14 +123,14 @@ impl Log {
                     return Err(LogError::MissingSegments { directory, from, to: base_offset });
                 }
                 segments.insert(0, Segment::create(&home, from, now_ms)?);
-                (log_start_offset, damage) = (from, Some(from));
-                // Recovery would take the gap for the end of the log.
+                (log_start_offset, first_corrupt_offset) = (from, Some(from));
+                // Otherwise recovery would treat the gap as the end of the log.
                 recovery.recovery_point = recovery.recovery_point.max(base_offset);
             }
         }
         let epochs_are_lost = epochs.is_none();
-        let truncated = listing.truncated(directory)?;
-        let right = truncated.unwrap_or(i64::MAX);
+        let checkpoint_limit = listing.checkpoint_limit(directory)?;
+        let valid_to = checkpoint_limit.unwrap_or(i64::MAX);
         let mut log = Self {
             topic_id: match recovery.topic_id {
                 None => listing.topic_id(directory)?,
@@ -135,11 +141,11 @@ impl Log {
             log_start_offset,
             log_end_offset: segments[0].base_offset,
             segments,
-            recovery_point: right.min(recovery.recovery_point),
+            recovery_point: valid_to.min(recovery.recovery_point),
             cleaned_offset: recovery.cleaned_offset,
-            promised_offset: recovery.recovery_point.max(recovery.cleaned_offset.unwrap_or(0)),
-            truncated,
-            damage,
+            checkpointed_offset: recovery.recovery_point.max(recovery.cleaned_offset.unwrap_or(0)),
+            checkpoint_limit,
+            first_corrupt_offset,
             epochs_unwritten: false,
             epochs_unsynced: epochs.is_none(),
             epochs: epochs.unwrap_or_default(),
@@ -151,35 +157,35 @@ impl Log {
             created_ms: if created && log_start_offset == 0 { now_ms } else { i64::MIN },
             appended_ms: now_ms,
             unsynced_since_ms: None,
-            // Nothing is known of the names that an unclean stop left.
+            // After an unclean shutdown, the directory's entries may not be synced.
             directory_changes: u64::from(!recovery.clean_shutdown || created),
             directory_synced: 0,
             truncations: 0,
             retired: Vec::new(),
             tail_copies: listing.tail_copies(),
             hold: listing.hold(directory)?,
-            damaged: false,
+            has_failed: false,
         };
         if !is_new {
             log.find_end(recovery, listing.snapshots())?;
             log.rebuild_abort_indexes(irreplaceable)?;
         }
-        log.compare_length(recovery.worth, now_ms)?;
+        log.check_recovery_point(recovery.worth, now_ms)?;
         if recovery.clean_shutdown {
             log.recovery_point = log.log_end_offset;
         }
-        // A checkpoint beyond the log is that of a longer one.
+        // A cleaner offset beyond the log end offset is stale, so ignore it.
         log.cleaned_offset = recovery.cleaned_offset.filter(|it| *it <= log.log_end_offset);
-        log.cleaned_offset = log.cleaned_offset.map(|offset| right.min(offset));
-        // A recovery reads the end of the log alone. Written down as they are, the epochs of that end would say that all
-        // records before it were deleted.
+        log.cleaned_offset = log.cleaned_offset.map(|offset| valid_to.min(offset));
+        // Recovery scans only the end of the log, so rebuild lost epochs from all segments. A
+        // checkpoint with only the last epochs would imply that all earlier records were deleted.
         let begin = log.segments[0].base_offset;
         let first = log.epochs.entries().first();
         if epochs_are_lost && first.is_none_or(|first| first.start_offset > begin) {
             let found = std::mem::take(&mut log.epochs);
             match log.read_epochs() {
                 Err(error) if irreplaceable => tracing::error!("{error}"),
-                // Up to the damage, all are known; what lies behind it was found before.
+                // Epochs before the corruption were just read, and recovery found the later ones.
                 Err(error @ LogError::Corrupt { .. }) if found.last().is_some() => {
                     tracing::warn!("{error}");
                 }
@@ -195,7 +201,8 @@ impl Log {
         }
         log.epochs_unwritten |= log.epochs.truncate_start(log.log_start_offset);
         log.write_epochs()?;
-        // What the walk found counts as unsynced. A batch of it that is damaged later would be taken for a torn one.
+        // Recovered batches count as unflushed. Until they are flushed, later corruption of one of
+        // them would be treated as a torn write.
         if log.needs_flush() {
             log.flush()?;
         }
@@ -203,7 +210,7 @@ impl Log {
         Ok(log)
     }
 
-    /// Finds the end of the log and what its producers wrote last.
+    /// Determines the log end offset and loads the producer state.
     fn find_end(&mut self, recovery: Recovery, snapshots: Vec<i64>) -> Result<(), LogError> {
         if recovery.clean_shutdown {
             let active = self.segments.last_mut().expect("a log has an active segment");
@@ -213,7 +220,7 @@ impl Log {
                     active.truncate_aborts(&self.home, end_offset)?;
                     return self.load_producers(&snapshots);
                 }
-                Err(WalkError::Storage(error)) => return Err(error.into()),
+                Err(ScanError::Storage(error)) => return Err(error.into()),
                 Err(corrupt) => {
                     tracing::warn!(error = %corrupt, "recovering the log despite a clean shutdown")
                 }
@@ -222,7 +229,7 @@ impl Log {
         self.recover(recovery.worth == Worth::Irreplaceable, snapshots)
     }
 
-    /// Walks what lies behind the recovery point, and cuts the log at the first torn batch.
+    /// Scans the log from the recovery point, and truncates it at the first torn batch.
     fn recover(&mut self, irreplaceable: bool, snapshots: Vec<i64>) -> Result<(), LogError> {
         let (first, mut position) = self.find_unsynced(&snapshots)?;
         match self.load_producers(&snapshots) {
@@ -231,7 +238,7 @@ impl Log {
         }
         for index in first..self.segments.len() {
             if let Some(torn) = self.recover_segment(index, position, irreplaceable)? {
-                self.cut_at(index, torn)?;
+                self.truncate_torn(index, torn)?;
                 break;
             }
             position = 0;
@@ -239,9 +246,9 @@ impl Log {
         Ok(())
     }
 
-    /// Where the walk begins: a segment and a position in it. Of the segment that holds the recovery
-    /// point, what a producer snapshot covers needs no walk: the snapshot was written when that part
-    /// and the indexes of it were on disk.
+    /// Returns the segment and position where recovery starts. In the segment that contains the
+    /// recovery point, it skips the part that a producer snapshot covers, because the snapshot was
+    /// written after that part and its indexes were on disk.
     fn find_unsynced(&mut self, snapshots: &[i64]) -> Result<(usize, u32), LogError> {
         let synced = self.recovery_point;
         let first = self
@@ -261,9 +268,9 @@ impl Log {
         Ok((first, 0))
     }
 
-    /// What is not there is not synced, whatever the checkpoint says. Whole batches may be missing
-    /// without a trace in the files.
-    fn compare_length(&mut self, worth: Worth, now_ms: i64) -> Result<(), LogError> {
+    /// Handles a log that ends below its checkpointed recovery point. Whole batches can be missing
+    /// without any sign of corruption in the files.
+    fn check_recovery_point(&mut self, worth: Worth, now_ms: i64) -> Result<(), LogError> {
         if self.log_end_offset < self.recovery_point {
             if worth == Worth::CountedOn {
                 return Err(LogError::Short {
@@ -279,7 +286,7 @@ impl Log {
                 "the log ends before its recovery point: records are missing"
             );
             if worth == Worth::Irreplaceable {
-                self.damage.get_or_insert(self.log_end_offset);
+                self.first_corrupt_offset.get_or_insert(self.log_end_offset);
                 self.log_end_offset = self.recovery_point;
                 return Ok(self.roll(self.log_end_offset, now_ms)?);
             }
@@ -287,8 +294,8 @@ impl Log {
         Ok(self.correct_checkpoints(self.log_end_offset)?)
     }
 
-    /// Checks every batch of a segment and takes it into indexes, epochs and producers. Returns
-    /// what ended the walk before the end of its file.
+    /// Checks every batch of a segment and applies it to the indexes, leader epochs and producer
+    /// state. Returns the position and error at which the log must be truncated, if any.
     fn recover_segment(
         &mut self,
         index: usize,
@@ -310,34 +317,35 @@ impl Log {
         if position == 0 {
             segment.reset_indexes(&self.home)?;
         }
-        let mut walk = segment.walk(&self.home, position)?;
-        let mut after_damage = false;
+        let mut scan = segment.scan(&self.home, position)?;
+        let mut after_corruption = false;
         let torn = loop {
-            let position = walk.position();
+            let position = scan.position();
             let end_offset = self.log_end_offset;
             let fits = |header: &BatchHeader| {
                 header.base_offset >= end_offset
                     && header.next_offset() <= limit
                     && segment.spans(header.last_offset())
             };
-            let (header, batch) = match next_sound_batch(&mut walk, fits) {
+            let (header, batch) = match next_valid_batch(&mut scan, fits) {
                 Ok(Some(found)) => found,
                 Ok(None) => break None,
-                Err(WalkError::Storage(error)) => return Err(error.into()),
-                // This was synced, and nobody else has it: what follows it is kept.
+                Err(ScanError::Storage(error)) => return Err(error.into()),
+                // The batch was flushed and no other replica has this log, so keep what follows it.
                 Err(error) if irreplaceable && end_offset < self.recovery_point => {
                     tracing::error!("{error}: skipping corrupt records from offset {end_offset}");
-                    self.damage = Some(self.damage.map_or(end_offset, |it| it.min(end_offset)));
-                    after_damage = walk.skip_damage(position, fits)?;
+                    self.first_corrupt_offset =
+                        Some(self.first_corrupt_offset.map_or(end_offset, |it| it.min(end_offset)));
+                    after_corruption = scan.skip_corrupt(position, fits)?;
                     continue;
                 }
                 Err(error) => break Some(Torn { position, error }),
             };
-            if std::mem::take(&mut after_damage) {
-                segment.note_after_damage(&header, position);
+            if std::mem::take(&mut after_corruption) {
+                segment.index_after_corruption(&header, position);
             }
             self.log_end_offset = header.next_offset();
-            segment.note(&header, position, interval_bytes);
+            segment.index_batch(&header, position, interval_bytes);
             let epoch = EpochEntry {
                 epoch: header.partition_leader_epoch,
                 start_offset: header.base_offset,
@@ -349,7 +357,8 @@ impl Log {
             }
         };
         if position < segment.size {
-            // Entries below the recovery point may have been rewritten, and no later flush covers them.
+            // Entries below the recovery point may have been rewritten, and no later flush covers
+            // them.
             segment.sync_aborts(&self.home)?;
         }
         let torn = torn.or_else(|| self.lost_end(index).filter(|_| !irreplaceable));
@@ -364,9 +373,9 @@ impl Log {
         Ok(torn)
     }
 
-    /// A machine that lost its power may have kept a segment and lost the unsynced end of the one before. A segment
-    /// begins where the one before ends, except in a log that was ever compacted, and where more offsets are missing
-    /// than fit into one.
+    /// Detects a segment that lost its unflushed tail in a power failure while the next segment
+    /// survived. A segment starts where the previous one ends, unless the log was ever compacted or
+    /// the gap exceeds the offset range of a segment.
     fn lost_end(&self, index: usize) -> Option<Torn> {
         let (end, next) = (self.log_end_offset, self.segments.get(index + 1)?.base_offset);
         let has_gaps = self.config.compact || self.cleaned_offset.is_some();
@@ -378,11 +387,11 @@ impl Log {
         let error = BatchError::Corrupt(format!("the next segment begins at offset {next}"));
         Some(Torn {
             position,
-            error: WalkError::Corrupt { path, position: position.into(), error },
+            error: ScanError::Corrupt { path, position: position.into(), error },
         })
     }
 
-    fn cut_at(&mut self, index: usize, torn: Torn) -> Result<(), LogError> {
+    fn truncate_torn(&mut self, index: usize, torn: Torn) -> Result<(), LogError> {
         let file = self.segments[index].log(&self.home)?;
         if let Some(LegacySegment { path, magic }) =
             legacy::message_at(&file, torn.position.into())?
@@ -392,7 +401,7 @@ impl Log {
             return Err(LogError::Unreadable { path, what });
         }
         if self.log_end_offset < self.recovery_point {
-            // This was synced: it is not a torn append, and cutting would lose what was promised.
+            // The batch was flushed, so this is no torn write. Truncating would lose durable data.
             return Err(torn.error.into());
         }
         tracing::warn!(
@@ -407,11 +416,11 @@ impl Log {
         Ok(self.truncate_files(cut, &removal)?)
     }
 
-    /// Finds the leader epochs in the batches where their checkpoint is missing or unreadable.
+    /// Rebuilds the leader epochs from the batches, for a missing or unreadable checkpoint.
     fn read_epochs(&mut self) -> Result<(), LogError> {
         for segment in &self.segments {
-            let mut walk = segment.walk(&self.home, 0)?;
-            while let Some((_, header)) = walk.next_header()? {
+            let mut scan = segment.scan(&self.home, 0)?;
+            while let Some((_, header)) = scan.next_header()? {
                 let (epoch, start_offset) = (header.partition_leader_epoch, header.base_offset);
                 let entry = EpochEntry { epoch, start_offset };
                 self.epochs_unwritten |= self.epochs.insert_newer(entry);
@@ -432,30 +441,31 @@ fn load_epochs(directory: &Path) -> Result<Option<Epochs>, LogError> {
     }
 }
 
-/// Up to where records were deleted, as far as the leader epochs tell; 0 where they do not.
+/// The log start offset that the leader epochs imply, or 0 if they show no deletion.
 ///
-/// The checkpoint of log starts is written from time to time only, and a process may be killed in between. The
-/// epochs are written at once: the first one begins where the log does, so what lies before it was deleted.
+/// The log start offset checkpoint is written only periodically, so it can be stale after a crash.
+/// The epochs are written immediately, and the first one starts at the log start offset, so any
+/// records before it were deleted.
 fn deleted_to(first: &EpochEntry, segment: &Segment, home: &Home) -> Result<i64, StorageError> {
     if first.start_offset <= segment.base_offset {
         return Ok(0);
     }
     // Offsets may also be missing because they were compacted away.
     let lies_before = |header: &BatchHeader| header.base_offset < first.start_offset;
-    Ok(match segment.walk(home, 0)?.next_header() {
+    Ok(match segment.scan(home, 0)?.next_header() {
         Ok(Some((_, header))) if lies_before(&header) => first.start_offset,
-        Err(WalkError::Storage(error)) => return Err(error),
+        Err(ScanError::Storage(error)) => return Err(error),
         _ => 0,
     })
 }
 
-/// The next batch of a walk; an error where it is damaged or does not fit.
-fn next_sound_batch(
-    walk: &mut Walk,
+/// Returns the next batch, or an error if it is corrupt or `fits` rejects its offsets.
+fn next_valid_batch(
+    scan: &mut Scanner,
     fits: impl Fn(&BatchHeader) -> bool,
-) -> Result<Option<(BatchHeader, Bytes)>, WalkError> {
-    let position = walk.position();
-    let Some((_, header, batch)) = walk.next_batch()? else { return Ok(None) };
+) -> Result<Option<(BatchHeader, Bytes)>, ScanError> {
+    let position = scan.position();
+    let Some((_, header, batch)) = scan.next_batch()? else { return Ok(None) };
     let checked = match fits(&header) {
         true => header.check_crc(&batch),
         false => Err(BatchError::Corrupt(format!("base offset {}", header.base_offset))),
@@ -463,14 +473,14 @@ fn next_sound_batch(
     match checked {
         Ok(()) => Ok(Some((header, batch))),
         Err(error) => {
-            let path = walk.path().to_owned();
-            Err(WalkError::Corrupt { path, position: position.into(), error })
+            let path = scan.path().to_owned();
+            Err(ScanError::Corrupt { path, position: position.into(), error })
         }
     }
 }
 
-/// Where a walk over a segment found no whole batch any more.
+/// The position in a segment at which recovery found no valid batch, and the reason.
 struct Torn {
     position: u32,
-    error: WalkError,
+    error: ScanError,
 }

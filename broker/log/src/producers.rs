@@ -1,14 +1,15 @@
-//! What each idempotent producer wrote last: the reason why a retry is not a duplicate (KIP-98).
+//! The state of idempotent producers, which keeps retries from creating duplicates (KIP-98).
 //!
-//! A leader accepts a batch that continues its producer's sequence, recognises the last five by
-//! their sequence numbers, and refuses everything else. A follower believes its leader and only
-//! keeps the books, so that it can take over. The state at the start of each segment, and at a
-//! clean stop, is in a `.snapshot` file of Kafka's format; what follows is replayed from the log.
+//! The leader accepts a batch that continues its producer's sequence, detects duplicates of the
+//! last five batches by their sequence numbers, and rejects everything else. A follower tracks the
+//! same state without validating, so that it can become the leader. The state at the start of each
+//! segment and at a clean shutdown is stored in a `.snapshot` file in Kafka's format; later batches
+//! are replayed from the log.
 //!
-//! Kafka's snapshot has one entry for each producer, with its last batch. Ours has one for each
-//! batch that a retry is compared with, in their order: Kafka takes the last entry of a producer,
-//! so it reads the same. A broker that leads again right after a restart in order then still
-//! recognises whatever a producer may have on its way.
+//! Kafka's snapshot has one entry per producer, with its last batch. Ours has one entry per cached
+//! batch, in order. Kafka uses the last entry of a producer, so it loads the same state. A broker
+//! that becomes the leader right after a graceful restart can thus still detect a retry of any
+//! in-flight batch.
 
 use std::collections::{HashMap, VecDeque};
 use std::path::Path;
@@ -24,7 +25,7 @@ use crate::disk::{self, StorageError};
 use crate::shared::segment_path;
 use crate::unstable::Unstable;
 
-/// Batches of a producer that a retry is compared with.
+/// The number of batches per producer that are cached for duplicate detection.
 const BATCHES_MAX: usize = 5;
 const SNAPSHOT_VERSION: i16 = 1;
 const SNAPSHOT_HEADER_BYTES: usize = 6;
@@ -50,16 +51,16 @@ impl ProducedBatch {
     }
 }
 
-/// What one producer wrote last.
+/// The state of one producer in this log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerState {
     pub producer_epoch: i16,
-    /// Epoch of the transaction coordinator that wrote the last marker; -1: none did.
+    /// The coordinator epoch of the last marker, or -1 if there is none.
     pub coordinator_epoch: i32,
     pub last_timestamp: i64,
-    /// Where the producer's open transaction began.
+    /// The first offset of the producer's open transaction.
     pub transaction_start: Option<i64>,
-    /// The newest last. Empty where only markers are known.
+    /// The most recent batches, oldest first. Empty if only markers are known.
     pub batches: VecDeque<ProducedBatch>,
 }
 
@@ -74,7 +75,7 @@ impl ProducerState {
         }
     }
 
-    /// Sequence of the last record; -1 where none is known.
+    /// The sequence number of the last record, or -1 if it is unknown.
     pub fn last_sequence(&self) -> i32 {
         self.batches.back().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
@@ -90,7 +91,7 @@ impl ProducerState {
 
     fn check(&self, header: &BatchHeader) -> Result<(), ProducerError> {
         if self.producer_epoch == NO_PRODUCER_EPOCH {
-            // Nothing is known, perhaps since retention removed it: any sequence may begin.
+            // Accept any sequence without producer state, which retention may have removed.
             return Ok(());
         }
         self.check_epoch(header.producer_id, header.producer_epoch)?;
@@ -120,14 +121,15 @@ impl ProducerState {
         Ok(())
     }
 
-    /// Under KIP-890 a marker bumps the producer epoch, so one with the current epoch is a retry, unless the epoch is exhausted.
+    /// Under KIP-890 a marker bumps the producer epoch, so one with the current epoch is a retry,
+    /// unless the epoch is exhausted.
     fn is_repeated(&self, marker: &Marker) -> bool {
         let epoch = marker.producer_epoch;
         marker.bumps_epoch() && epoch == self.producer_epoch && epoch < i16::MAX
     }
 
-    /// Whether the marker belongs to an earlier transaction. A repeated marker is harmless (KAFKA-19999) until the next
-    /// transaction is open (KAFKA-19446).
+    /// Whether the marker belongs to an earlier transaction. A repeated marker is harmless
+    /// (KAFKA-19999) until the next transaction is open (KAFKA-19446).
     fn supersedes(&self, marker: &Marker) -> bool {
         marker.producer_epoch < self.producer_epoch
             || self.is_repeated(marker) && self.transaction_start.is_some()
@@ -138,7 +140,7 @@ impl ProducerState {
             self.batches.clear();
             self.producer_epoch = header.producer_epoch;
         }
-        // Clients also send records that are years old, and are heard of now.
+        // Records may carry old timestamps, so expiration counts from the append at the earliest.
         self.last_timestamp = header.max_timestamp.max(now_ms);
         if header.is_control() {
             if let Some(
@@ -185,7 +187,7 @@ fn expect_sequence(header: &BatchHeader, expected: i32) -> Result<(), ProducerEr
 /// Why a leader rejects a producer's batch or marker.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProducerError {
-    /// A newer instance of the producer wrote already. `INVALID_PRODUCER_EPOCH`.
+    /// The producer is fenced by a newer epoch. `INVALID_PRODUCER_EPOCH`.
     #[error("producer {producer_id} has epoch {current}, the batch has {got}")]
     InvalidEpoch { producer_id: i64, got: i16, current: i16 },
     /// A batch before this one is missing. `OUT_OF_ORDER_SEQUENCE_NUMBER`.
@@ -204,7 +206,7 @@ pub enum ProducerError {
     CoordinatorFenced { producer_id: i64, got: i32, current: i32 },
 }
 
-/// All producers that a log knows.
+/// The state of all producers of a log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Producers {
     states: HashMap<i64, ProducerState>,
@@ -259,9 +261,9 @@ impl Producers {
         Ok(())
     }
 
-    /// Checks the batches of one append, which all have a producer id, against the log and each other.
-    /// `first_sequence` tells where an unknown producer must start. Usually any sequence will do, because retention may
-    /// have removed its batches.
+    /// Checks the batches of one append, which all have a producer id, against the log and each
+    /// other. `first_sequence` tells where an unknown producer must start. Usually any sequence
+    /// will do, because retention may have removed its batches.
     pub(crate) fn check<'a>(
         &self,
         produced: impl Iterator<Item = &'a BatchHeader>,
@@ -279,14 +281,15 @@ impl Producers {
                 let state = changed
                     .entry(header.producer_id)
                     .or_insert_with(|| unchanged.cloned().unwrap_or_else(ProducerState::new));
-                // This state serves the check alone. When the producer was heard of does not matter to it.
+                // This copy is only used for validation, so its timestamp is irrelevant.
                 state.add(header, None, 0);
             }
         }
         Ok(())
     }
 
-    /// Applies a batch of the log, with the record of a control batch. Returns the transaction that it aborts.
+    /// Applies a batch of the log, with the record of a control batch. Returns the transaction that
+    /// it aborts.
     pub(crate) fn update(
         &mut self,
         header: &BatchHeader,
@@ -312,7 +315,7 @@ impl Producers {
         })
     }
 
-    /// Forgets producers that wrote nothing for `expiration_ms`; open transactions keep theirs.
+    /// Expires producers that have not written for `expiration_ms` and have no open transaction.
     pub(crate) fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.states.retain(|_, state| {
             state.transaction_start.is_some()
@@ -324,7 +327,7 @@ impl Producers {
         *self = Self::default();
     }
 
-    /// Writes the state at `offset`.
+    /// Writes a snapshot of the state at `offset`.
     pub(crate) fn write_snapshot(&self, directory: &Path, offset: i64) -> Result<(), StorageError> {
         let mut producers: Vec<_> = self.iter().collect();
         producers.sort_by_key(|(id, _)| *id);
@@ -335,7 +338,7 @@ impl Producers {
             let entries = state.batches.len().max(1);
             for index in 0..entries {
                 let batch = state.batches.get(index);
-                // The last entry says when the producer was last heard of, which may be a marker.
+                // The last entry has the time of the producer's last write, which may be a marker.
                 let earlier = batch.filter(|_| index + 1 < entries);
                 body.put_i64(id);
                 body.put_i16(state.producer_epoch);
@@ -354,7 +357,7 @@ impl Producers {
         disk::write_unsynced(&segment_path(directory, offset, "snapshot"), &file)
     }
 
-    /// Reads the snapshot at `offset`; `None` where it is missing or damaged.
+    /// Reads the snapshot at `offset`. Returns `None` if it is missing or corrupt.
     pub(crate) fn read_snapshot(
         directory: &Path,
         offset: i64,

@@ -1,4 +1,4 @@
-//! Reading: from the tail by reference, or a plan for the disk that runs without any lock.
+//! Reads from the tail cache without copying, or plans a disk read that runs without any lock.
 
 use std::ops::Range;
 use std::path::PathBuf;
@@ -11,27 +11,27 @@ use crate::buffers::BufferPool;
 use crate::disk::{DiskFile, ReadMode, StorageError};
 use crate::index::{Lookup, OffsetEntry};
 use crate::log::Log;
-use crate::segment::{WalkError, warn_of_damaged_index};
+use crate::segment::{ScanError, warn_of_corrupt_index};
 
-/// What a cold read reads at once to get from an index entry to the offset.
+/// The size of the reads that scan from an index entry to the requested offset.
 const SLACK_BYTES: usize = 16 * 1024;
-/// One cold read's limit, whatever was asked for; a larger batch is still read as a whole.
+/// The upper limit of a disk read, whatever the fetch size. A larger batch is still read whole.
 const COLD_BYTES_MAX: usize = 64 << 20;
 
-/// Segments that one cold read looks into.
+/// The maximum number of segments that one disk read searches.
 const EXTENTS_MAX: usize = 2;
 
-/// Whole batches, or how to get them.
+/// The result of planning a read: cached batches, or a disk read to execute.
 #[derive(Debug)]
 pub enum Read {
-    /// Batches in memory, in order; empty where nothing is there to read.
+    /// Batches from the tail cache, in order. Empty if there is nothing to read.
     Tail(Vec<Bytes>),
-    /// Execute it without the partition's lock.
+    /// A disk read, to be executed without the partition's lock.
     Cold(ColdRead),
 }
 
 impl Read {
-    /// The bytes, from wherever they are.
+    /// Returns the batches, reading them from disk if necessary.
     pub fn execute(self) -> Result<Vec<Bytes>, ReadError> {
         match self {
             Self::Tail(chunks) => Ok(chunks),
@@ -43,14 +43,14 @@ impl Read {
     }
 }
 
-/// Why nothing can be read.
+/// Why a read failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// `OFFSET_OUT_OF_RANGE`.
     #[error("offset {from} is outside {log_start_offset}..={log_end_offset}")]
     OffsetOutOfRange { from: i64, log_start_offset: i64, log_end_offset: i64 },
-    /// `CORRUPT_MESSAGE`: the file does not hold what was written to it, from the record at `offset`
-    /// on. Other replicas may.
+    /// `CORRUPT_MESSAGE`: the file is corrupt at the record at `offset`. Other replicas may have an
+    /// intact copy.
     #[error("{} at byte {position}, offset {offset}: {error}", path.display())]
     Corrupt { path: PathBuf, position: u64, offset: i64, error: BatchError },
     /// `KAFKA_STORAGE_ERROR`.
@@ -59,20 +59,20 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// A walk in search of `offset` ended early.
-    pub(crate) fn of_walk(error: WalkError, offset: i64) -> Self {
+    /// Converts the error of a segment scan that was searching for `offset`.
+    pub(crate) fn from_scan(error: ScanError, offset: i64) -> Self {
         match error {
-            WalkError::Storage(error) => Self::Storage(error),
-            WalkError::Corrupt { path, position, error } => {
+            ScanError::Storage(error) => Self::Storage(error),
+            ScanError::Corrupt { path, position, error } => {
                 Self::Corrupt { path, position, offset, error }
             }
         }
     }
 }
 
-/// Which batches are wanted.
+/// The offset and size limits of a read.
 #[derive(Clone, Copy, Debug)]
-struct Wanted {
+struct ReadBounds {
     from: i64,
     /// Only batches that end before this offset.
     limit_offset: i64,
@@ -80,16 +80,16 @@ struct Wanted {
     at_least_one: bool,
 }
 
-impl Wanted {
-    /// The range of `bytes`, which begin with a batch, that is wanted; and whether what follows it
-    /// might be wanted too.
+impl ReadBounds {
+    /// Returns the range of `bytes` that is within the limits, and whether the batches after
+    /// `bytes` may be too. `bytes` must start with a batch.
     fn cut(&self, bytes: &[u8]) -> Result<(Range<usize>, bool), BatchError> {
         let mut start = None;
         let mut end = 0;
         for batch in batches(bytes) {
             let (range, header) = match batch {
                 Err(BatchError::Incomplete { .. }) => break,
-                // The next read begins there and fails; this one has something to give.
+                // Return the valid batches; the next read starts here and reports the error.
                 Err(_) if start.is_some() => break,
                 batch => batch?,
             };
@@ -110,9 +110,10 @@ impl Wanted {
 }
 
 impl Log {
-    /// Reads whole batches from the one that holds `from` on, up to `max_bytes`. Only batches that
-    /// end before `limit_offset` are visible: the high watermark, or the log end. With
-    /// `at_least_one_batch`, the first batch comes even where it is larger than `max_bytes`.
+    /// Reads whole batches, starting with the one that contains `from`, up to `max_bytes`. Only
+    /// batches that end before `limit_offset` (the high watermark or the log end offset) are
+    /// visible. With `at_least_one_batch`, the first batch is returned even if it exceeds
+    /// `max_bytes`.
     pub fn read(
         &self,
         from: i64,
@@ -128,19 +129,23 @@ impl Log {
         if from >= limit_offset || max_bytes == 0 && !at_least_one_batch {
             return Ok(Read::Tail(Vec::new()));
         }
-        let wanted =
-            Wanted { from, limit_offset, bytes_max: max_bytes, at_least_one: at_least_one_batch };
-        match self.read_tail(wanted) {
+        let bounds = ReadBounds {
+            from,
+            limit_offset,
+            bytes_max: max_bytes,
+            at_least_one: at_least_one_batch,
+        };
+        match self.read_tail(bounds) {
             Some(chunks) => Ok(Read::Tail(chunks)),
-            None => Ok(Read::Cold(self.plan_cold(wanted)?)),
+            None => Ok(Read::Cold(self.plan_cold(bounds)?)),
         }
     }
 
-    fn read_tail(&self, mut wanted: Wanted) -> Option<Vec<Bytes>> {
-        let (from, limit_offset, bytes_max) = (wanted.from, wanted.limit_offset, wanted.bytes_max);
+    fn read_tail(&self, mut bounds: ReadBounds) -> Option<Vec<Bytes>> {
+        let (from, limit_offset, bytes_max) = (bounds.from, bounds.limit_offset, bounds.bytes_max);
         let mut bytes = 0;
         let entries = self.tail.from(from, |entry| {
-            // Of the first entry, only a part may be wanted.
+            // Do not count the first entry if the read may return only part of it.
             let enough = bytes > bytes_max || entry.base_offset >= limit_offset;
             bytes += if entry.base_offset < from { 0 } else { entry.bytes.len() };
             enough
@@ -149,18 +154,18 @@ impl Log {
         for entry in entries {
             let whole = entry.base_offset >= from
                 && entry.last_offset < limit_offset
-                && entry.bytes.len() <= wanted.bytes_max;
+                && entry.bytes.len() <= bounds.bytes_max;
             let (chunk, more) = match whole {
                 true => (entry.bytes, true),
                 false => {
-                    let cut = wanted.cut(&entry.bytes);
+                    let cut = bounds.cut(&entry.bytes);
                     let (range, more) = cut.expect("what is in the tail was checked before");
                     (entry.bytes.slice(range), more)
                 }
             };
             if !chunk.is_empty() {
-                wanted.bytes_max = wanted.bytes_max.saturating_sub(chunk.len());
-                wanted.at_least_one = false;
+                bounds.bytes_max = bounds.bytes_max.saturating_sub(chunk.len());
+                bounds.at_least_one = false;
                 chunks.push(chunk);
             }
             if !more {
@@ -170,14 +175,14 @@ impl Log {
         Some(chunks)
     }
 
-    fn plan_cold(&self, wanted: Wanted) -> Result<ColdRead, StorageError> {
+    fn plan_cold(&self, bounds: ReadBounds) -> Result<ColdRead, StorageError> {
         let first = self
             .segments
-            .partition_point(|segment| segment.base_offset <= wanted.from)
+            .partition_point(|segment| segment.base_offset <= bounds.from)
             .saturating_sub(1);
         let mut extents = Vec::with_capacity(2);
-        // Compaction may have removed the rest of a segment: then the next one that holds
-        // anything has the answer.
+        // Compaction may have removed the rest of a segment. The read then continues in the next
+        // non-empty one.
         for (index, segment) in self.segments.iter().enumerate().skip(first) {
             if segment.size == 0 {
                 continue;
@@ -185,11 +190,11 @@ impl Log {
             let next = self.segments.get(index + 1);
             let end_offset = next.map_or(self.log_end_offset, |next| next.base_offset);
             let start = match extents.is_empty() {
-                true => segment.lookup(&self.home, wanted.from)?,
+                true => segment.lookup(&self.home, bounds.from)?,
                 false => Lookup::Known(None),
             };
             let file = match segment.log(&self.home) {
-                // Whoever comes to it hears of it.
+                // Read the first segment only; a read that starts in this one reports the error.
                 Err(_) if !extents.is_empty() => break,
                 file => file?,
             };
@@ -203,34 +208,34 @@ impl Log {
                 break;
             }
         }
-        Ok(ColdRead { extents, wanted, buffers: self.home.shared.buffers.clone() })
+        Ok(ColdRead { extents, bounds, buffers: self.home.shared.buffers.clone() })
     }
 }
 
-/// A segment's file, up to where it held whole batches when the read was planned.
+/// A segment file, up to the end of its last complete batch when the read was planned.
 #[derive(Clone, Debug)]
 struct Extent {
     file: Arc<DiskFile>,
-    /// Finds a position at which a batch begins.
+    /// The index lookup that yields the position at which to start scanning.
     start: Lookup<OffsetEntry>,
     end: u32,
-    /// Where the segment begins, and where the next one does.
+    /// From the base offset of this segment to that of the next one.
     offsets: Range<i64>,
 }
 
-/// A read from the disk, planned under the partition's lock and executed without it. It keeps its
-/// files open, so that retention and compaction do not disturb it.
+/// A disk read, planned under the partition's lock and executed without it. It keeps its files
+/// open, so that retention and compaction do not affect it.
 #[derive(Clone, Debug)]
 pub struct ColdRead {
     extents: Vec<Extent>,
-    wanted: Wanted,
+    bounds: ReadBounds,
     buffers: Arc<BufferPool>,
 }
 
 impl ColdRead {
-    /// No batch of the result reaches this offset.
+    /// An exclusive upper bound on the offsets in the result.
     pub(crate) fn end_offset_max(&self) -> i64 {
-        self.extents.last().map_or(0, |extent| extent.offsets.end).min(self.wanted.limit_offset)
+        self.extents.last().map_or(0, |extent| extent.offsets.end).min(self.bounds.limit_offset)
     }
 
     /// Reads the batches and checks their CRCs.
@@ -238,7 +243,8 @@ impl ColdRead {
         self.execute_with(ReadMode::Pooled(&self.buffers))
     }
 
-    /// Like [`Self::execute`], but never waits for the disk. `None` if it would have to, and after any error.
+    /// Like [`Self::execute`], but never waits for the disk. `None` if it would have to, and after
+    /// any error.
     pub fn execute_if_cached(&self) -> Option<Bytes> {
         self.execute_with(ReadMode::CachedOnly(&self.buffers)).ok()
     }
@@ -252,23 +258,24 @@ impl ColdRead {
         Ok(Bytes::new())
     }
 
-    /// `None`: everything in the extent lies before the offset.
+    /// Returns `None` if all batches of the extent are below the requested offset.
     fn read_extent(&self, extent: &Extent, mode: ReadMode<'_>) -> Result<Option<Bytes>, ReadError> {
-        let bytes_max = self.wanted.bytes_max.min(COLD_BYTES_MAX);
-        let from = self.wanted.from;
+        let bytes_max = self.bounds.bytes_max.min(COLD_BYTES_MAX);
+        let from = self.bounds.from;
         let start =
             extent.start.execute_with(mode)?.map_or(0, |entry| entry.position.min(extent.end));
-        // The index entry may name a large batch before the wanted one, so a large read finds its start first.
+        // The index entry may point to a large batch before the requested one, so a large read
+        // first locates its start with small reads.
         let search_bytes =
             if bytes_max > SLACK_BYTES { SLACK_BYTES } else { bytes_max + SLACK_BYTES };
         let mut buffer = Buffer::new(extent, mode, from, start, search_bytes)?;
         if start > 0 && !buffer.begins_before(from) {
             if matches!(mode, ReadMode::CachedOnly(_)) {
-                // The walk from the beginning of the segment may take long.
+                // A scan from the beginning of the segment may be slow.
                 let error = std::io::ErrorKind::WouldBlock.into();
                 return Err(StorageError::new("read", extent.file.path(), error).into());
             }
-            warn_of_damaged_index(extent.file.path());
+            warn_of_corrupt_index(extent.file.path());
             buffer = Buffer::new(extent, mode, from, 0, SLACK_BYTES)?;
         }
         let mut offsets = extent.offsets.clone();
@@ -285,21 +292,21 @@ impl ColdRead {
         if buffer.bytes().len() < wanted_bytes {
             buffer.refill(wanted_bytes)?;
         }
-        let wanted = Wanted { bytes_max, ..self.wanted };
-        let cut = wanted.cut(buffer.bytes());
+        let bounds = ReadBounds { bytes_max, ..self.bounds };
+        let cut = bounds.cut(buffer.bytes());
         let (range, _) = cut.map_err(|error| extent.corrupt(buffer.at, from, error))?;
         let checked = check(buffer.bytes().slice(range), extent.offsets.clone());
         Ok(Some(checked.map_err(|error| extent.corrupt(buffer.at, from, error))?))
     }
 }
 
-/// Bytes of an extent from a batch on, and how to get further ones.
+/// A read buffer over an extent, positioned at the start of a batch.
 struct Buffer<'a> {
     extent: &'a Extent,
     mode: ReadMode<'a>,
-    /// The offset that is looked for.
+    /// The requested offset.
     from: i64,
-    /// Position in the file of the batch at hand.
+    /// The file position of the current batch.
     at: u32,
     bytes: Bytes,
     read_bytes: usize,
@@ -328,7 +335,7 @@ impl<'a> Buffer<'a> {
         Ok(())
     }
 
-    /// The header of the batch at hand; `None` at the end of the extent.
+    /// The header of the current batch, or `None` at the end of the extent.
     fn header(&mut self) -> Result<Option<BatchHeader>, ReadError> {
         if self.at >= self.extent.end {
             return Ok(None);
@@ -345,7 +352,7 @@ impl<'a> Buffer<'a> {
         }
     }
 
-    /// Whether the batch at hand is what an index entry for `offset` names.
+    /// Whether the current batch starts at or before `offset`, as it must if the index is valid.
     fn begins_before(&mut self, offset: i64) -> bool {
         matches!(self.header(), Ok(Some(header)) if header.base_offset <= offset)
     }
@@ -363,7 +370,7 @@ impl Extent {
     }
 }
 
-/// The batches up to the first damaged one; an error where that is the first.
+/// Returns the batches before the first corrupt one, or an error if the first batch is corrupt.
 fn check(bytes: Bytes, mut offsets: Range<i64>) -> Result<Bytes, BatchError> {
     let mut good = 0;
     for batch in batches(&bytes) {
@@ -381,7 +388,8 @@ fn check(bytes: Bytes, mut offsets: Range<i64>) -> Result<Bytes, BatchError> {
     Ok(bytes.slice(..good))
 }
 
-/// The CRC does not cover a batch's base offset: it must lie in what the segment has left.
+/// Checks that a batch is within the segment's remaining offsets, because the CRC does not cover
+/// the base offset.
 fn in_order(header: &BatchHeader, left: &mut Range<i64>) -> Result<(), BatchError> {
     let offsets = header.base_offset..header.next_offset();
     if offsets.start < left.start || offsets.end > left.end {

@@ -1,8 +1,9 @@
 //! Moving an open log to another log directory.
 //!
-//! Its files are copied in passes to `<topic>-<partition>.<id>-future`, without the partition's lock. The last pass
-//! runs under the lock and marks the copy complete. Then the original is deleted and the copy renamed, so there are
-//! never two logs. The log keeps its state in memory throughout.
+//! Its files are copied in passes to `<topic>-<partition>.<id>-future`, without the partition's
+//! lock. The last pass runs under the lock and marks the copy complete. Then the original is
+//! deleted and the copy renamed, so there are never two logs. The log keeps its state in memory
+//! throughout.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -17,21 +18,21 @@ use crate::log::Log;
 use crate::removal::{Extent, Reason, Removal};
 use crate::retention::DeletedLog;
 
-/// In the copy: the name of the log, and a second line once the copy is complete.
+/// A file in the future log with the log's name, and a second line once the copy is complete.
 const MARKER: &str = "janus-move";
 const COMPLETE: &str = "\ncomplete";
 const BLOCK_BYTES: u64 = 1 << 20;
-/// A file that is younger may change again without a new modification time.
+/// A file modified more recently than this may change again without a new modification time.
 const SETTLED_MS: i64 = 2000;
 
-/// Is told the size of each block that was copied, and may stop the pass.
+/// A callback that receives the size of each copied block, and may throttle or stop the pass.
 pub type Pace<'a> = &'a mut dyn FnMut(u64) -> ControlFlow<()>;
 
 /// A snapshot of the segment sizes of a log, which bounds one copy pass to the future log.
 #[derive(Debug)]
 pub struct Pass {
     source: PathBuf,
-    /// The bytes of whole batches, by file name.
+    /// The size of each segment's complete batches, by file name.
     segments: BTreeMap<String, u64>,
     truncations: u32,
 }
@@ -41,7 +42,8 @@ pub struct Pass {
 pub struct FutureLog {
     path: PathBuf,
     name: String,
-    /// Length and modification time of the files that have been copied. A segment needs no time: it only grows.
+    /// Length and modification time of the files that have been copied. A segment needs no time: it
+    /// only grows.
     copied: BTreeMap<String, (u64, Option<i64>)>,
     truncations: u32,
 }
@@ -54,7 +56,8 @@ impl Log {
         Pass { source, segments: segments.collect(), truncations: self.truncations }
     }
 
-    /// Makes the copy equal to this log, durably. After an error the log is still usable, unless it is damaged.
+    /// Durably brings the future log up to date. After an error the log is still usable, unless
+    /// [`Self::is_damaged`] returns true.
     pub fn complete_copy(
         &mut self,
         future: &mut FutureLog,
@@ -70,18 +73,19 @@ impl Log {
         sync_parent(&future.path)
     }
 
-    /// Replaces the current log with the future log, right after [`Self::complete_copy`]. After an error the log is
-    /// unusable, and recovery at the next broker startup decides which of the two to keep.
+    /// Replaces the current log with the future log, right after [`Self::complete_copy`]. After an
+    /// error the log is unusable, and recovery at the next broker startup decides which of the two
+    /// to keep.
     pub fn switch_to(
         &mut self,
         future: &FutureLog,
         unique: Uuid,
     ) -> Result<DeletedLog, StorageError> {
-        self.damaged = true;
+        self.has_failed = true;
         let original = DeletedLog::rename(&self.home.directory, unique, Reason::Moved)?;
         sync_parent(&self.home.directory)?;
         self.home.directory = promote(&future.path, &future.name)?;
-        self.damaged = false;
+        self.has_failed = false;
         Ok(original)
     }
 }
@@ -99,7 +103,7 @@ impl FutureLog {
         Ok(Self { path, name, copied: BTreeMap::new(), truncations: 0 })
     }
 
-    /// Copies what has changed since the last pass, and returns the bytes of records among it.
+    /// Copies what has changed since the last pass. Returns the bytes copied from `.log` files.
     pub fn catch_up(
         &mut self,
         pass: &Pass,
@@ -198,7 +202,7 @@ fn copy_range(
     target.sync().map(ControlFlow::Continue)
 }
 
-/// A copy that an earlier process left.
+/// A future log left behind by an earlier process.
 #[derive(Debug)]
 pub struct Interrupted {
     path: PathBuf,

@@ -1,8 +1,8 @@
-//! The one gate through which records leave a disk.
+//! The single path through which records are deleted from disk.
 //!
-//! Every function that deletes or shortens a file of records takes a [`Removal`], and the only way to get one is to
-//! state a [`Reason`], which is logged. The other functions of `disk` reject such files. A tidy test keeps the rest of
-//! the broker from calling the file system for this.
+//! Every function that deletes or shortens a file of records takes a [`Removal`], and the only way
+//! to get one is to state a [`Reason`], which is logged. The other functions of `disk` reject such
+//! files. A tidy test keeps the rest of the broker from calling the file system for this.
 
 use std::fmt;
 use std::path::Path;
@@ -77,7 +77,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// What a removal covers.
+/// The range of records that a removal covers.
 pub(crate) enum Extent {
     /// From the first offset up to the second, exclusive.
     Offsets(i64, i64),
@@ -119,7 +119,8 @@ impl Removal {
     }
 }
 
-/// Whether changing the file takes a [`Removal`]. A `.deleted` file got its name with one.
+/// Whether changing the file requires a [`Removal`]. A `.deleted` file was already renamed under
+/// one.
 pub(crate) fn is_protected(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log" || extension == "truncated")
 }

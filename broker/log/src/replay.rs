@@ -1,4 +1,5 @@
-//! Rebuilds the producer state and transaction indexes from a snapshot and the batch headers that follow it.
+//! Rebuilds the producer state and transaction indexes from a snapshot and the batch headers that
+//! follow it.
 
 use std::ops::Range;
 use std::path::Path;
@@ -14,7 +15,8 @@ use crate::producers::Producers;
 use crate::shared::segment_path;
 
 impl Log {
-    /// Sets the producer state to that at the log end offset, and removes the snapshots that are not needed.
+    /// Sets the producer state to that at the log end offset, and removes the snapshots that are
+    /// not needed.
     pub(crate) fn load_producers(&mut self, snapshots: &[i64]) -> Result<(), LogError> {
         let end = self.log_end_offset;
         let newest = snapshots.iter().rev().find(|offset| **offset <= end).copied();
@@ -34,7 +36,8 @@ impl Log {
 
     /// The last step of a truncation. After a storage error it can be retried.
     pub(crate) fn reload_producers(&mut self) -> Result<(), LogError> {
-        // First, so that log recovery indexes the markers again if a power loss brings them back.
+        // Lower the recovery point first, so that log recovery indexes the markers again if a power
+        // loss undoes the truncation.
         self.correct_checkpoints(self.log_end_offset)?;
         if !mutants::active(Mutant::AbortIndexSurvivesTruncation) {
             let active = self.segments.last_mut().expect("a log has an active segment");
@@ -48,7 +51,8 @@ impl Log {
         loaded
     }
 
-    /// Rebuilds the transaction indexes that are corrupt, or were lost together with the offset index.
+    /// Rebuilds the transaction indexes that are corrupt, or were lost together with the offset
+    /// index.
     pub(crate) fn rebuild_abort_indexes(&mut self, irreplaceable: bool) -> Result<(), LogError> {
         let Some(first) = self.segments.iter().position(|it| it.aborts_are_lost) else {
             return Ok(());
@@ -94,7 +98,8 @@ impl Log {
         snapshots: &[i64],
         limit: i64,
     ) -> Result<(i64, Producers), StorageError> {
-        // An older snapshot may list a transaction whose marker has been removed since. It would never end.
+        // An older snapshot may list a transaction whose marker has been removed since. It would
+        // never end.
         let is_compacted = self.config.compact || self.cleaned_offset.is_some();
         let intact_from =
             if is_compacted { self.active_base_offset() } else { self.segments[0].base_offset };
@@ -120,10 +125,10 @@ impl Log {
             if from >= offsets.end {
                 break;
             }
-            let mut walk = segment.walk_to(&self.home, from)?;
-            while let Some((at, header)) = walk.next_header()? {
+            let mut scan = segment.scan_to(&self.home, from)?;
+            while let Some((at, header)) = scan.next_header()? {
                 if header.last_offset() >= from {
-                    let batch = header.is_control().then(|| walk.batch(at, &header)).transpose()?;
+                    let batch = header.is_control().then(|| scan.batch(at, &header)).transpose()?;
                     let marker = batch.as_ref().and_then(ControlRecord::of_batch);
                     if let Some(aborted) = producers.update(&header, marker, self.appended_ms) {
                         on_abort(aborted)?;

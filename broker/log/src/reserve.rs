@@ -1,4 +1,5 @@
-//! Space that is set aside in each log directory, because deleting records on a full disk takes a few writes.
+//! Space that is set aside in each log directory, because deleting records on a full disk takes a
+//! few writes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,11 +10,12 @@ const FILE_NAME: &str = "janus-reserved-space";
 /// A small disk reserves at most this fraction of its size.
 const DISK_SHARE: u64 = 32;
 
-/// Room for many batches and index entries: with less, leading again would not last.
+/// The free space needed to resume leadership without the disk filling up again right away.
 pub const ROOM_BYTES: usize = 16 << 20;
 
-/// Reserves `bytes` in every directory. Fails, and reserves nothing more, unless [`ROOM_BYTES`] fit besides a reserve
-/// that is missing. If a disk `was_full`, a write of that size must succeed too.
+/// Reserves `bytes` in every directory. Fails, and reserves nothing more, unless [`ROOM_BYTES`] are
+/// free in addition to any missing reserve. If a disk `was_full`, a test write of that size must
+/// also succeed.
 pub fn take(directories: &[PathBuf], bytes: u64, was_full: bool) -> Result<(), StorageError> {
     let mut missing = Vec::new();
     for directory in directories {
@@ -25,7 +27,7 @@ pub fn take(directories: &[PathBuf], bytes: u64, was_full: bool) -> Result<(), S
             let needed = bytes.saturating_sub(path.metadata().map_or(0, |it| it.len()));
             // Checked first, because a trial write would take the space from the deletions.
             let available = disk.f_bavail.saturating_mul(disk.f_frsize);
-            // The same rule at startup, where a missing reserve is the only sign that the disk was full.
+            // This also applies at startup, when a missing reserve is the only sign of a full disk.
             let needs_room = needed > 0 || was_full;
             if disk.f_blocks > 0 && needs_room && available < needed + ROOM_BYTES as u64 {
                 return Err(StorageError::new("allocate", &path, rustix::io::Errno::NOSPC.into()));
@@ -33,7 +35,7 @@ pub fn take(directories: &[PathBuf], bytes: u64, was_full: bool) -> Result<(), S
             missing.extend((needed > 0).then_some((path, bytes)));
         }
         if was_full {
-            disk::claim_room(directory, ROOM_BYTES)?;
+            disk::probe_free_space(directory, ROOM_BYTES)?;
         }
     }
     missing

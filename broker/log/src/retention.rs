@@ -1,4 +1,4 @@
-//! What leaves the log at its start: by age, by size, by DeleteRecords, and with the topic.
+//! Deletes records by retention time, retention size or DeleteRecords, and deletes whole logs.
 
 use std::path::{Path, PathBuf};
 
@@ -9,25 +9,25 @@ use crate::disk::{self, StorageError};
 use crate::log::Log;
 use crate::removal::{Extent, Reason, Removal};
 
-/// What a deletion removed from the log.
+/// The result of a retention check.
 #[derive(Debug, Default)]
 pub struct Removed {
     pub segments: usize,
     pub bytes: u64,
-    /// Files whose `file.delete.delay.ms` is over.
+    /// Files whose `file.delete.delay.ms` has elapsed.
     expired: Vec<PathBuf>,
 }
 
 impl Removed {
-    /// Removes files from the disk. Call it without the partition's lock: a large file takes long.
+    /// Unlinks the expired files. Call it without the partition's lock: large files are slow.
     pub fn unlink(self) -> Result<(), StorageError> {
         self.expired.iter().try_for_each(|path| disk::remove(path))
     }
 }
 
 impl Log {
-    /// Moves the log's start up to `to` (DeleteRecords, or a leader's start that a follower adopts).
-    /// Segments before it go with the next [`Self::delete_old_segments`]. True where it moved.
+    /// Advances the log start offset to `to`, for DeleteRecords or to follow the leader's. The next
+    /// [`Self::delete_old_segments`] deletes the segments below it. Returns whether it moved.
     pub fn advance_log_start_offset(
         &mut self,
         to: i64,
@@ -52,7 +52,8 @@ impl Log {
         self.write_epochs()
     }
 
-    /// Removes the segments that retention no longer keeps. None at or above `high_watermark` goes.
+    /// Deletes the segments that retention no longer keeps, except those with records at or above
+    /// `high_watermark`.
     pub fn delete_old_segments(
         &mut self,
         now_ms: i64,
@@ -66,9 +67,9 @@ impl Log {
             reasons.push(reason);
         }
         if reasons.len() == self.segments.len() {
-            // Everything is too old: the log goes on, empty, at its end.
+            // All segments have expired, so roll an empty one at the log end offset.
             match self.roll(self.log_end_offset, now_ms) {
-                // A full disk has no room for the next segment before the others are gone.
+                // On a full disk, keep the active segment: a roll needs the others deleted first.
                 Err(error) if error.is_out_of_space() => drop(reasons.pop()),
                 rolled => rolled?,
             }
@@ -118,7 +119,7 @@ impl Log {
         }
         let too_old = self.config.retention_ms >= 0 && {
             let newest = segment.max_timestamp(&self.home)?;
-            // Records without timestamps are as old as the last of them is on the disk.
+            // If the records have no timestamps, use the time of the segment's last append.
             let newest_ms = newest.map_or(segment.appended_ms, |max| max.timestamp);
             now_ms.saturating_sub(newest_ms) > self.config.retention_ms
         };
@@ -137,7 +138,8 @@ pub struct DeletedLog {
 }
 
 impl DeletedLog {
-    /// Deletes a closed log or a stray by renaming its directory. `unique` makes the new name unique.
+    /// Deletes a closed log or a stray by renaming its directory. `unique` makes the new name
+    /// unique.
     pub fn rename(directory: &Path, unique: Uuid, reason: Reason) -> Result<Self, StorageError> {
         let removal = Removal::begin(directory, Extent::All, reason);
         let path = directory::retired_path(directory, unique, "delete");
@@ -145,12 +147,13 @@ impl DeletedLog {
         Ok(Self { path, removal })
     }
 
-    /// A directory that already has the name of a deleted log ([`crate::PartitionDirectory::Deleted`]).
+    /// A directory that already has the name of a deleted log
+    /// ([`crate::PartitionDirectory::Deleted`]).
     pub fn left_at(path: PathBuf) -> Self {
         Self { removal: Removal::begin(&path, Extent::All, Reason::Interrupted), path }
     }
 
-    /// Removes the files, which takes as long as there is data.
+    /// Removes the files. The time this takes is proportional to their size.
     pub fn remove(self) -> Result<(), StorageError> {
         disk::remove_directory(&self.path, &self.removal)
     }

@@ -1,4 +1,4 @@
-//! One segment of a log: its file of batches and the indexes into it.
+//! One segment of a log: its `.log` file and its indexes.
 
 mod aborts;
 mod scanner;
@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 use records::{BatchError, BatchHeader, HEADER_BYTES, NO_TIMESTAMP};
 
 use self::scanner::HEADERS_READ_BYTES_MIN;
-pub(crate) use self::scanner::Walk;
-pub use self::scanner::WalkError;
+pub use self::scanner::ScanError;
+pub(crate) use self::scanner::Scanner;
 use crate::abort_index::AbortIndex;
 use crate::config::LogConfig;
 use crate::disk::{self, DiskFile, StorageError};
@@ -21,10 +21,10 @@ use crate::shared::{FILES_PER_SEGMENT, FileId, Shared, segment_path};
 
 /// Suffixes of the files of a segment.
 pub(crate) const SUFFIXES: [&str; 5] = ["log", "index", "timeindex", "txnindex", "snapshot"];
-/// Suffixes of the files that a cleaning replaces, the batches last.
+/// Suffixes of the files that compaction replaces. `log` must come last.
 pub(crate) const REPLACED_SUFFIXES: [&str; 4] = ["index", "timeindex", "txnindex", "log"];
 
-/// Where a log's files are, and through what they are opened.
+/// The directory of a log, and the broker-wide state through which its files are opened.
 #[derive(Clone, Debug)]
 pub(crate) struct Home {
     pub(crate) directory: PathBuf,
@@ -42,11 +42,10 @@ pub(crate) struct MaxTimestamp {
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base_offset: i64,
-    /// Bytes of whole batches; the file may be longer only after a failed write.
+    /// The size of the complete batches. The file can be longer only after a failed write.
     pub(crate) size: u32,
     file_id: FileId,
-    /// What follows the suffixes of the files: nothing, or `.cleaned` or `.swap` while the cleaner
-    /// has it.
+    /// An extra suffix of the file names: `.cleaned` or `.swap` during compaction, otherwise empty.
     stage: &'static str,
     offset_index: Index<OffsetEntry>,
     time_index: Index<TimeEntry>,
@@ -58,11 +57,11 @@ pub(crate) struct Segment {
     last_indexed_timestamp: i64,
     /// Read from the time index when first needed.
     max_timestamp: OnceLock<MaxTimestamp>,
-    /// Largest timestamp of the first append: what the age of the segment is counted from.
+    /// The largest timestamp of the first batch, from which the segment's age is measured.
     pub(crate) first_timestamp: Option<i64>,
-    /// When the segment was made, or its file was last written before it was opened.
+    /// The time the segment was created or sealed, or the modification time of a loaded segment.
     pub(crate) modified_ms: i64,
-    /// When something was appended last; of a segment that was found, when its file was changed.
+    /// The time of the last append, or the modification time of a loaded segment.
     pub(crate) appended_ms: i64,
 }
 
@@ -98,8 +97,8 @@ impl Segment {
         Ok(segment)
     }
 
-    /// Renames the files for the next stage, the one with the batches last: what stands beside it
-    /// is complete.
+    /// Renames the files for the next stage of compaction. The `.log` file is renamed last, so its
+    /// name proves that the indexes have been renamed too.
     pub(crate) fn restage(&mut self, home: &Home, stage: &'static str) -> Result<(), StorageError> {
         self.close_files(home);
         let before = std::mem::replace(&mut self.stage, stage);
@@ -108,12 +107,12 @@ impl Segment {
                 segment_path(&home.directory, self.base_offset, &format!("{suffix}{before}"));
             existed(disk::rename(&from, &self.path(home, suffix)))?;
         }
-        // The open files of the old id know themselves by their old names.
+        // Use a new id, because files opened under the old one still have their old paths.
         self.file_id = home.shared.next_file_id();
         Ok(())
     }
 
-    /// Removes the files of a copy that is not needed.
+    /// Removes the files of a cleaned segment that will not be swapped in.
     pub(crate) fn discard(&self, home: &Home) -> Result<(), StorageError> {
         self.close_files(home);
         REPLACED_SUFFIXES.iter().try_for_each(|suffix| disk::remove(&self.path(home, suffix)))
@@ -128,7 +127,7 @@ impl Segment {
         self.offset_index.bytes().max(self.time_index.bytes())
     }
 
-    /// A segment whose files exist and are believed.
+    /// A segment backed by existing files, which are not validated.
     pub(crate) fn of_files(
         home: &Home,
         base_offset: i64,
@@ -167,7 +166,7 @@ impl Segment {
         home.shared.open(self.file_id + 2, open)
     }
 
-    /// The files of the indexes, to sync them.
+    /// Opens the offset and time index files so that they can be synced.
     pub(crate) fn index_files(&self, home: &Home) -> Result<[Arc<DiskFile>; 2], StorageError> {
         Ok([self.index_file(home)?, self.time_index_file(home)?])
     }
@@ -176,28 +175,28 @@ impl Segment {
         segment_path(&home.directory, self.base_offset, &format!("{suffix}{}", self.stage))
     }
 
-    /// Fails if the open file of the batches is no longer in the log's directory.
+    /// Fails if the open `.log` file is no longer in the log's directory.
     pub(crate) fn check_file(&self, home: &Home) -> Result<(), StorageError> {
         let open = home.shared.peek(self.file_id);
         open.map_or(Ok(()), |file| file.check_is_at(&self.path(home, "log")))
     }
 
-    /// Closes what is open of this segment; files that are being read stay open for their readers.
+    /// Closes the segment's cached files. Reads in progress keep their files open.
     pub(crate) fn close_files(&self, home: &Home) {
         (0..FILES_PER_SEGMENT).for_each(|kind| home.shared.close(self.file_id + kind));
     }
 
-    /// Whether an append of `len` bytes up to `last_offset` has no place here.
+    /// Whether the log must roll before an append of `len` bytes that ends at `last_offset`.
     pub(crate) fn is_full(&self, config: &LogConfig, len: usize, last_offset: i64) -> bool {
-        let room = u64::from(config.segment_bytes).saturating_sub(self.size.into());
+        let free_bytes = u64::from(config.segment_bytes).saturating_sub(self.size.into());
         let index_max = config.segment_index_bytes as usize;
-        self.size > 0 && len as u64 > room
+        self.size > 0 && len as u64 > free_bytes
             || self.offset_index.bytes() + 8 > index_max
             || self.time_index.bytes() + 24 > index_max
             || !self.spans(last_offset)
     }
 
-    /// How long the segment has been filling, by the timestamps in it or else by the clock.
+    /// The age of the segment, by record timestamps if it has them, otherwise by the wall clock.
     pub(crate) fn age_ms(&self, max_timestamp: i64, now_ms: i64) -> i64 {
         match self.first_timestamp {
             Some(first) if first >= 0 => max_timestamp.saturating_sub(first),
@@ -205,8 +204,8 @@ impl Segment {
         }
     }
 
-    /// Writes batches at the end and enters them into the indexes. After an error nothing has
-    /// changed, unless the file could not be cut back (`Err` of the inner kind).
+    /// Appends batches and indexes them. After an error the segment is unchanged, unless the
+    /// partial write could not be truncated ([`AppendFailure::PartialWrite`]).
     pub(crate) fn append(
         &mut self,
         home: &Home,
@@ -220,15 +219,15 @@ impl Segment {
                 Removal::begin(file.path(), Extent::Bytes(self.size), Reason::FailedAppend);
             return Err(match file.truncate_records(self.size.into(), &removal) {
                 Ok(()) => AppendFailure::Unchanged(error),
-                Err(_) => AppendFailure::Damaged(error),
+                Err(_) => AppendFailure::PartialWrite(error),
             });
         }
         for (range, header) in batches {
-            self.note(header, self.size + range.start as u32, config.index_interval_bytes);
+            self.index_batch(header, self.size + range.start as u32, config.index_interval_bytes);
         }
         self.size += bytes.len() as u32;
         if self.offset_index.must_write() || self.time_index.must_write() {
-            // The batches are in the log: an index that lags behind it only costs time.
+            // The append has succeeded, and a lagging index only slows down lookups.
             if let Err(error) = self.write_indexes(home) {
                 tracing::warn!(%error, "cannot write an index; will retry");
             }
@@ -236,8 +235,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Enters a batch at `position` into the indexes and the bounds.
-    pub(crate) fn note(&mut self, header: &BatchHeader, position: u32, interval_bytes: u32) {
+    /// Updates the indexes and the timestamp bounds for the batch at `position`.
+    pub(crate) fn index_batch(&mut self, header: &BatchHeader, position: u32, interval_bytes: u32) {
         if position == 0 {
             self.first_timestamp = Some(header.max_timestamp);
         }
@@ -260,9 +259,9 @@ impl Segment {
             .saturating_add(header.size_bytes().min(u32::MAX as usize) as u32);
     }
 
-    /// Enters the first batch after a damaged one, so that whoever asks for what follows the damage
-    /// does not have to pass it. The entry names the batch's first offset, not its last.
-    pub(crate) fn note_after_damage(&mut self, header: &BatchHeader, position: u32) {
+    /// Indexes the first batch after a corrupt one, so that reads of later offsets skip the
+    /// corruption. The entry has the batch's base offset instead of its last offset.
+    pub(crate) fn index_after_corruption(&mut self, header: &BatchHeader, position: u32) {
         let relative_offset = self.relative(header.base_offset);
         self.offset_index.push(OffsetEntry { relative_offset, position });
         self.bytes_since_entry = 0;
@@ -279,7 +278,7 @@ impl Segment {
         }
     }
 
-    /// Whether the indexes of this segment can name an offset.
+    /// Whether `offset` can be stored as a relative offset in this segment's indexes.
     pub(crate) fn spans(&self, offset: i64) -> bool {
         (0..=i64::from(i32::MAX)).contains(&(offset - self.base_offset))
     }
@@ -288,7 +287,7 @@ impl Segment {
         u32::try_from(offset - self.base_offset).expect("is_full() keeps offsets within 31 bits")
     }
 
-    /// Writes what is only in memory of the indexes.
+    /// Writes the buffered entries of all indexes.
     pub(crate) fn write_indexes(&mut self, home: &Home) -> Result<(), StorageError> {
         if self.offset_index.has_pending() {
             self.offset_index.write(&*self.index_file(home)?)?;
@@ -299,8 +298,8 @@ impl Segment {
         self.write_aborts(home)
     }
 
-    /// Completes the indexes of a segment that takes no more appends. Makes their files where the
-    /// segment was too small to need entries, since Kafka rebuilds an index it cannot find.
+    /// Completes the indexes of a segment that takes no more appends. Creates the index files even
+    /// if they have no entries, because Kafka rebuilds a missing index.
     pub(crate) fn seal(&mut self, home: &Home) -> Result<(), StorageError> {
         self.index_max_timestamp();
         self.write_indexes(home)?;
@@ -318,20 +317,20 @@ impl Segment {
         self.offset_index.lookup(offset - self.base_offset, || self.index_file(home))
     }
 
-    /// A position at or before the batch that holds `offset`, if the index is sound.
+    /// A position at or before the batch that contains `offset`, provided that the index is valid.
     fn position_before(&self, home: &Home, offset: i64) -> Result<u32, StorageError> {
         let entry = self.lookup(home, offset)?.execute()?;
         Ok(entry.map(|entry| entry.position).filter(|position| *position < self.size).unwrap_or(0))
     }
 
-    /// An offset before which nothing has a timestamp of `timestamp` or later.
+    /// An offset below which all records have timestamps less than `timestamp`.
     pub(crate) fn offset_before(&self, home: &Home, timestamp: i64) -> Result<i64, StorageError> {
         let file = || self.time_index_file(home);
         let entry = self.time_index.lookup(timestamp.saturating_sub(1), file)?.execute()?;
         Ok(entry.map_or(self.base_offset, |it| self.base_offset + i64::from(it.relative_offset)))
     }
 
-    /// The largest timestamp in the segment; `None` where it has none.
+    /// The largest timestamp in the segment, or `None` if no record has one.
     pub(crate) fn max_timestamp(&self, home: &Home) -> Result<Option<MaxTimestamp>, StorageError> {
         if let Some(known) = self.max_timestamp.get() {
             return Ok((known.timestamp > NO_TIMESTAMP).then_some(*known));
@@ -343,102 +342,101 @@ impl Segment {
         }))
     }
 
-    /// Prepares a segment that was opened for appends: walks from the last index entry to the end.
+    /// Prepares a loaded segment for appends by scanning from the last index entry to the end.
     /// Returns the offset after the last batch.
-    pub(crate) fn resume(&mut self, home: &Home) -> Result<i64, WalkError> {
+    pub(crate) fn resume(&mut self, home: &Home) -> Result<i64, ScanError> {
         self.resume_times(home)?;
         let position = self.position_before(home, i64::MAX)?;
         let mut next_offset = self.base_offset;
-        let mut walk = self.walk(home, position)?;
-        while let Some((at, header)) = walk.next_header()? {
+        let mut scan = self.scan(home, position)?;
+        while let Some((at, header)) = scan.next_header()? {
             if header.base_offset < next_offset || !self.spans(header.last_offset()) {
                 let error = BatchError::Corrupt(format!("base offset {}", header.base_offset));
-                let path = walk.path().to_owned();
-                return Err(WalkError::Corrupt { path, position: at.into(), error });
+                let path = scan.path().to_owned();
+                return Err(ScanError::Corrupt { path, position: at.into(), error });
             }
             next_offset = header.next_offset();
             if at > position || position == 0 {
-                // Entries are made by appends only: what is between two of them stays so.
-                self.note(&header, at, u32::MAX);
+                // Update only the timestamps. The maximum interval prevents new index entries.
+                self.index_batch(&header, at, u32::MAX);
             }
         }
         Ok(next_offset)
     }
 
-    /// Prepares a segment of which everything below `offset` is on disk, the indexes included.
-    /// Returns the position of what follows, of which nothing is known; `None` where the files do
-    /// not bear that out.
+    /// Prepares a segment whose records and index entries below `offset` are on disk. Returns the
+    /// position of the first unverified batch, or `None` if the files do not match `offset`.
     pub(crate) fn resume_at(
         &mut self,
         home: &Home,
         offset: i64,
     ) -> Result<Option<u32>, StorageError> {
-        let mut walk = self.walk(home, self.position_before(home, offset - 1)?)?;
+        let mut scan = self.scan(home, self.position_before(home, offset - 1)?)?;
         let mut end_offset = self.base_offset;
         while end_offset < offset {
-            match walk.next_header() {
+            match scan.next_header() {
                 Ok(Some((_, header))) if header.base_offset >= end_offset => {
                     end_offset = header.next_offset();
                 }
-                Ok(_) | Err(WalkError::Corrupt { .. }) => return Ok(None),
-                Err(WalkError::Storage(error)) => return Err(error),
+                Ok(_) | Err(ScanError::Corrupt { .. }) => return Ok(None),
+                Err(ScanError::Storage(error)) => return Err(error),
             }
         }
         if end_offset > offset {
             return Ok(None);
         }
-        let position = walk.position();
+        let position = scan.position();
         self.offset_index.truncate(&*self.index_file(home)?, |entry| entry.position < position)?;
         let end = offset - self.base_offset;
         let keep = |entry: &TimeEntry| i64::from(entry.relative_offset) < end;
         self.time_index.truncate(&*self.time_index_file(home)?, keep)?;
         match self.resume_times(home) {
             Ok(()) => Ok(Some(position)),
-            Err(WalkError::Corrupt { .. }) => Ok(None),
-            Err(WalkError::Storage(error)) => Err(error),
+            Err(ScanError::Corrupt { .. }) => Ok(None),
+            Err(ScanError::Storage(error)) => Err(error),
         }
     }
 
-    /// Learns the bounds of the timestamps from the index and the first batch.
-    fn resume_times(&mut self, home: &Home) -> Result<(), WalkError> {
+    /// Loads the largest and first timestamps from the time index and the first batch.
+    fn resume_times(&mut self, home: &Home) -> Result<(), ScanError> {
         let last_time = self.time_index.last(|| self.time_index_file(home))?;
         if let Some(entry) = last_time {
             self.last_indexed_timestamp = entry.timestamp;
             let offset = self.base_offset + i64::from(entry.relative_offset);
             self.max_timestamp = MaxTimestamp { timestamp: entry.timestamp, offset }.into();
         }
-        let first = self.walk(home, 0)?.peek(HEADER_BYTES)?;
+        let first = self.scan(home, 0)?.peek(HEADER_BYTES)?;
         self.first_timestamp = first.map(|(_, header)| header.max_timestamp);
         Ok(())
     }
 
-    /// Walks the segment's batches from a position at which one begins.
-    pub(crate) fn walk(&self, home: &Home, position: u32) -> Result<Walk, StorageError> {
-        Ok(Walk::new(self.log(home)?, position, self.size))
+    /// Scans the segment from `position`, which must be the start of a batch.
+    pub(crate) fn scan(&self, home: &Home, position: u32) -> Result<Scanner, StorageError> {
+        Ok(Scanner::new(self.log(home)?, position, self.size))
     }
 
-    /// Walks the segment's batches from one at or before the one that holds `offset`. A damaged
-    /// index costs a walk from the segment's beginning.
-    pub(crate) fn walk_to(&self, home: &Home, offset: i64) -> Result<Walk, StorageError> {
-        let mut walk = self.walk(home, self.position_before(home, offset)?)?;
-        let sound = match walk.peek(HEADERS_READ_BYTES_MIN) {
+    /// Scans the segment from a batch at or before the one that contains `offset`. If the index is
+    /// corrupt, the scan starts at the beginning of the segment.
+    pub(crate) fn scan_to(&self, home: &Home, offset: i64) -> Result<Scanner, StorageError> {
+        let mut scan = self.scan(home, self.position_before(home, offset)?)?;
+        let is_valid = match scan.peek(HEADERS_READ_BYTES_MIN) {
             Ok(first) => first.is_some_and(|(_, header)| header.base_offset <= offset),
-            Err(WalkError::Storage(error)) => return Err(error),
-            Err(WalkError::Corrupt { .. }) => false,
+            Err(ScanError::Storage(error)) => return Err(error),
+            Err(ScanError::Corrupt { .. }) => false,
         };
-        if !sound && walk.position() > 0 {
-            warn_of_damaged_index(walk.path());
-            walk = self.walk(home, 0)?;
+        if !is_valid && scan.position() > 0 {
+            warn_of_corrupt_index(scan.path());
+            scan = self.scan(home, 0)?;
         }
-        Ok(walk)
+        Ok(scan)
     }
 
-    /// Whether nothing was ever written to its files.
+    /// Whether the `.log` file and the offset and time indexes are all empty.
     pub(crate) fn is_blank(&self) -> bool {
         self.size == 0 && self.offset_index.bytes() == 0 && self.time_index.bytes() == 0
     }
 
-    /// Forgets the indexes, to make them anew with [`Self::note`].
+    /// Clears the indexes so that [`Self::index_batch`] can rebuild them.
     pub(crate) fn reset_indexes(&mut self, home: &Home) -> Result<(), StorageError> {
         self.index_file(home)?.truncate(0)?;
         self.time_index_file(home)?.truncate(0)?;
@@ -451,7 +449,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Cuts the segment at a position at which a batch begins.
+    /// Truncates the segment at `position`, which must be the start of a batch.
     pub(crate) fn truncate(
         &mut self,
         home: &Home,
@@ -463,7 +461,7 @@ impl Segment {
         self.offset_index.truncate(&*self.index_file(home)?, |entry| entry.position < position)
     }
 
-    /// Cuts the time index to offsets below `end_offset` and finds the bounds again.
+    /// Truncates the time index to offsets below `end_offset`, and resets the cached timestamps.
     pub(crate) fn truncate_times(
         &mut self,
         home: &Home,
@@ -479,8 +477,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Renames the files of the segment out of the way, except those with a suffix in `kept`.
-    /// Returns their new names.
+    /// Adds `.deleted` to the names of the segment's files, except those with a suffix in `kept`.
+    /// Returns the new paths.
     pub(crate) fn retire(
         &self,
         home: &Home,
@@ -500,7 +498,7 @@ impl Segment {
     }
 }
 
-/// Tolerates the renaming of a missing file.
+/// Returns whether a renamed file existed. A missing file is not an error.
 fn existed(renamed: Result<(), StorageError>) -> Result<bool, StorageError> {
     match renamed {
         Ok(()) => Ok(true),
@@ -509,12 +507,13 @@ fn existed(renamed: Result<(), StorageError>) -> Result<bool, StorageError> {
     }
 }
 
-/// The log goes on without the index: the next unclean start makes it anew, and so does removing it.
-pub(crate) fn warn_of_damaged_index(log: &Path) {
+/// Warns of a corrupt offset index. The log works without it, and rebuilds it when the segment is
+/// recovered or the file has been deleted.
+pub(crate) fn warn_of_corrupt_index(log: &Path) {
     tracing::warn!(log = %log.display(), "the offset index is corrupt; delete it to have it rebuilt");
 }
 
-/// Sizes of a segment's files, 0 where one is missing.
+/// The sizes of a segment's files; 0 for a missing file.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FileSizes {
     pub(crate) log: u32,
@@ -522,11 +521,11 @@ pub(crate) struct FileSizes {
     pub(crate) time_index: u64,
 }
 
-/// An append that did not happen.
+/// A failed append to a segment.
 #[derive(Debug)]
 pub(crate) enum AppendFailure {
-    /// The segment is as it was.
+    /// The segment is unchanged.
     Unchanged(StorageError),
-    /// Bytes of the append may stand after the segment's end: nothing may be appended any more.
-    Damaged(StorageError),
+    /// A partial write may remain at the end of the file, so no further append is allowed.
+    PartialWrite(StorageError),
 }

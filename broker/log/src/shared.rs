@@ -1,8 +1,8 @@
-//! What the logs of one broker share: a bounded set of open files and the budget of the tail cache.
+//! State shared by the logs of a broker: a bounded cache of open files, and the tail cache budget.
 //!
-//! A broker may have more replicas than descriptors, so no log owns one: files are opened when
-//! needed and the set forgets those not used lately (second chance). Whoever holds an `Arc` of a
-//! file keeps it open through that.
+//! A broker may have more replicas than file descriptors, so no log owns a descriptor. Files are
+//! opened on demand, and the cache evicts those not recently used (second-chance algorithm). An
+//! evicted file stays open as long as an `Arc` of it exists.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, VecDeque};
@@ -15,13 +15,13 @@ use crate::disk::{DiskFile, StorageError};
 use crate::lock::lock;
 use crate::tail::Ring;
 
-/// Names an open file. A segment has consecutive ids. Never used again once the file is gone.
+/// The key of a file in the cache. A segment has consecutive ids, and ids are never reused.
 pub(crate) type FileId = u64;
 
-/// The batches and three indexes.
+/// The `.log` file and three indexes.
 pub(crate) const FILES_PER_SEGMENT: u64 = 4;
 
-/// What all logs of one broker share.
+/// The state that all logs of a broker share.
 #[derive(Debug)]
 pub struct Shared {
     files: Mutex<OpenFiles>,
@@ -32,9 +32,8 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// `tail_bytes`: what the tails of all partitions may take together (0: all reads go to disk),
-    /// and so may the idle buffers of those reads.
-    /// `open_files`: how many files stay open.
+    /// `tail_bytes` limits the tail caches of all partitions together (0: all reads go to disk),
+    /// and separately the idle read buffers. `open_files` limits the number of cached open files.
     pub fn new(tail_bytes: usize, open_files: usize) -> Arc<Self> {
         Arc::new(Self {
             files: Mutex::new(OpenFiles {
@@ -49,18 +48,19 @@ impl Shared {
         })
     }
 
-    /// Bytes that the tails of all partitions take now.
+    /// The current size of the tail caches of all partitions.
     pub fn tail_bytes(&self) -> usize {
         self.tails.bytes()
     }
 
-    /// Forgets what was in the tails already when this was called last, and frees idle buffers: call it every few seconds.
+    /// Evicts the tail cache entries that predate the previous call, and frees idle read buffers.
+    /// Call it every few seconds.
     pub fn age_tails(&self) {
         self.tails.age();
         self.buffers.clear();
     }
 
-    /// Files that are open now.
+    /// The number of open files in the cache.
     pub fn open_files(&self) -> usize {
         lock(&self.files).files.len()
     }
@@ -79,7 +79,7 @@ impl Shared {
         lock(&self.files).files.get(&id).map(|known| known.file.clone())
     }
 
-    /// The open file of that id, or the one that `open` opens.
+    /// Returns the cached file with this id, or calls `open` and caches the result.
     pub(crate) fn open(
         &self,
         id: FileId,
@@ -89,7 +89,7 @@ impl Shared {
             known.used = true;
             return Ok(known.file.clone());
         }
-        // Outside the lock: another thread may open it too, and then one of both is kept.
+        // Open outside the lock. If another thread opens the same file, only one handle is kept.
         let file = Arc::new(open().or_else(|error| {
             if !error.is_out_of_descriptors() {
                 return Err(error);
@@ -103,7 +103,7 @@ impl Shared {
         Ok(lock(&self.files).insert(id, file))
     }
 
-    /// Forgets a file that was removed or replaced.
+    /// Evicts a file from the cache, for example after it was removed or replaced.
     pub(crate) fn close(&self, id: FileId) {
         lock(&self.files).files.remove(&id);
     }
@@ -112,7 +112,7 @@ impl Shared {
 #[derive(Debug)]
 struct OpenFiles {
     files: HashMap<FileId, OpenFile>,
-    /// Every open file once, and some that were closed since.
+    /// The eviction queue: one entry per open file, plus stale entries of closed files.
     clock: VecDeque<FileId>,
     limit: usize,
 }

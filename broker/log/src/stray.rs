@@ -1,6 +1,7 @@
 //! The files of strays: logs, or suffixes of logs, that are kept but not served.
 //!
-//! A stray is a partition directory under Kafka's name for one, `<topic>-<partition>.<unique>-stray`.
+//! A stray is a partition directory under Kafka's name for one,
+//! `<topic>-<partition>.<unique>-stray`.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
@@ -13,13 +14,13 @@ use crate::directory;
 use crate::disk::{self, DiskFile, StorageError};
 use crate::log::{Log, LogError};
 use crate::retention::DeletedLog;
-use crate::segment::{Walk, WalkError};
+use crate::segment::{ScanError, Scanner};
 use crate::shared::segment_path;
 
-/// What the broker knows about a stray. Its contents are the broker's concern.
+/// The file with the broker's metadata about a stray. This crate does not interpret it.
 const DESCRIPTION: &str = "janus-stray.json";
 
-/// The extent of a log.
+/// The offset range and size of a log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub start_offset: i64,
@@ -34,7 +35,8 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Reads the batch headers of the last segment of a closed log, up to the first invalid one. Changes nothing.
+    /// Reads the batch headers of the last segment of a closed log, up to the first invalid one.
+    /// Changes nothing.
     pub fn read(directory: &Path) -> Result<Self, LogError> {
         let segments = segments(directory)?;
         let active_base_offset = segments.last().map_or(0, |it| it.0);
@@ -47,15 +49,15 @@ impl Summary {
             is_held: directory.join(directory::HOLD).exists(),
         };
         let Some(last) = segments.iter().rfind(|it| it.1 > 0) else { return Ok(summary) };
-        let mut walk = walk(directory, *last)?;
+        let mut scan = scan(directory, *last)?;
         loop {
-            match walk.next_header() {
+            match scan.next_header() {
                 Ok(Some((_, header))) => {
                     summary.end_offset = summary.end_offset.max(header.next_offset());
                     summary.last_epoch = Some(header.partition_leader_epoch);
                 }
-                Err(WalkError::Storage(error)) => return Err(error.into()),
-                Ok(None) | Err(WalkError::Corrupt { .. }) => return Ok(summary),
+                Err(ScanError::Storage(error)) => return Err(error.into()),
+                Ok(None) | Err(ScanError::Corrupt { .. }) => return Ok(summary),
             }
         }
     }
@@ -85,7 +87,7 @@ pub fn read_description(directory: &Path) -> Result<Option<Vec<u8>>, StorageErro
     disk::read_small(&directory.join(DESCRIPTION))
 }
 
-/// Durable on return.
+/// Writes the broker's metadata about a stray. The file is durable on return.
 pub fn write_description(directory: &Path, description: &[u8]) -> Result<(), StorageError> {
     disk::write_atomically(&directory.join(DESCRIPTION), description)?;
     disk::sync_directory(directory)
@@ -101,7 +103,8 @@ pub fn write_topic_id(directory: &Path, topic_id: Uuid) -> Result<(), StorageErr
     directory::metadata_file(directory)?.sync()
 }
 
-/// A planned copy of the end of a log. Execute it without the partition's lock, while the log is not compacted.
+/// A planned copy of the end of a log. Execute it without the partition's lock, while the log is
+/// not compacted.
 #[derive(Debug)]
 pub struct SuffixCopy {
     pub summary: Summary,
@@ -114,8 +117,8 @@ pub struct SuffixCopy {
 }
 
 impl SuffixCopy {
-    /// Creates the stray at [`path_for`] `unique`, durably. Until it is complete it has the name of a deleted log,
-    /// so a crash leaves no partial stray.
+    /// Creates the stray at [`path_for`] `unique`, durably. Until it is complete it has the name of
+    /// a deleted log, so a crash leaves no partial stray.
     pub fn execute(&self, unique: Uuid, description: &[u8]) -> Result<(), StorageError> {
         let partial = directory::retired_path(&self.directory, unique, "delete");
         if let Err(error) = self.write(&partial, description) {
@@ -186,8 +189,8 @@ impl Log {
     /// Appends the batches of a stray with their offsets and epochs, and syncs the log.
     pub fn append_stray(&mut self, stray: &Path, now_ms: i64) -> Result<(), SpliceError> {
         for segment in segments(stray)? {
-            let mut walk = walk(stray, segment)?;
-            while let Some((_, _, batch)) = walk.next_batch().map_err(LogError::from)? {
+            let mut scan = scan(stray, segment)?;
+            while let Some((_, _, batch)) = scan.next_batch().map_err(LogError::from)? {
                 self.append_as_follower(batch, now_ms)?;
             }
         }
@@ -205,7 +208,7 @@ fn segments(directory: &Path) -> Result<Vec<(i64, u64)>, LogError> {
     Ok(segments)
 }
 
-fn walk(directory: &Path, (base_offset, len): (i64, u64)) -> Result<Walk, LogError> {
+fn scan(directory: &Path, (base_offset, len): (i64, u64)) -> Result<Scanner, LogError> {
     let path = segment_path(directory, base_offset, "log");
-    Ok(Walk::new(Arc::new(DiskFile::open(&path)?), 0, directory::size_of(&path, len)?))
+    Ok(Scanner::new(Arc::new(DiskFile::open(&path)?), 0, directory::size_of(&path, len)?))
 }

@@ -1,11 +1,10 @@
-//! The tail of a log in memory: what was appended last, by reference count.
+//! The tail cache: the most recently appended batches of a log, held by reference count.
 //!
-//! Followers and consumers that keep up read from here and never touch the disk. All tails together
-//! have one budget: the broker remembers the order of all appends, and when the budget is exceeded
-//! the oldest append of any partition goes first. So an idle partition loses its tail to busy ones,
-//! and what remains of a tail is always one piece that ends at the log's end. What nobody read in its
-//! first seconds goes too: readers that are further behind are served by the page cache, and a
-//! broker without work gives its memory back.
+//! Followers and consumers that are caught up read from this cache and never touch the disk. All
+//! tails share one budget. The broker tracks the order of all appends, and evicts the oldest append
+//! of any partition when the budget is exceeded. An idle partition therefore loses its tail to busy
+//! ones, and a tail is always contiguous and ends at the log end offset. Entries are also evicted
+//! after a few seconds: the page cache serves lagging readers, and an idle broker frees its memory.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -14,12 +13,12 @@ use bytes::Bytes;
 
 use crate::lock::lock;
 
-/// What an entry costs beyond its bytes: its place in two queues and the header of a buffer.
+/// The memory overhead of an entry: its slots in two queues and a buffer header.
 const ENTRY_BYTES: usize = 128;
-/// How many of the newest entries are searched one by one.
+/// How many of the newest entries are searched linearly.
 const RECENT_ENTRIES: usize = 16;
 
-/// The order of all appends of a broker, and what they cost.
+/// The broker-wide eviction queue of cached appends, with their total size.
 #[derive(Debug)]
 pub(crate) struct Ring {
     appends: Mutex<Appends>,
@@ -30,7 +29,7 @@ pub(crate) struct Ring {
 struct Appends {
     queue: VecDeque<(Arc<Tail>, u64, usize)>,
     bytes: usize,
-    /// Appends since the ring was last told to age.
+    /// The number of appends since the last call of `Ring::age`.
     young: usize,
 }
 
@@ -43,7 +42,7 @@ impl Ring {
         lock(&self.appends).bytes
     }
 
-    /// Counts an append that is in `tail` already; makes room by evicting the oldest ones.
+    /// Accounts for an append that is already in `tail`, and evicts the oldest ones if over budget.
     fn count(&self, tail: &Arc<Tail>, sequence: u64, bytes: usize) {
         let mut appends = lock(&self.appends);
         appends.bytes += bytes;
@@ -54,12 +53,12 @@ impl Ring {
         evict(evicted);
     }
 
-    /// Forgets the appends that were there already when this was called last.
+    /// Evicts the appends that predate the previous call.
     pub(crate) fn age(&self) {
         let mut appends = lock(&self.appends);
         let evicted = appends.evict_while(|appends| appends.queue.len() > appends.young);
         appends.young = 0;
-        // A queue that was long once keeps its room.
+        // Release the capacity that the queue retains from its peak size.
         if appends.queue.is_empty() {
             appends.queue = VecDeque::new();
         }
@@ -69,10 +68,10 @@ impl Ring {
 }
 
 impl Appends {
-    /// Takes out the oldest appends, as long as something demands it.
-    fn evict_while(&mut self, demanded: impl Fn(&Self) -> bool) -> Vec<(Arc<Tail>, u64)> {
+    /// Dequeues the oldest appends while the condition holds.
+    fn evict_while(&mut self, condition: impl Fn(&Self) -> bool) -> Vec<(Arc<Tail>, u64)> {
         let mut evicted = Vec::new();
-        while demanded(self) {
+        while condition(self) {
             let Some((tail, sequence, bytes)) = self.queue.pop_front() else { break };
             self.bytes -= bytes;
             evicted.push((tail, sequence));
@@ -129,20 +128,21 @@ impl Tail {
         ring.count(self, sequence, cost);
     }
 
-    /// The entries from the one that holds `offset` on, until `enough` says stop. `None` where the
-    /// tail does not reach back to `offset`.
+    /// Returns the entries from the one that contains `offset` until `enough` returns true, or
+    /// `None` if the tail starts after `offset`.
     pub(crate) fn from(
         &self,
         offset: i64,
         mut enough: impl FnMut(&TailEntry) -> bool,
     ) -> Option<Vec<TailEntry>> {
         let entries = lock(&self.entries);
-        // With gaps between batches, the first entry may begin after an offset it stands for; only
-        // the disk knows that.
+        // An offset before the first entry may be in a gap or in an evicted batch. Only a disk read
+        // can tell which.
         if entries.queue.front().is_none_or(|first| offset < first.base_offset) {
             return None;
         }
-        // Most readers are at the end, and a binary search over a long tail misses the CPU cache at every step.
+        // Most readers are at the end, and a binary search over a long tail misses the CPU cache at
+        // every step.
         let recent = entries.queue.iter().rev().take(RECENT_ENTRIES);
         let start = match recent.take_while(|entry| entry.last_offset >= offset).count() {
             RECENT_ENTRIES => entries.queue.partition_point(|entry| entry.last_offset < offset),
@@ -158,7 +158,7 @@ impl Tail {
         Some(found)
     }
 
-    /// Forgets what begins before `offset`: the disk holds something else there now.
+    /// Evicts the entries that start before `offset`, after compaction has rewritten them on disk.
     pub(crate) fn forget_before(&self, offset: i64) {
         let mut entries = lock(&self.entries);
         while entries.queue.front().is_some_and(|entry| entry.base_offset < offset) {
@@ -166,7 +166,7 @@ impl Tail {
         }
     }
 
-    /// Forgets everything; what the ring counted it forgets in its order.
+    /// Removes all entries. The ring keeps accounting for them until it evicts them in order.
     pub(crate) fn clear(&self) {
         lock(&self.entries).queue = VecDeque::new();
     }
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_old_goes_and_what_is_young_stays() {
+    fn aging_evicts_entries_older_than_the_previous_call() {
         let (ring, busy, idle) = (Ring::new(1 << 20), Arc::new(Tail::default()), Arc::default());
         let push = |tail: &Arc<Tail>, offset| {
             tail.push(&ring, offset, offset, Bytes::from_static(b"batch"));

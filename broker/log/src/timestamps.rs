@@ -1,4 +1,4 @@
-//! Offsets by timestamp (ListOffsets): planned by the time index, found by opening one batch.
+//! Finds offsets by timestamp (ListOffsets), using the time index and then decoding a batch.
 
 use std::cmp::Reverse;
 use std::ops::Range;
@@ -7,9 +7,10 @@ use records::{BatchHeader, NO_TIMESTAMP, Record, RecordIter};
 
 use crate::log::Log;
 use crate::read::ReadError;
-use crate::segment::{MaxTimestamp, Segment, Walk};
+use crate::segment::{MaxTimestamp, Scanner, Segment};
 
-/// Candidates for a search: the second one serves where DeleteRecords cut into the first.
+/// The number of segments to search. The second is needed if DeleteRecords has removed the matching
+/// records of the first.
 const SEGMENTS_MAX: usize = 2;
 
 /// A record found by its timestamp.
@@ -30,9 +31,10 @@ pub struct TimestampSearch {
 #[derive(Debug)]
 enum Target {
     /// The first record with this timestamp or a later one.
-    AtOrAfter(Vec<Walk>, i64),
-    /// The first record with the largest timestamp. Each walk has the largest one of its segment.
-    Largest(Vec<(Walk, i64)>),
+    AtOrAfter(Vec<Scanner>, i64),
+    /// The first record with the largest timestamp. Each scanner is paired with the largest
+    /// timestamp of its segment.
+    Largest(Vec<(Scanner, i64)>),
 }
 
 /// The records that a search may return.
@@ -50,7 +52,7 @@ impl Log {
         timestamp: i64,
         limit_offset: i64,
     ) -> Result<TimestampSearch, ReadError> {
-        let mut walks = Vec::new();
+        let mut scans = Vec::new();
         for (index, segment) in self.segments.iter().enumerate() {
             let end = self.segments.get(index + 1).map_or(self.log_end_offset, |it| it.base_offset);
             let max = segment.max_timestamp(&self.home)?;
@@ -58,19 +60,20 @@ impl Log {
                 continue;
             }
             let from = segment.offset_before(&self.home, timestamp)?.max(self.log_start_offset);
-            walks.push(segment.walk_to(&self.home, from)?);
-            if walks.len() == SEGMENTS_MAX {
+            scans.push(segment.scan_to(&self.home, from)?);
+            if scans.len() == SEGMENTS_MAX {
                 break;
             }
         }
-        Ok(self.search(Target::AtOrAfter(walks, timestamp), limit_offset))
+        Ok(self.search(Target::AtOrAfter(scans, timestamp), limit_offset))
     }
 
-    /// Plans the search for the first record with the largest timestamp from the log start offset up
-    /// to `limit_offset`.
+    /// Plans the search for the first record with the largest timestamp from the log start offset
+    /// up to `limit_offset`.
     pub fn offset_of_max_timestamp(&self, limit_offset: i64) -> Result<TimestampSearch, ReadError> {
-        let mut walks = Vec::new();
-        // The best of the segments whose largest timestamp is certainly in range.
+        let mut scans = Vec::new();
+        // The segment with the largest timestamp, among those whose maximum is known to be in
+        // range.
         let mut best: Option<(&Segment, MaxTimestamp)> = None;
         for (index, segment) in self.segments.iter().enumerate() {
             let end = self.segments.get(index + 1).map_or(self.log_end_offset, |it| it.base_offset);
@@ -79,25 +82,25 @@ impl Log {
             }
             let Some(max) = segment.max_timestamp(&self.home)? else { continue };
             if segment.base_offset < self.log_start_offset || max.offset >= limit_offset {
-                walks.push((self.walk_to_max(segment, max, limit_offset)?, max.timestamp));
+                scans.push((self.scan_to_max(segment, max, limit_offset)?, max.timestamp));
             } else if best.is_none_or(|(_, best)| max.timestamp > best.timestamp) {
                 best = Some((segment, max));
             }
         }
         if let Some((segment, max)) = best {
-            walks.push((self.walk_to_max(segment, max, limit_offset)?, max.timestamp));
+            scans.push((self.scan_to_max(segment, max, limit_offset)?, max.timestamp));
         }
-        Ok(self.search(Target::Largest(walks), limit_offset))
+        Ok(self.search(Target::Largest(scans), limit_offset))
     }
 
     /// Starts at a time index entry before `limit_offset`: earlier batches have smaller timestamps.
     /// If DeleteRecords may have removed that entry's record, starts at the log start offset.
-    fn walk_to_max(
+    fn scan_to_max(
         &self,
         segment: &Segment,
         max: MaxTimestamp,
         limit_offset: i64,
-    ) -> Result<Walk, ReadError> {
+    ) -> Result<Scanner, ReadError> {
         let mut from = segment.base_offset;
         // The index is keyed by time, so step back exponentially.
         for exponent in 0..63 {
@@ -108,7 +111,7 @@ impl Log {
                 break;
             }
         }
-        Ok(segment.walk_to(&self.home, from.max(self.log_start_offset))?)
+        Ok(segment.scan_to(&self.home, from.max(self.log_start_offset))?)
     }
 
     fn search(&self, target: Target, limit_offset: i64) -> TimestampSearch {
@@ -122,8 +125,8 @@ impl TimestampSearch {
     /// Reads batch headers, and the records of the few batches that can hold the result.
     pub fn execute(self) -> Result<Option<TimestampOffset>, ReadError> {
         match self.target {
-            Target::AtOrAfter(walks, timestamp) => self.scope.at_or_after(walks, timestamp),
-            Target::Largest(walks) => self.scope.largest(walks),
+            Target::AtOrAfter(scans, timestamp) => self.scope.at_or_after(scans, timestamp),
+            Target::Largest(scans) => self.scope.largest(scans),
         }
     }
 }
@@ -131,16 +134,16 @@ impl TimestampSearch {
 impl Scope {
     fn at_or_after(
         &self,
-        walks: Vec<Walk>,
+        scans: Vec<Scanner>,
         timestamp: i64,
     ) -> Result<Option<TimestampOffset>, ReadError> {
         let mut found = None;
-        for mut walk in walks {
+        for mut scan in scans {
             while found.is_none()
-                && let Some((at, header)) = self.next_header(&mut walk)?
+                && let Some((at, header)) = self.next_header(&mut scan)?
             {
                 if header.max_timestamp >= timestamp {
-                    self.visit(&mut walk, at, &header, |record| {
+                    self.visit(&mut scan, at, &header, |record| {
                         found = found.or((record.timestamp >= timestamp).then_some(record));
                     })?;
                 }
@@ -149,7 +152,7 @@ impl Scope {
         Ok(found)
     }
 
-    fn largest(&self, walks: Vec<(Walk, i64)>) -> Result<Option<TimestampOffset>, ReadError> {
+    fn largest(&self, scans: Vec<(Scanner, i64)>) -> Result<Option<TimestampOffset>, ReadError> {
         let rank = |record: TimestampOffset| (record.timestamp, Reverse(record.offset));
         let mut found = None;
         let mut consider = |record: TimestampOffset| {
@@ -157,14 +160,14 @@ impl Scope {
                 found = Some(record);
             }
         };
-        for (mut walk, segment_max) in walks {
+        for (mut scan, segment_max) in scans {
             let mut best: Option<(u32, BatchHeader)> = None;
-            while let Some((at, header)) = self.next_header(&mut walk)? {
+            while let Some((at, header)) = self.next_header(&mut scan)? {
                 if header.base_offset < self.offsets.start
                     || header.next_offset() > self.offsets.end
                 {
                     // The header's timestamp may belong to a record that is out of range.
-                    self.visit(&mut walk, at, &header, &mut consider)?;
+                    self.visit(&mut scan, at, &header, &mut consider)?;
                 } else if best.is_none_or(|(_, best)| header.max_timestamp > best.max_timestamp) {
                     best = Some((at, header));
                     if header.max_timestamp >= segment_max {
@@ -173,16 +176,16 @@ impl Scope {
                 }
             }
             if let Some((at, header)) = best {
-                self.visit(&mut walk, at, &header, &mut consider)?;
+                self.visit(&mut scan, at, &header, &mut consider)?;
             }
         }
         Ok(found)
     }
 
     /// The next batch that has records and overlaps the range.
-    fn next_header(&self, walk: &mut Walk) -> Result<Option<(u32, BatchHeader)>, ReadError> {
-        let unreadable = |error| ReadError::of_walk(error, self.offsets.start);
-        while let Some((at, header)) = walk.next_header().map_err(unreadable)? {
+    fn next_header(&self, scan: &mut Scanner) -> Result<Option<(u32, BatchHeader)>, ReadError> {
+        let unreadable = |error| ReadError::from_scan(error, self.offsets.start);
+        while let Some((at, header)) = scan.next_header().map_err(unreadable)? {
             if header.base_offset >= self.offsets.end {
                 break;
             }
@@ -196,15 +199,15 @@ impl Scope {
     /// Calls `visit` for each record of a batch that is in range.
     fn visit(
         &self,
-        walk: &mut Walk,
+        scan: &mut Scanner,
         at: u32,
         header: &BatchHeader,
         mut visit: impl FnMut(TimestampOffset),
     ) -> Result<(), ReadError> {
         let offset = header.base_offset;
-        let batch = walk.batch(at, header).map_err(|error| ReadError::of_walk(error, offset))?;
+        let batch = scan.batch(at, header).map_err(|error| ReadError::from_scan(error, offset))?;
         let corrupt = |error| ReadError::Corrupt {
-            path: walk.path().to_owned(),
+            path: scan.path().to_owned(),
             position: at.into(),
             offset,
             error,

@@ -9,7 +9,8 @@ use crate::log::Log;
 use crate::verification::{TransactionalWrite, VerificationGuard};
 
 impl Log {
-    /// The exclusive limit of `read_committed` consumers: every transaction that starts below it has a replicated marker.
+    /// The exclusive limit of `read_committed` consumers: every transaction that starts below it
+    /// has a replicated marker.
     pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
         let unstable = match self.producers_are_stale {
             true => Some(self.log_start_offset),
@@ -25,13 +26,14 @@ impl Log {
         self.producers.unstable.forget_replicated(high_watermark);
     }
 
-    /// When the oldest open transaction first wrote to this replica. After a restart it may be a later time.
+    /// When the oldest open transaction first wrote to this replica. After a restart it may be a
+    /// later time.
     pub fn oldest_transaction_start_ms(&self) -> Option<i64> {
         self.producers.unstable.oldest_start_ms()
     }
 
-    /// Takes the guard under which a batch may open a transaction once the coordinator has confirmed it. `None` if the
-    /// transaction is already open.
+    /// Returns the verification guard with which a batch may open a transaction once the
+    /// coordinator has confirmed it, or `None` if the transaction is already open.
     pub fn start_verification(
         &mut self,
         write: &TransactionalWrite,
@@ -45,7 +47,8 @@ impl Log {
         Ok(Some(self.verifications.start(write, unused, now_ms)))
     }
 
-    /// Whether the marker is stale: its producer has a higher epoch in this log, or has opened its next transaction.
+    /// Whether the marker is stale: its producer has a higher epoch in this log, or has opened its
+    /// next transaction.
     pub fn supersedes(&self, marker: &Marker) -> bool {
         self.producers.supersedes(marker)
     }

@@ -1,7 +1,8 @@
 //! Removes records from the end of a log.
 //!
-//! A follower learns the high watermark one fetch late, so it cannot prove that a diverging tail was never committed.
-//! Such a tail is kept for a while in a `.truncated` file beside the segments, and so is a torn one.
+//! A follower learns the high watermark one fetch late, so it cannot prove that a diverging tail
+//! was never committed. Such a tail is kept for a while in a `.truncated` file beside the segments,
+//! and so is a torn one.
 
 use crate::directory::{self, TailCopy};
 use crate::disk::{self, StorageError};
@@ -15,12 +16,12 @@ use crate::shared::segment_path;
 const TAIL_COPY_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 impl Log {
-    /// Removes everything from `offset` on. Returns the new log end offset, which is lower if `offset` is inside a
-    /// batch or a gap.
+    /// Removes everything from `offset` on. Returns the new log end offset, which is lower if
+    /// `offset` is inside a batch or a gap.
     pub fn truncate_to(&mut self, offset: i64, reason: Reason) -> Result<i64, LogError> {
         if offset >= self.log_end_offset {
-            // A leader that appended nothing has an epoch that its successor lacks. If that entry stayed, the two
-            // logs would be reported as diverging forever.
+            // A leader that appended nothing has an epoch that its successor lacks. If that entry
+            // stayed, the two logs would be reported as diverging forever.
             self.epochs_unwritten |= self.epochs.truncate_end(self.log_end_offset);
             self.write_epochs()?;
             return Ok(self.log_end_offset);
@@ -47,8 +48,8 @@ impl Log {
         Ok(end_offset)
     }
 
-    /// Removes everything from a corrupt batch on, or the whole log if that batch cannot be located. Only for a
-    /// replica outside the ISR and the ELR: it removes committed records.
+    /// Removes everything from a corrupt batch on, or the whole log if that batch cannot be
+    /// located. Only for a replica outside the ISR and the ELR: it removes committed records.
     pub fn truncate_damaged(&mut self, offset: i64) -> Result<i64, LogError> {
         let start_offset = self.log_start_offset;
         self.truncate_to(offset.max(start_offset), Reason::Corrupt).or_else(|error| {
@@ -69,8 +70,9 @@ impl Log {
         let removal = Removal::begin(&self.home.directory, extent, reason);
         self.truncations += 1;
         self.tail.clear();
-        // Stays set after a failure. The log has a segment at every step, so the call can be retried.
-        self.damaged = true;
+        // Stays set after a failure. The log has a segment at every step, so the call can be
+        // retried.
+        self.has_failed = true;
         loop {
             self.remove_segment_files(0, &removal)?;
             if self.segments.len() == 1 {
@@ -80,7 +82,7 @@ impl Log {
         }
         self.segments[0] = Segment::without_file(&self.home, offset, 0);
         self.segments[0].create_file(&self.home)?;
-        self.damaged = false;
+        self.has_failed = false;
         self.directory_changes += 1;
         self.log_start_offset = offset;
         self.log_end_offset = offset;
@@ -94,12 +96,12 @@ impl Log {
         self.producers_are_stale = false;
         self.verifications.clear();
         self.snapshot_offset = -1;
-        self.damage = None;
+        self.first_corrupt_offset = None;
         replay::remove_snapshots(&self.home.directory)?;
         Ok(())
     }
 
-    /// The offset from which this may be the only copy of committed records. It survives restarts.
+    /// The offset from which this log may be the only copy of committed records. It is persisted.
     pub fn hold(&self) -> Option<i64> {
         self.hold
     }
@@ -125,8 +127,8 @@ impl Log {
         if offset <= found.base_offset {
             return Ok(Cut { segment, position: 0, offset });
         }
-        let mut walk = found.walk_to(&self.home, offset)?;
-        while let Some((position, header)) = walk.next_header()? {
+        let mut scan = found.scan_to(&self.home, offset)?;
+        while let Some((position, header)) = scan.next_header()? {
             if header.last_offset() >= offset {
                 return Ok(Cut { segment, position, offset: offset.min(header.base_offset) });
             }
@@ -197,7 +199,7 @@ impl Log {
         copy
     }
 
-    /// Retires the copies that are too old, or entirely below the log start offset.
+    /// Schedules the deletion of tail copies that have expired or are below the log start offset.
     pub(crate) fn expire_tail_copies(&mut self, now_ms: i64) -> Result<(), StorageError> {
         let is_expired = |copy: &mut TailCopy| {
             copy.end_offset <= self.log_start_offset

@@ -1,4 +1,5 @@
-//! The transactions that hold back the last stable offset: open ones, and those whose marker is not replicated.
+//! The transactions that hold back the last stable offset: open ones, and those whose marker is not
+//! replicated.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
@@ -9,7 +10,8 @@ use mutants::Mutant;
 pub(crate) struct Unstable {
     /// The start time of each open transaction, by first offset.
     open: BTreeMap<i64, i64>,
-    /// From the first offset to the marker. Both ascend: a transaction inside another one never decides the result.
+    /// The range from the first offset to the marker of each completed transaction. Both bounds
+    /// ascend: a transaction nested in another one never determines the last stable offset.
     ended: VecDeque<Range<i64>>,
 }
 
@@ -46,7 +48,7 @@ impl Unstable {
         }
     }
 
-    /// Takes over the transactions that ended below `offset`, which a snapshot at that offset lacks.
+    /// Copies the transactions that ended below `offset`, which a snapshot at that offset lacks.
     pub(crate) fn inherit(&mut self, previous: &Self, offset: i64) {
         self.ended = previous.ended.iter().filter(|it| it.end < offset).cloned().collect();
     }

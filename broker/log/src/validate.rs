@@ -34,8 +34,8 @@ impl Validated {
         Self::within(&record_set, config, now_ms, &mut budget_bytes)
     }
 
-    /// Like [`Self::new`], but subtracts decompressed bytes from `budget_bytes`, and stops early with
-    /// [`AppendError::DecompressedTooLarge`] if that runs out.
+    /// Like [`Self::new`], but subtracts decompressed bytes from `budget_bytes`, and stops early
+    /// with [`AppendError::DecompressedTooLarge`] if that runs out.
     pub fn within(
         record_set: &Bytes,
         config: &LogConfig,
@@ -45,7 +45,7 @@ impl Validated {
         *budget_bytes = config.inflated_bytes_max().min(*budget_bytes);
         let validator = Validator { config, now_ms };
         let mut batches = Batches::with_capacity(1);
-        // Started at the first batch that is rewritten.
+        // The output buffer, allocated only when the first batch has to be rewritten.
         let mut copy: Option<Vec<u8>> = None;
         let (mut read, mut bytes) = (0, 0);
         while read < record_set.len() {
@@ -126,8 +126,8 @@ impl Validator<'_> {
         Ok(())
     }
 
-    /// Checks the records and corrects `header.max_timestamp`. Returns the target codec if the batch
-    /// must be rewritten.
+    /// Checks the records and corrects `header.max_timestamp`. Returns the target codec if the
+    /// batch must be rewritten.
     fn records(
         &self,
         header: &mut BatchHeader,

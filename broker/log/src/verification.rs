@@ -1,14 +1,16 @@
 //! Verification guards (KIP-890).
 //!
-//! A batch that lands after its transaction's marker would open a transaction that no coordinator ends. So the leader
-//! takes a guard, asks the coordinator, and appends a transaction's first batch only if no marker has voided the guard.
+//! A batch that lands after its transaction's marker would open a transaction that no coordinator
+//! ends. So the leader takes a guard, asks the coordinator, and appends a transaction's first batch
+//! only if no marker has voided the guard.
 
 use std::collections::BTreeMap;
 
 use mutants::Mutant;
 use records::{BatchHeader, Marker};
 
-/// Producers per log with a verification that has not led to an append. Beyond this the oldest is evicted.
+/// Producers per log with a verification that has not led to an append. Beyond this the oldest is
+/// evicted.
 const PENDING_MAX: usize = 10_000;
 /// Longer than a verification takes, and than a producer waits before a retry.
 const PENDING_EXPIRATION_MS: i64 = 10 * 60 * 1000;
@@ -77,7 +79,7 @@ impl Verifications {
         (pending.producer_epoch == header.producer_epoch).then_some(pending.first_sequence)
     }
 
-    /// The producer's transaction is open in the log.
+    /// Removes the verification state once the producer's transaction is open in the log.
     pub(crate) fn finish(&mut self, header: &BatchHeader) {
         if self
             .0
@@ -88,7 +90,8 @@ impl Verifications {
         }
     }
 
-    /// A marker that bumps the epoch fences its own transaction's batches, and must spare the guard of the next
+    /// Invalidates the producer's guard when a marker is appended. A marker that bumps the epoch
+    /// already fences its own transaction's batches, and must keep the guard of the next
     /// transaction, which starts while the markers are being written.
     pub(crate) fn void(&mut self, marker: &Marker) {
         let is_next =

@@ -7,7 +7,7 @@ use records::{BatchBuilder, BatchError, BatchHeader, ControlRecord, Record, Reco
 use super::Cleaning;
 
 impl Cleaning<'_> {
-    /// What remains of a batch of data, if anything.
+    /// Returns the data batch with only its retained records, or `None` to drop it.
     pub(super) fn filter_records(
         &self,
         header: &BatchHeader,
@@ -33,7 +33,7 @@ impl Cleaning<'_> {
         builder.build().map(Some)
     }
 
-    /// What remains of a batch that loses all its records.
+    /// Returns an empty batch if the header must be retained, or `None` to drop the batch.
     pub(super) fn without_records(
         &self,
         header: &BatchHeader,
@@ -46,7 +46,8 @@ impl Cleaning<'_> {
         builder.build().map(Some)
     }
 
-    /// What remains of a control batch. A marker is never emptied, so its index entry lives exactly as long as it does.
+    /// Returns the control batch to retain, if any. A marker is never emptied, so its transaction
+    /// index entry lives exactly as long as the marker.
     pub(super) fn filter_marker(
         &mut self,
         header: &BatchHeader,
@@ -70,8 +71,9 @@ impl Cleaning<'_> {
             }
             return builder.build().map(Some);
         }
-        // The transaction's records were superseded by others below the first dirty offset. A replica that has not
-        // compacted that far may still have them, and pass them on to a new replica that then needs the marker.
+        // The transaction's records were superseded by others below the first dirty offset. A
+        // replica that has not compacted that far may still have them, and pass them on to a new
+        // replica that then needs the marker.
         let required = header.next_offset().max(self.plan.cleanable.first_dirty_offset);
         let is_unused =
             self.plan.removal_bound >= required || mutants::active(Mutant::DropMarkerEarly);
@@ -91,7 +93,8 @@ impl Cleaning<'_> {
         is_latest && !is_expired
     }
 
-    /// Whether the batch holds the last offset of the cleaning, or the last sequence or epoch of an active producer.
+    /// Whether the batch holds the last offset of the cleaning, or the last sequence or epoch of an
+    /// active producer.
     fn needs_header(&self, header: &BatchHeader) -> bool {
         let is_last_of_producer = self.plan.producers.get(&header.producer_id).is_some_and(|it| {
             match header.is_control() {

@@ -1,4 +1,4 @@
-//! What a pass of the cleaner knows about the transactions that it crosses.
+//! Tracks transactions during one pass of the cleaner, like Kafka's `CleanedTransactionMetadata`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -44,7 +44,8 @@ impl<'a> Transactions<'a> {
         Ok(next.map(|(_, it)| *it).filter(|it| it.first_offset <= offset))
     }
 
-    /// Counts a batch even if this pass removes it: a crash may swap in only some of the cleaned segments.
+    /// Counts a batch even if this pass removes it: a crash may swap in only some of the cleaned
+    /// segments.
     pub(super) fn observe(&mut self, header: &BatchHeader) {
         if header.is_transactional() {
             self.open.insert(header.producer_id);

@@ -6,7 +6,7 @@ use super::{Home, Segment};
 use crate::abort_index::{AbortIndex, AbortedTransaction};
 use crate::disk::{self, DiskFile, StorageError};
 
-/// Added to the segment's file id.
+/// The file id of the transaction index, relative to that of the segment.
 const FILE_NUMBER: u64 = 3;
 
 impl Segment {
@@ -23,10 +23,11 @@ impl Segment {
         Ok(())
     }
 
-    /// Has the index rebuilt, even if the process is killed first: a missing file would mean "no aborts".
+    /// Marks the index for a rebuild, also on disk in case the process crashes first. A missing
+    /// file would mean that the segment has no aborts.
     pub(crate) fn invalidate_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
         if !std::mem::replace(&mut self.aborts_are_lost, true) {
-            // Shorter than an entry, and needs no disk space.
+            // A one-byte file is invalid, because it is shorter than an entry, and needs no space.
             DiskFile::open_or_create(&self.path(home, "txnindex"))?.truncate(1)?;
         }
         Ok(())

@@ -8,36 +8,36 @@ use records::{BatchError, BatchHeader, HEADER_BYTES};
 
 use crate::disk::{DiskFile, StorageError};
 
-/// Bytes that a walk over headers reads at first, and at once when it goes on.
+/// The initial read size of a header scan. It doubles up to `HEADERS_READ_BYTES`.
 pub(super) const HEADERS_READ_BYTES_MIN: usize = 4 * 1024;
 const HEADERS_READ_BYTES: usize = 64 * 1024;
-/// Bytes that a walk over whole batches reads at once.
+/// The read size of a scan over whole batches.
 const BATCHES_READ_BYTES: usize = 1024 * 1024;
 
-/// Why a walk stopped before the end.
+/// Why a scan stopped before the end of the segment.
 #[derive(Debug, thiserror::Error)]
-pub enum WalkError {
+pub enum ScanError {
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The bytes at that position are no batch.
+    /// There is no valid batch at `position`.
     #[error("{} at byte {position}: {error}", path.display())]
     Corrupt { path: PathBuf, position: u64, error: BatchError },
 }
 
 /// Reads the batches of a segment's file in order.
 #[derive(Debug)]
-pub(crate) struct Walk {
+pub(crate) struct Scanner {
     file: Arc<DiskFile>,
     position: u32,
     end: u32,
     /// Bytes of the file from `buffer_at` on.
     buffer: Bytes,
     buffer_at: u32,
-    /// What the next read of headers takes.
+    /// The size of the next read of headers.
     headers_read_bytes: usize,
 }
 
-impl Walk {
+impl Scanner {
     pub(crate) fn new(file: Arc<DiskFile>, position: u32, end: u32) -> Self {
         let headers_read_bytes = HEADERS_READ_BYTES_MIN;
         Self { file, position, end, buffer: Bytes::new(), buffer_at: position, headers_read_bytes }
@@ -53,7 +53,7 @@ impl Walk {
     }
 
     /// The next batch's position and header; its records are not read.
-    pub(crate) fn next_header(&mut self) -> Result<Option<(u32, BatchHeader)>, WalkError> {
+    pub(crate) fn next_header(&mut self) -> Result<Option<(u32, BatchHeader)>, ScanError> {
         let buffer_at = self.buffer_at;
         let Some((at, header)) = self.peek(self.headers_read_bytes)? else { return Ok(None) };
         if self.buffer_at != buffer_at {
@@ -63,16 +63,16 @@ impl Walk {
         Ok(Some((at, header)))
     }
 
-    /// The next batch as a whole. Its CRC is not checked.
-    pub(crate) fn next_batch(&mut self) -> Result<Option<(u32, BatchHeader, Bytes)>, WalkError> {
+    /// Returns the next batch with its records. Its CRC is not checked.
+    pub(crate) fn next_batch(&mut self) -> Result<Option<(u32, BatchHeader, Bytes)>, ScanError> {
         let Some((at, header)) = self.peek(BATCHES_READ_BYTES)? else { return Ok(None) };
         let batch = self.batch(at, &header)?;
         self.position = at + header.size_bytes() as u32;
         Ok(Some((at, header, batch)))
     }
 
-    /// The bytes of a batch that the walk has just passed.
-    pub(crate) fn batch(&mut self, at: u32, header: &BatchHeader) -> Result<Bytes, WalkError> {
+    /// The bytes of a batch whose header the scanner has just returned.
+    pub(crate) fn batch(&mut self, at: u32, header: &BatchHeader) -> Result<Bytes, ScanError> {
         let len = header.size_bytes();
         self.fill(at, len, BATCHES_READ_BYTES)?;
         let start = (at - self.buffer_at) as usize;
@@ -85,19 +85,19 @@ impl Walk {
         }
     }
 
-    /// Goes on behind a damaged batch, where the next one begins that is whole and `fits`. False:
-    /// there is none.
-    pub(crate) fn skip_damage(
+    /// Skips a corrupt batch by searching for the next one that has a valid CRC and satisfies
+    /// `fits`. Returns false if there is none.
+    pub(crate) fn skip_corrupt(
         &mut self,
-        damaged: u32,
+        corrupt_position: u32,
         fits: impl Fn(&BatchHeader) -> bool,
     ) -> Result<bool, StorageError> {
-        for at in damaged + 1..self.end {
-            let room = (self.end - at) as usize;
+        for at in corrupt_position + 1..self.end {
+            let remaining = (self.end - at) as usize;
             self.fill(at, HEADER_BYTES, BATCHES_READ_BYTES)?;
             let header = BatchHeader::parse(&self.buffer[(at - self.buffer_at) as usize..]);
             let Ok(header) = header else { continue };
-            if header.size_bytes() > room || !fits(&header) {
+            if header.size_bytes() > remaining || !fits(&header) {
                 continue;
             }
             match self.batch(at, &header) {
@@ -105,8 +105,8 @@ impl Walk {
                     self.position = at;
                     return Ok(true);
                 }
-                Err(WalkError::Storage(error)) => return Err(error),
-                Ok(_) | Err(WalkError::Corrupt { .. }) => {}
+                Err(ScanError::Storage(error)) => return Err(error),
+                Ok(_) | Err(ScanError::Corrupt { .. }) => {}
             }
         }
         self.position = self.end;
@@ -116,7 +116,7 @@ impl Walk {
     pub(super) fn peek(
         &mut self,
         read_bytes: usize,
-    ) -> Result<Option<(u32, BatchHeader)>, WalkError> {
+    ) -> Result<Option<(u32, BatchHeader)>, ScanError> {
         let at = self.position;
         if at >= self.end {
             return Ok(None);
@@ -131,7 +131,7 @@ impl Walk {
         Ok(Some((at, header)))
     }
 
-    /// Makes the buffer hold `len` bytes from `at` on, or what the segment has of them.
+    /// Fills the buffer with `len` bytes from `at`, or up to the end of the segment.
     fn fill(&mut self, at: u32, len: usize, read_bytes: usize) -> Result<(), StorageError> {
         let has = self.buffer_at as usize + self.buffer.len();
         if at >= self.buffer_at && at as usize + len <= has {
@@ -144,7 +144,7 @@ impl Walk {
         Ok(())
     }
 
-    fn corrupt(&self, position: u32, error: BatchError) -> WalkError {
-        WalkError::Corrupt { path: self.path().to_owned(), position: position.into(), error }
+    fn corrupt(&self, position: u32, error: BatchError) -> ScanError {
+        ScanError::Corrupt { path: self.path().to_owned(), position: position.into(), error }
     }
 }

@@ -1,4 +1,4 @@
-//! A log through its public interface: what is appended comes back, after any kind of reopening.
+//! Appended records can be read back, also after a clean or unclean restart.
 
 use crate::support::{Fixture, batch, headers, produced, read_all, sequenced};
 use partition_log::{AppendError, LogConfig, ReadError, Reason};
@@ -47,7 +47,7 @@ fn an_offset_inside_a_batch_returns_the_whole_batch() {
 }
 
 #[test]
-fn a_retried_batch_is_recognised_and_a_gap_is_refused() {
+fn a_duplicate_batch_is_detected_and_a_sequence_gap_is_rejected() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 1 << 20);
     for sequence in 0..4 {
         let appended = fixture.log.append_as_leader(sequenced(9, 0, sequence, 1), 0, 0);
@@ -69,7 +69,7 @@ fn a_retried_batch_is_recognised_and_a_gap_is_refused() {
 }
 
 #[test]
-fn a_follower_takes_over_what_the_leader_has() {
+fn a_follower_replicates_records_and_leader_epochs() {
     let mut leader = Fixture::new(LogConfig::KAFKA, 1 << 20);
     let mut follower = Fixture::new(LogConfig::KAFKA, 1 << 20);
     for epoch in [1, 1, 4] {
@@ -87,7 +87,7 @@ fn a_follower_takes_over_what_the_leader_has() {
 }
 
 #[test]
-fn a_truncation_at_the_end_forgets_a_leadership_without_records() {
+fn truncating_at_the_log_end_removes_an_empty_leader_epoch() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 1 << 20);
     fixture.log.append_as_leader(produced(2), 1, 0).expect("append");
     fixture.log.assign_leader_epoch(3, 2);

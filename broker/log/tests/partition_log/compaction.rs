@@ -1,5 +1,5 @@
-//! Compaction beside a history of everything that was ever appended: the latest record of each key
-//! stays, offsets never change, and a stop at any moment leaves a whole log.
+//! Checks compaction against a history of all appends: the latest record of each key is retained,
+//! offsets never change, and a crash at any point leaves a consistent log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -176,7 +176,7 @@ proptest! {
         for step in &steps {
             model.apply(step);
         }
-        // Without snapshots, what producers wrote last is known from what compaction left.
+        // Without snapshots, the producer state must be rebuilt from the compacted log.
         for entry in fs::read_dir(&model.fixture.directory).expect("list") {
             let path = entry.expect("entry").path();
             if path.extension().is_some_and(|it| it == "snapshot") {
@@ -192,7 +192,7 @@ proptest! {
     }
 }
 
-/// A log with many versions of few keys, and where it was cleaned to so far.
+/// An uncleaned log with many versions of a few keys.
 fn dirty() -> Fixture {
     let mut fixture = Fixture::new(config(), 0);
     for round in 0..60 {
@@ -205,7 +205,7 @@ fn dirty() -> Fixture {
 }
 
 #[test]
-fn the_dirty_ratio_and_the_lags_say_when_to_clean() {
+fn the_dirty_ratio_and_compaction_lags_decide_when_to_clean() {
     let mut fixture = dirty();
     let end = fixture.log.log_end_offset();
     let active = fixture.log.active_base_offset();
@@ -219,10 +219,10 @@ fn the_dirty_ratio_and_the_lags_say_when_to_clean() {
     let nothing = fixture.log.cleanable(end, 0).expect("cleanable");
     assert_eq!(nothing.dirty_bytes, 0);
     assert!(!nothing.is_due(&config()));
-    // A checkpoint beyond the log is that of a longer one.
-    let anew = Recovery { cleaned_offset: Some(1000), ..Recovery::default() };
-    let anew = fixture.open(anew).cleanable(end, 0).expect("cleanable");
-    assert_eq!(anew.first_dirty_offset, 0);
+    // A cleaner offset beyond the log end offset is stale and must be ignored.
+    let stale = Recovery { cleaned_offset: Some(1000), ..Recovery::default() };
+    let stale = fixture.open(stale).cleanable(end, 0).expect("cleanable");
+    assert_eq!(stale.first_dirty_offset, 0);
 
     let fixture = &mut dirty();
     fixture.log.update_config(LogConfig { min_compaction_lag_ms: 100, ..config() });
@@ -235,9 +235,9 @@ fn the_dirty_ratio_and_the_lags_say_when_to_clean() {
     assert!(fixture.log.cleanable(end, 101).expect("cleanable").is_due(&overdue));
 }
 
-/// The high watermark may stand still in a sealed segment for as long as a follower is away.
+/// The high watermark can stall inside a sealed segment while a follower is down.
 #[test]
-fn a_segment_that_is_not_yet_safe_is_not_cleaned_again_and_again() {
+fn a_segment_containing_the_high_watermark_is_not_cleaned_repeatedly() {
     let mut fixture = dirty();
     let stable_offset = fixture.log.active_base_offset() - 1;
     let before = fixture.log.cleanable(stable_offset, 0).expect("cleanable");
@@ -251,7 +251,7 @@ fn a_segment_that_is_not_yet_safe_is_not_cleaned_again_and_again() {
 }
 
 #[test]
-fn what_comes_after_a_truncation_is_not_cleaned_yet() {
+fn records_appended_after_a_truncation_are_dirty() {
     let mut fixture = dirty();
     let cleaned_offset = clean(&mut fixture.log, 0);
     assert!(cleaned_offset > 20);
@@ -262,7 +262,7 @@ fn what_comes_after_a_truncation_is_not_cleaned_yet() {
     }
     let end = fixture.log.flush().expect("flush");
     assert_eq!(fixture.log.cleanable(end, 0).expect("cleanable").first_dirty_offset, truncated);
-    // The process is killed before the checkpoint says so.
+    // Simulate a crash before the checkpoints reflect the truncation.
     let checkpoints = Recovery {
         recovery_point: cleaned_offset,
         cleaned_offset: Some(cleaned_offset),
@@ -291,7 +291,7 @@ fn segments_that_shrink_are_joined() {
 }
 
 #[test]
-fn a_full_map_cleans_a_part_and_goes_on_from_there() {
+fn cleaning_resumes_where_the_offset_map_filled_up() {
     let mut fixture = Fixture::new(LogConfig { segment_bytes: 50_000, ..config() }, 0);
     for round in 0..2 {
         for batch in 0..20 {
@@ -337,8 +337,8 @@ fn a_cleaning_can_be_cancelled_and_leaves_nothing() {
     assert_eq!(read_all(&fixture.log), expected);
     assert!(!names(&fixture.directory).iter().any(|name| name.ends_with(".cleaned")));
     let plan = fixture.log.plan_cleaning(cleanable).expect("plan");
-    let mut go_on = |_| ControlFlow::Continue(());
-    let cleaned = plan.execute(&mut OffsetMap::new(0), 0, &mut go_on).expect("clean");
+    let mut no_throttle = |_| ControlFlow::Continue(());
+    let cleaned = plan.execute(&mut OffsetMap::new(0), 0, &mut no_throttle).expect("clean");
     fixture.log.truncate_to(40, Reason::Diverged).expect("truncate");
     let superseded = fixture.log.finish_cleaning(cleaned, 0);
     assert!(matches!(superseded, Err(CleanError::Superseded)));
@@ -362,7 +362,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_stop_at_any_rename_of_a_swap_leaves_a_whole_log() {
+fn a_crash_at_any_rename_of_a_swap_leaves_a_consistent_log() {
     let mut fixture = dirty();
     clean(&mut fixture.log, 0);
     for round in 0..40 {
@@ -377,8 +377,8 @@ fn a_stop_at_any_rename_of_a_swap_leaves_a_whole_log() {
     let root = temporary_directory();
     let cleanable = fixture.log.cleanable(end, 0).expect("cleanable");
     let plan = fixture.log.plan_cleaning(cleanable).expect("plan");
-    let mut go_on = |_| ControlFlow::Continue(());
-    let cleaned = plan.execute(&mut OffsetMap::new(0), 0, &mut go_on).expect("clean");
+    let mut no_throttle = |_| ControlFlow::Continue(());
+    let cleaned = plan.execute(&mut OffsetMap::new(0), 0, &mut no_throttle).expect("clean");
     fixture.log.flush().expect("flush");
     let start = root.path().join("start");
     copy(&fixture.directory, &start);
@@ -429,7 +429,7 @@ fn a_stop_at_any_rename_of_a_swap_leaves_a_whole_log() {
     }
 }
 
-/// What `finish_cleaning` renames, in its order, as the names in the directory tell.
+/// The renames that `finish_cleaning` would perform, in order, derived from the file names.
 fn renames_of_a_swap(directory: &Path) -> Vec<(String, String)> {
     let all = names(directory);
     let bases = |suffix: &str| -> Vec<String> {

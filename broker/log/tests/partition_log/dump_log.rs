@@ -1,6 +1,6 @@
-//! Kafka's own DumpLogSegments reads every file that a log writes, and has nothing to complain of.
+//! Kafka's DumpLogSegments reads every file that a log writes without reporting a problem.
 //!
-//! The jars are those of a Kafka 4.3 distribution, in the folder that `KAFKA_CLIENTS_LIBS` names.
+//! The jars come from a Kafka 4.3 distribution, in the directory `KAFKA_CLIENTS_LIBS`.
 
 use std::fs;
 use std::ops::ControlFlow;
@@ -28,7 +28,7 @@ enum Offsets {
     Compacted,
 }
 
-/// The folder of Kafka's jars.
+/// The directory of Kafka's jars.
 fn kafka_libs() -> PathBuf {
     let libs = std::env::var_os("KAFKA_CLIENTS_LIBS").map(PathBuf::from).unwrap_or_else(|| {
         let home = std::env::var_os("HOME").expect("HOME is set");
@@ -44,7 +44,7 @@ fn kafka_libs() -> PathBuf {
     libs
 }
 
-/// Runs the tool; it must succeed and complain of nothing on stderr.
+/// Runs DumpLogSegments, which must succeed and report no problem on stderr.
 fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
     assert!(!files.is_empty());
     let libs = kafka_libs();
@@ -60,13 +60,14 @@ fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
     assert!(output.status.success(), "{stdout}{stderr}");
-    // Of every segment that does not begin at 0, it says that -1 is followed by its first offset.
+    // For a segment with a nonzero base offset, the tool reports that -1 is followed by that
+    // offset.
     let complaint = |line: &&str| match line.trim_start() {
         line if line.starts_with("Non-consecutive offsets in") => false,
         line if line.contains(" is followed by ") => {
             offsets == Offsets::Consecutive && !line.starts_with("-1 ")
         }
-        // Without a configuration, the tool's logger speaks up once.
+        // The tool's logger prints one warning because it has no configuration.
         line => !line.contains("Reconfiguration") && !line.contains("logger"),
     };
     let complaints: Vec<&str> = stderr.lines().filter(complaint).collect();
@@ -76,7 +77,7 @@ fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
     stdout
 }
 
-/// Every file of the log, every way to look at it.
+/// Runs the tool's checks on all segments, snapshots and indexes of the log.
 fn check(directory: &Path, batches: usize, offsets: Offsets) {
     let contents = [files(directory, ".log"), files(directory, ".snapshot")].concat();
     let logs = dump(&contents, &["--deep-iteration", "--print-data-log"], offsets);
@@ -92,7 +93,7 @@ fn config() -> LogConfig {
 }
 
 #[test]
-fn segments_indexes_and_snapshots_are_kafkas() {
+fn kafka_reads_segments_indexes_and_snapshots() {
     let mut fixture = Fixture::new(config(), 0);
     let mut batches = 0;
     for round in 0..25 {
@@ -118,21 +119,21 @@ fn segments_indexes_and_snapshots_are_kafkas() {
     check(&fixture.directory, batches, Offsets::Consecutive);
     fixture.log.close().expect("close");
     check(&fixture.directory, batches, Offsets::Consecutive);
-    // A cut, and what comes after it.
+    // Truncate the log and append again.
     let end = fixture.log.log_end_offset();
     fixture.reopen_clean();
     assert_eq!(fixture.log.truncate_to(end - 2, Reason::Diverged).expect("truncate"), end - 2);
     fixture.log.append_as_leader(batch(50, 100_000), 7, 100_000).expect("append");
     fixture.log.close().expect("close");
     check(&fixture.directory, batches, Offsets::Consecutive);
-    // After an unclean stop, everything is made anew.
+    // Recovery after an unclean shutdown rebuilds the indexes and snapshots.
     fixture.reopen_unclean(0);
     fixture.log.close().expect("close");
     check(&fixture.directory, batches, Offsets::Consecutive);
 }
 
 #[test]
-fn batches_stamped_by_the_leader_are_kafkas() {
+fn kafka_reads_batches_with_log_append_time() {
     let stamped = LogConfig { timestamp_type: TimestampType::LogAppendTime, ..config() };
     let mut fixture = Fixture::new(stamped, 0);
     for round in 0..40 {
@@ -147,7 +148,7 @@ fn batches_stamped_by_the_leader_are_kafkas() {
 }
 
 #[test]
-fn compacted_segments_are_kafkas() {
+fn kafka_reads_compacted_segments() {
     let compacted = LogConfig { compact: true, delete: false, ..config() };
     let mut fixture = Fixture::new(compacted, 0);
     for round in 0..60 {
@@ -163,8 +164,8 @@ fn compacted_segments_are_kafkas() {
     let log = &mut fixture.log;
     let cleanable = log.cleanable(log.log_end_offset(), 100_000).expect("cleanable");
     let plan = log.plan_cleaning(cleanable).expect("plan");
-    let mut go_on = |_| ControlFlow::Continue(());
-    let cleaned = plan.execute(&mut OffsetMap::new(0), 100_000, &mut go_on).expect("clean");
+    let mut no_throttle = |_| ControlFlow::Continue(());
+    let cleaned = plan.execute(&mut OffsetMap::new(0), 100_000, &mut no_throttle).expect("clean");
     log.finish_cleaning(cleaned, 100_000).expect("finish");
     log.close().expect("close");
     let dumped =

@@ -1,4 +1,4 @@
-//! Partition directories that Kafka 4.3.0 wrote: they open, and hold what kafka-dump-log says.
+//! Partition directories written by Kafka 4.3.0 can be opened, and match kafka-dump-log's output.
 //!
 //! The fixtures were made by one broker: `mixed-0` with every codec, an idempotent producer, and
 //! committed and aborted transactions over five segments; `stamped-0` with LogAppendTime. The
@@ -132,17 +132,17 @@ fn compare_batch(expected: &BTreeMap<&str, &str>, header: &BatchHeader) {
 }
 
 #[test]
-fn offsets_by_timestamp_are_those_that_kafka_answered() {
+fn offsets_by_timestamp_match_kafka() {
     let (log, _root) = open("mixed-0", true);
-    let answers = [
+    let cases = [
         (1700000000000, 0, 1700000000000),
         (1700000000007, 7, 1700000000007),
         (1700000015000, 40, 1700000020000),
         (1700000050002, 102, 1700000050002),
         (1700000200000, 129, 1795500681061),
     ];
-    for (asked, offset, timestamp) in answers {
-        let search = log.offset_for_timestamp(asked, 143).expect("plan");
+    for (target, offset, timestamp) in cases {
+        let search = log.offset_for_timestamp(target, 143).expect("plan");
         let found = search.execute().expect("search").expect("found");
         assert_eq!((found.offset, found.timestamp, found.leader_epoch), (offset, timestamp, 0));
     }
@@ -183,7 +183,7 @@ fn producers_are_the_same_from_the_snapshot_and_from_the_log() {
 }
 
 #[test]
-fn a_kafka_log_goes_on_where_it_ended() {
+fn appends_continue_at_the_end_of_a_kafka_log() {
     let (mut log, _root) = open("mixed-0", true);
     assert_eq!(log.log_end_offset(), 143);
     assert_eq!(log.segments(), 5);

@@ -1,5 +1,5 @@
-//! Random histories of a log beside a list of batches: appends, reads, truncations, deletions, and
-//! stops of every kind. Reads always equal the list.
+//! Runs random appends, reads, truncations, deletions, shutdowns and crashes against a log and a
+//! model, which is a list of batches. Reads must always match the model.
 
 use std::fs::OpenOptions;
 
@@ -18,16 +18,16 @@ enum Step {
         codec: u8,
         batches: u8,
     },
-    /// Batches as a leader with gaps in its log sends them.
+    /// Appends as a follower, with an offset gap before the batch.
     Follow {
         gap: u8,
         records: u8,
     },
-    /// To this share of the log's offsets.
+    /// Truncates at `share / 255` of the log's offset range.
     Truncate {
         share: u8,
     },
-    StartAnew {
+    TruncateFully {
         gap: u8,
     },
     AdvanceStart {
@@ -36,8 +36,8 @@ enum Step {
     DeleteOld,
     Flush,
     FlushSealed,
-    /// Nothing happens for a while, so that all is synced.
-    Rest,
+    /// The full flush that a broker performs on an idle log.
+    FullFlush,
     Read {
         share: u8,
         bytes_max: u16,
@@ -61,12 +61,12 @@ fn step() -> impl Strategy<Value = Step> {
         }),
         2 => (0u8..20, 1u8..5).prop_map(|(gap, records)| Step::Follow { gap, records }),
         1 => any::<u8>().prop_map(|share| Step::Truncate { share }),
-        1 => (0u8..50).prop_map(|gap| Step::StartAnew { gap }).boxed(),
+        1 => (0u8..50).prop_map(|gap| Step::TruncateFully { gap }).boxed(),
         1 => any::<u8>().prop_map(|share| Step::AdvanceStart { share }),
         1 => Just(Step::DeleteOld),
         1 => Just(Step::Flush),
         1 => Just(Step::FlushSealed),
-        2 => Just(Step::Rest),
+        2 => Just(Step::FullFlush),
         6 => (any::<u8>(), 0u16..3000)
             .prop_map(|(share, bytes_max)| Step::Read { share, bytes_max }),
         1 => Just(Step::Close),
@@ -93,7 +93,7 @@ struct Model {
     end: i64,
     epoch: i32,
     written: u64,
-    /// What the checkpoint of the recovery point says: written at a flush, not at a truncation.
+    /// The checkpointed recovery point. A flush updates it, but a truncation does not.
     checkpoint: i64,
 }
 
@@ -147,7 +147,7 @@ impl Model {
         let mut base = from;
         for batch in batches(record_set) {
             let (range, header) = batch.expect("whole");
-            // What a leader was sent starts at 0; what a follower was sent has its offsets.
+            // A produced batch has base offset 0, while a replicated batch has its final offsets.
             let base_offset = if header.base_offset == 0 { base } else { header.base_offset };
             let bytes = record_set.slice(range.clone());
             let mut records = records_of(&bytes);
@@ -201,7 +201,7 @@ impl Model {
                 self.end = end;
                 self.start = self.start.min(end);
             }
-            Step::StartAnew { gap } => {
+            Step::TruncateFully { gap } => {
                 let at = self.end + i64::from(gap);
                 self.fixture
                     .log
@@ -233,8 +233,8 @@ impl Model {
                 self.fixture.log.flush().expect("flush");
                 self.write_checkpoint();
             }
-            Step::Rest => {
-                self.fixture.rest();
+            Step::FullFlush => {
+                self.fixture.full_flush();
                 self.write_checkpoint();
                 assert_eq!(self.checkpoint, self.end);
             }
@@ -257,7 +257,7 @@ impl Model {
             Step::LoseIndexes => self.lose_indexes(),
         }
         assert_eq!(self.fixture.log.log_end_offset(), self.end);
-        // A log that is opened may begin with its first batch, where offsets before that were never used.
+        // A reopened log may start at its first batch if the offsets before it were never used.
         let begin = self.fixture.log.log_start_offset();
         let mut visible = self.batches.iter().filter(|batch| batch.last_offset >= self.start);
         if begin > self.start && visible.all(|batch| batch.base_offset >= begin) {
@@ -279,7 +279,7 @@ impl Model {
         self.batches.retain(|batch| batch.last_offset < offset);
     }
 
-    /// Reads from one offset, and compares with what the list says comes back.
+    /// Reads from one offset and compares the result with the model.
     fn read(&self, from: i64, bytes_max: usize) {
         let read = self.fixture.log.read(from, bytes_max, self.end, true).expect("plan");
         let chunks = read.execute().expect("read");
@@ -295,7 +295,7 @@ impl Model {
             })
             .flat_map(|batch| batch.records.clone())
             .collect();
-        // A read may end early, where the memory or a segment does, but not without a batch.
+        // A read may stop at the end of the tail cache or a segment, but must return a batch.
         assert!(expected.starts_with(&found), "from {from}: {found:?} instead of {expected:?}");
         assert!(!found.is_empty() || expected.is_empty(), "nothing from {from}");
     }
@@ -327,7 +327,7 @@ impl Model {
         let base = self.fixture.log.active_base_offset();
         let file = OpenOptions::new().write(true).open(self.active_file()).expect("open");
         let len = file.metadata().expect("metadata").len();
-        // What was synced is not lost.
+        // A crash does not lose flushed batches.
         let recovery_point = self.fixture.log.recovery_point();
         let mut synced = 0;
         for batch in self.batches.iter().filter(|batch| batch.base_offset >= base) {
@@ -361,7 +361,8 @@ impl Model {
         self.reopen(self.end_on_disk());
     }
 
-    /// The end that the files know: a truncation may have left the end above the last batch.
+    /// The log end offset after reopening. A truncation may have left the in-memory end offset
+    /// above the last batch.
     fn end_on_disk(&self) -> i64 {
         let base = self.fixture.log.active_base_offset();
         let last = self.batches.last().map_or(base, |batch| batch.last_offset + 1);
@@ -373,13 +374,13 @@ impl Model {
             recovery_point: self.checkpoint,
             log_start_offset: self.start,
             clean_shutdown: false,
-            // There are gaps in it.
+            // Mark the log as compacted, so that recovery accepts its offset gaps.
             cleaned_offset: Some(0),
             ..Recovery::default()
         };
         self.fixture.open(recovery);
         if end < self.start {
-            // Everything is gone: the log starts where its start was known to be.
+            // All records are lost, so the log restarts empty at its log start offset.
             self.batches.clear();
         }
         self.end = end.max(self.start);

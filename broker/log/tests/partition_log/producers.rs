@@ -1,4 +1,4 @@
-//! What a log remembers of idempotent producers, through every kind of stop.
+//! The state of idempotent producers, across clean and unclean shutdowns.
 
 use std::fs;
 
@@ -15,7 +15,7 @@ fn append(
     fixture.log.append_as_leader(sequenced(5, epoch, sequence, count), 0, 0)
 }
 
-/// An unknown producer may, once the log is not new any more.
+/// Appends an unknown producer's first batch. Any sequence is accepted once the log is not new.
 fn begin_anywhere(fixture: &mut Fixture, sequence: i32) {
     let records = sequenced(5, 0, sequence, 1);
     fixture.log.append_as_leader(records, 0, 10_000).expect("begins anywhere");
@@ -41,21 +41,22 @@ fn sequence_numbers_wrap() {
     assert!(out_of_order(append(&mut fixture, 0, i32::MAX, 1)));
 }
 
-/// KAFKA-15591: the batch before it was refused while this broker did not know yet that it leads.
+/// KAFKA-15591: the previous batch was rejected before this broker learned that it is the leader.
 #[test]
 fn the_first_batch_of_a_new_log_begins_at_sequence_0() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
-    // Another producer was first.
+    // Another producer has already written to the new log.
     fixture.log.append_as_leader(sequenced(6, 0, 0, 1), 0, 0).expect("append");
     assert!(out_of_order(append(&mut fixture, 0, 5, 1)));
     append(&mut fixture, 0, 0, 5).expect("the one before it");
     append(&mut fixture, 0, 5, 1).expect("again");
-    // Or it wrote to a topic of that name before.
+    // Later, any sequence is accepted: the producer may have written to a deleted topic of the same
+    // name.
     begin_anywhere(&mut Fixture::new(LogConfig::KAFKA, 0), 5);
 }
 
 #[test]
-fn the_last_five_batches_are_recognised_and_earlier_ones_are_refused() {
+fn retries_of_the_last_five_batches_are_duplicates_and_older_ones_are_rejected() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
     for sequence in 0..7 {
         append(&mut fixture, 0, sequence, 1).expect("append");
@@ -70,12 +71,12 @@ fn the_last_five_batches_are_recognised_and_earlier_ones_are_refused() {
 }
 
 #[test]
-fn batches_of_one_append_are_checked_among_each_other() {
+fn sequences_are_checked_across_the_batches_of_one_append() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
     let two =
         |second: i32| [&sequenced(5, 0, 0, 2)[..], &sequenced(5, 0, second, 2)[..]].concat().into();
-    let refused = fixture.log.append_as_leader(two(3), 0, 0);
-    assert!(matches!(refused, Err(AppendError::OutOfOrderSequence(_))));
+    let rejected = fixture.log.append_as_leader(two(3), 0, 0);
+    assert!(matches!(rejected, Err(AppendError::OutOfOrderSequence(_))));
     assert_eq!(fixture.log.producers().count(), 0, "a refused append leaves no trace");
     fixture.log.append_as_leader(two(2), 0, 0).expect("append");
     append(&mut fixture, 0, 4, 1).expect("goes on");
@@ -89,13 +90,13 @@ fn a_new_epoch_fences_the_old_one() {
     append(&mut fixture, 4, 0, 1).expect("append");
     let fenced = append(&mut fixture, 3, 2, 1);
     assert!(matches!(fenced, Err(AppendError::InvalidProducerEpoch(_))));
-    // Not even a duplicate of the old epoch.
+    // A duplicate from the old epoch is fenced too.
     let fenced = append(&mut fixture, 3, 0, 2);
     assert!(matches!(fenced, Err(AppendError::InvalidProducerEpoch(_))));
 }
 
 #[test]
-fn producers_survive_clean_and_unclean_stops() {
+fn producer_state_survives_clean_and_unclean_shutdowns() {
     let mut fixture = Fixture::new(small_segments(), 0);
     for sequence in 0..20 {
         append(&mut fixture, 0, sequence, 1).expect("append");
@@ -112,7 +113,7 @@ fn producers_survive_clean_and_unclean_stops() {
         assert!(append(&mut fixture, 0, 20, 1).expect("again").duplicate, "{recovery_point}");
         assert!(out_of_order(append(&mut fixture, 0, 22, 1)), "{recovery_point}");
     }
-    // Damaged snapshots are as good as none: the log has everything.
+    // Corrupt snapshots are ignored, and the state is rebuilt from the log.
     for entry in fs::read_dir(&fixture.directory).expect("list") {
         let path = entry.expect("entry").path();
         if path.extension().is_some_and(|it| it == "snapshot") {
@@ -126,7 +127,7 @@ fn producers_survive_clean_and_unclean_stops() {
 }
 
 #[test]
-fn a_truncation_forgets_what_was_removed() {
+fn a_truncation_rolls_back_the_producer_state() {
     let mut fixture = Fixture::new(small_segments(), 0);
     for sequence in 0..20 {
         append(&mut fixture, 0, sequence, 1).expect("append");
@@ -141,7 +142,7 @@ fn a_truncation_forgets_what_was_removed() {
 }
 
 #[test]
-fn a_follower_keeps_the_same_books() {
+fn a_follower_has_the_same_producer_state_as_the_leader() {
     let mut leader = Fixture::new(LogConfig::KAFKA, 1 << 20);
     let mut follower = Fixture::new(LogConfig::KAFKA, 0);
     for sequence in 0..7 {
@@ -150,15 +151,15 @@ fn a_follower_keeps_the_same_books() {
     for chunk in leader.log.read(0, 1 << 20, 7, true).expect("plan").execute().expect("read") {
         follower.log.append_as_follower(chunk, 0).expect("append");
     }
-    let books = |fixture: &Fixture| {
+    let states = |fixture: &Fixture| {
         fixture.log.producers().map(|(id, state)| (id, state.clone())).collect::<Vec<_>>()
     };
-    assert_eq!(books(&follower), books(&leader));
+    assert_eq!(states(&follower), states(&leader));
     assert!(append(&mut follower, 0, 3, 1).expect("again").duplicate);
 }
 
 #[test]
-fn silent_producers_expire() {
+fn idle_producers_expire() {
     let config = LogConfig { producer_id_expiration_ms: 1000, ..LogConfig::KAFKA };
     let mut fixture = Fixture::new(config, 0);
     append(&mut fixture, 0, 0, 1).expect("append");
@@ -170,7 +171,7 @@ fn silent_producers_expire() {
 }
 
 #[test]
-fn a_producer_of_old_records_was_heard_of_now() {
+fn old_record_timestamps_do_not_expire_a_producer() {
     let config = LogConfig { producer_id_expiration_ms: 1000, ..LogConfig::KAFKA };
     let mut fixture = Fixture::new(config, 0);
     let records = sequenced(5, 0, 0, 1);

@@ -1,4 +1,4 @@
-//! Opening what is damaged: it ends, it says what is wrong, and it never serves a damaged batch.
+//! Opening a corrupt log terminates, reports the problem, and never serves a corrupt batch.
 
 use std::fs;
 use std::path::PathBuf;
@@ -41,8 +41,8 @@ fn unclean(recovery_point: i64) -> Recovery {
     Recovery { recovery_point, log_start_offset: 0, clean_shutdown: false, ..Recovery::default() }
 }
 
-/// Reads to the end or to the first error; every batch on the way has a CRC that is right.
-fn read_what_is_good(log: &Log) -> Result<(), ReadError> {
+/// Reads to the log end or the first error, and asserts that every returned batch has a valid CRC.
+fn read_valid_batches(log: &Log) -> Result<(), ReadError> {
     let mut from = log.log_start_offset();
     while from < log.log_end_offset() {
         let chunks = log.read(from, 400, log.log_end_offset(), true)?.execute()?;
@@ -63,7 +63,7 @@ fn read_what_is_good(log: &Log) -> Result<(), ReadError> {
 }
 
 #[derive(Clone, Debug)]
-enum Damage {
+enum Corruption {
     Flip { file: prop::sample::Index, at: prop::sample::Index, mask: u8 },
     Cut { file: prop::sample::Index, at: prop::sample::Index },
     Extend { file: prop::sample::Index, garbage: Vec<u8> },
@@ -72,15 +72,15 @@ enum Damage {
     Invent { name: &'static str, garbage: Vec<u8> },
 }
 
-fn damage() -> impl Strategy<Value = Damage> {
+fn corruption() -> impl Strategy<Value = Corruption> {
     let file = any::<prop::sample::Index>;
     let garbage = || prop::collection::vec(any::<u8>(), 0..200);
     prop_oneof![
-        5 => (file(), file(), 1u8..=255).prop_map(|(file, at, mask)| Damage::Flip { file, at, mask }),
-        2 => (file(), file()).prop_map(|(file, at)| Damage::Cut { file, at }),
-        2 => (file(), garbage()).prop_map(|(file, garbage)| Damage::Extend { file, garbage }),
-        1 => (file(), file()).prop_map(|(file, at)| Damage::Zero { file, at }),
-        1 => file().prop_map(|file| Damage::Remove { file }),
+        5 => (file(), file(), 1u8..=255).prop_map(|(file, at, mask)| Corruption::Flip { file, at, mask }),
+        2 => (file(), file()).prop_map(|(file, at)| Corruption::Cut { file, at }),
+        2 => (file(), garbage()).prop_map(|(file, garbage)| Corruption::Extend { file, garbage }),
+        1 => (file(), file()).prop_map(|(file, at)| Corruption::Zero { file, at }),
+        1 => file().prop_map(|file| Corruption::Remove { file }),
         1 => (prop::sample::select(vec![
             "00000000000000000005.log",
             "00000000000000000005.log.swap",
@@ -91,11 +91,11 @@ fn damage() -> impl Strategy<Value = Damage> {
             "09223372036854775807.log",
             "00000000000000000099.snapshot",
             "nonsense",
-        ]), garbage()).prop_map(|(name, garbage)| Damage::Invent { name, garbage }),
+        ]), garbage()).prop_map(|(name, garbage)| Corruption::Invent { name, garbage }),
     ]
 }
 
-fn inflict(fixture: &Fixture, damage: &Damage) {
+fn inject(fixture: &Fixture, corruption: &Corruption) {
     let files = files(fixture);
     let change = |file: &prop::sample::Index, change: &dyn Fn(&mut Vec<u8>)| {
         let path = file.get(&files);
@@ -103,23 +103,23 @@ fn inflict(fixture: &Fixture, damage: &Damage) {
         change(&mut bytes);
         fs::write(path, bytes).expect("write");
     };
-    match damage {
-        Damage::Flip { file, at, mask } => change(file, &|bytes| {
+    match corruption {
+        Corruption::Flip { file, at, mask } => change(file, &|bytes| {
             if !bytes.is_empty() {
                 let at = at.index(bytes.len());
                 bytes[at] ^= mask;
             }
         }),
-        Damage::Cut { file, at } => {
+        Corruption::Cut { file, at } => {
             change(file, &|bytes| bytes.truncate(at.index(bytes.len() + 1)));
         }
-        Damage::Extend { file, garbage } => change(file, &|bytes| bytes.extend(garbage)),
-        Damage::Zero { file, at } => change(file, &|bytes| {
+        Corruption::Extend { file, garbage } => change(file, &|bytes| bytes.extend(garbage)),
+        Corruption::Zero { file, at } => change(file, &|bytes| {
             let at = at.index(bytes.len() + 1);
             bytes[at..].fill(0);
         }),
-        Damage::Remove { file } => fs::remove_file(file.get(&files)).expect("remove"),
-        Damage::Invent { name, garbage } => {
+        Corruption::Remove { file } => fs::remove_file(file.get(&files)).expect("remove"),
+        Corruption::Invent { name, garbage } => {
             fs::write(fixture.directory.join(name), garbage).expect("write");
         }
     }
@@ -129,19 +129,19 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_damage_is_survived_and_no_damaged_batch_is_served(
-        damages in prop::collection::vec(damage(), 1..4),
+    fn corruption_never_panics_or_serves_a_corrupt_batch(
+        corruptions in prop::collection::vec(corruption(), 1..4),
         clean_shutdown in any::<bool>(),
         recovery_point in 0i64..60,
     ) {
         let mut fixture = filled();
         fixture.log.close().expect("close");
-        damages.iter().for_each(|damage| inflict(&fixture, damage));
+        corruptions.iter().for_each(|corruption| inject(&fixture, corruption));
         let recovery = Recovery { recovery_point, log_start_offset: 0, clean_shutdown, ..Recovery::default() };
         let shared = Shared::new(1 << 16, 10);
         let opened = Log::open(&fixture.directory, config(), shared, recovery, 0);
         if let Ok(mut log) = opened {
-            let _ = read_what_is_good(&log);
+            let _ = read_valid_batches(&log);
             let _ = log.offset_for_timestamp(700, 60).and_then(|search| search.execute());
             let _ = log.offset_of_max_timestamp(60).and_then(|search| search.execute());
             let _ = log.end_offset_for_epoch(1);
@@ -164,7 +164,7 @@ fn recovery_starts_at_the_recovery_point() {
     bytes[100] ^= 1;
     fs::write(&first, bytes).expect("write");
     let recovery_point = fixture.log.active_base_offset();
-    // What was synced long ago is not read again, so the damage is found by who reads it.
+    // Recovery does not scan flushed segments, so only a read detects the corruption.
     fixture.open(unclean(recovery_point));
     let error = fixture.log.read(0, 100, 10, true).expect("plan").execute().expect_err("damaged");
     match error {
@@ -175,9 +175,9 @@ fn recovery_starts_at_the_recovery_point() {
     assert!(chunks[0].len() > 100 && expected.len() > 10);
 }
 
-/// A log whose second batch, of the offsets 2 to 4, is damaged at that byte of its header; the file
-/// and where that batch begins in it.
-fn damaged_at(byte: usize) -> (Fixture, PathBuf, u64) {
+/// Returns a log whose second batch (offsets 2 to 4) is corrupt at the given byte, the segment's
+/// path, and the position of that batch.
+fn corrupted_at(byte: usize) -> (Fixture, PathBuf, u64) {
     let mut fixture = filled();
     let first = fixture.directory.join("00000000000000000000.log");
     let mut bytes = fs::read(&first).expect("read");
@@ -189,13 +189,13 @@ fn damaged_at(byte: usize) -> (Fixture, PathBuf, u64) {
     (fixture, first, second as u64)
 }
 
-/// Bytes of a batch's base offset, which its CRC does not cover; of its format; of its records.
-const DAMAGED_BYTES: [usize; 3] = [6, 16, 70];
+/// Positions in a batch: in the base offset (not covered by the CRC), the magic, and the records.
+const CORRUPTED_BYTES: [usize; 3] = [6, 16, 70];
 
 #[test]
-fn what_stands_before_the_damage_is_served_and_the_error_names_file_and_offset() {
-    for byte in DAMAGED_BYTES {
-        let (fixture, file, second) = damaged_at(byte);
+fn batches_before_a_corrupt_one_are_served_and_the_error_names_file_and_offset() {
+    for byte in CORRUPTED_BYTES {
+        let (fixture, file, second) = corrupted_at(byte);
         let before = fixture.log.read(0, 1 << 20, 60, true).expect("plan").execute();
         let before = before.expect("the first batch is good").concat();
         assert_eq!(before.len() as u64, second, "byte {byte}");
@@ -212,9 +212,9 @@ fn what_stands_before_the_damage_is_served_and_the_error_names_file_and_offset()
 }
 
 #[test]
-fn a_damaged_log_is_cut_before_the_damage_and_goes_on_from_there() {
+fn a_log_truncated_before_a_corrupt_batch_accepts_appends() {
     for (byte, end) in [(70, 2), (16, 0)] {
-        let (mut fixture, ..) = damaged_at(byte);
+        let (mut fixture, ..) = corrupted_at(byte);
         assert_eq!(fixture.log.truncate_damaged(3).expect("cut"), end, "byte {byte}");
         assert_eq!((fixture.log.log_end_offset(), fixture.log.segments()), (end, 1));
         fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
@@ -224,20 +224,20 @@ fn a_damaged_log_is_cut_before_the_damage_and_goes_on_from_there() {
 }
 
 #[test]
-fn a_directory_in_place_of_a_segment_is_no_missing_segment() {
+fn a_directory_in_place_of_a_segment_is_a_storage_error() {
     let fixture = filled();
     let first = fixture.directory.join("00000000000000000000.log");
     fs::remove_file(&first).expect("remove");
     fs::create_dir(&first).expect("create");
-    let refused = Log::open(&fixture.directory, config(), Shared::new(0, 10), unclean(0), 0);
-    match refused.expect_err("refused") {
+    let rejected = Log::open(&fixture.directory, config(), Shared::new(0, 10), unclean(0), 0);
+    match rejected.expect_err("refused") {
         LogError::Storage(error) => assert_eq!(error.path, first),
         other => panic!("{other}"),
     }
 }
 
 #[test]
-fn what_was_synced_is_not_cut_away() {
+fn recovery_does_not_truncate_flushed_records() {
     let fixture = filled();
     let shared = Shared::new(0, 10);
     let first = fixture.directory.join("00000000000000000000.log");
@@ -245,16 +245,16 @@ fn what_was_synced_is_not_cut_away() {
     let second = records::BatchHeader::parse(&bytes).expect("header").size_bytes();
     bytes[second + 70] ^= 1;
     fs::write(&first, &bytes).expect("write");
-    let refused = Log::open(&fixture.directory, config(), shared.clone(), unclean(20), 0)
+    let rejected = Log::open(&fixture.directory, config(), shared.clone(), unclean(20), 0)
         .expect_err("refused");
-    match refused {
+    match rejected {
         LogError::Corrupt { path, position, .. } => {
             assert_eq!((path, position), (first.clone(), second as u64));
         }
         other => panic!("{other}"),
     }
     assert!(fs::read(&first).expect("read") == bytes, "something was changed");
-    // What was not synced is cut before the damage.
+    // If the batch was not flushed, recovery truncates the log before it.
     let log = Log::open(&fixture.directory, config(), shared, unclean(0), 0).expect("open");
     assert_eq!(log.log_end_offset(), 2);
     assert_eq!(log.segments(), 1);
@@ -276,7 +276,7 @@ fn a_log_ends_where_a_segment_lost_its_unsynced_end() {
     let log =
         Log::open(&fixture.directory, config(), Shared::new(0, 10), unclean(0), 0).expect("open");
     assert_eq!((log.log_end_offset(), log.segments()), (header.base_offset, 1));
-    read_what_is_good(&log).expect("whole");
+    read_valid_batches(&log).expect("whole");
 }
 
 #[test]
@@ -301,9 +301,10 @@ fn missing_epochs_are_read_from_the_batches() {
     }
 }
 
-/// A machine that loses its power may forget what the file said. The log begins where it did, also after the next start.
+/// A power loss may empty the leader epoch checkpoint. The log start offset must not change, even
+/// after another restart.
 #[test]
-fn epochs_that_a_power_cut_has_taken_are_all_read_again() {
+fn epochs_lost_in_a_power_failure_are_all_rebuilt() {
     let mut fixture = filled();
     let expected = fixture.log.leader_epochs().to_vec();
     let recovery_point = fixture.log.flush().expect("flush");
@@ -319,7 +320,7 @@ fn epochs_above_the_recovery_point_need_no_file() {
     let path = fixture.directory.join("leader-epoch-checkpoint");
     assert!(!path.exists(), "nothing was flushed");
     assert_eq!(fixture.open(unclean(0)).leader_epochs(), expected);
-    // A flush makes the file say what a recovery from there does not read any more.
+    // A flush writes the epochs to the file, because recovery no longer scans their batches.
     let recovery_point = fixture.log.flush().expect("flush");
     let written = fs::read_to_string(&path).expect("read");
     assert_eq!(written.lines().nth(1), Some("3"), "{written}");
@@ -327,7 +328,7 @@ fn epochs_above_the_recovery_point_need_no_file() {
 }
 
 #[test]
-fn a_damaged_index_does_not_hide_records() {
+fn a_corrupt_index_does_not_hide_records() {
     let mut fixture = filled();
     let expected = read_all(&fixture.log);
     fixture.log.close().expect("close");
@@ -348,17 +349,17 @@ fn a_damaged_index_does_not_hide_records() {
 }
 
 #[test]
-fn a_foreign_topic_id_is_refused() {
+fn a_different_topic_id_is_rejected() {
     let mut fixture = filled();
     fixture.reopen_clean();
     assert_eq!(fixture.log.topic_id(), Some(Uuid::from_u128(7)));
     fixture.log.assign_topic_id(Uuid::from_u128(7)).expect("the same one");
-    let refused = fixture.log.assign_topic_id(Uuid::from_u128(8));
-    assert!(matches!(refused, Err(LogError::InconsistentTopicId { .. })));
+    let rejected = fixture.log.assign_topic_id(Uuid::from_u128(8));
+    assert!(matches!(rejected, Err(LogError::InconsistentTopicId { .. })));
 }
 
 #[test]
-fn a_topic_id_that_a_stop_left_unwritten_is_given_again() {
+fn a_topic_id_lost_in_a_crash_can_be_assigned_again() {
     let mut fixture = filled();
     fs::write(fixture.directory.join("partition.metadata"), "").expect("write");
     fixture.reopen_clean();
@@ -369,15 +370,15 @@ fn a_topic_id_that_a_stop_left_unwritten_is_given_again() {
 }
 
 #[test]
-fn a_file_in_the_place_of_the_directory_is_named() {
+fn the_error_names_a_file_in_place_of_the_directory() {
     let fixture = filled();
     fs::remove_dir_all(&fixture.directory).expect("remove");
     fs::write(&fixture.directory, "no directory").expect("write");
     let opened = Log::open(&fixture.directory, LogConfig::KAFKA, Shared::new(0, 1), unclean(0), 0);
-    let refused = opened.expect_err("not a directory").to_string();
+    let rejected = opened.expect_err("not a directory").to_string();
     assert!(
-        refused.contains(&format!("cannot create {}", fixture.directory.display())),
-        "{refused}"
+        rejected.contains(&format!("cannot create {}", fixture.directory.display())),
+        "{rejected}"
     );
 }
 
@@ -401,19 +402,19 @@ fn a_write_that_cannot_be_undone_takes_the_log_offline() {
     let mut fixture = Fixture::new(config(), 0);
     let active = fixture.directory.join("00000000000000000000.log");
     fs::remove_file(&active).expect("remove");
-    // Every write to it fails, and so does cutting it back.
+    // Every write to `/dev/full` fails, and so does truncating it.
     std::os::unix::fs::symlink("/dev/full", &active).expect("link");
     fixture.open(unclean(0));
     let failed = fixture.log.append_as_leader(batch(1, 0), 0, 0);
     assert!(matches!(failed, Err(AppendError::Io(_))), "{failed:?}");
-    let refused = fixture.log.append_as_leader(batch(1, 0), 0, 0);
-    assert!(matches!(refused, Err(AppendError::Offline)), "{refused:?}");
+    let rejected = fixture.log.append_as_leader(batch(1, 0), 0, 0);
+    assert!(matches!(rejected, Err(AppendError::Offline)), "{rejected:?}");
     assert_eq!(fixture.log.log_end_offset(), 0);
     assert!(fixture.log.close().is_err(), "it must not count as closed properly");
 }
 
 #[test]
-fn a_truncation_holds_against_an_older_checkpoint() {
+fn a_truncation_overrides_a_stale_recovery_point() {
     let mut fixture = filled();
     fixture.log.flush().expect("flush");
     let checkpoint = fixture.log.recovery_point();
@@ -424,22 +425,22 @@ fn a_truncation_holds_against_an_older_checkpoint() {
     let active = fixture.directory.join(format!("{base:020}.log"));
     let len = fs::metadata(&active).expect("metadata").len();
     fs::OpenOptions::new().write(true).open(&active).expect("open").set_len(len - 1).expect("cut");
-    // The checkpoint still says that the torn batch was synced.
+    // The stale recovery point is still above the torn batch.
     assert_eq!(fixture.open(unclean(checkpoint)).log_end_offset(), truncated);
-    // And nothing remembers the truncation once the checkpoint is written anew.
-    let remembers = |fixture: &Fixture| {
+    // The override file is removed once the checkpoint has been rewritten.
+    let has_override = |fixture: &Fixture| {
         files(fixture).iter().any(|path| path.ends_with("truncated-recovery-point"))
     };
     for _ in 0..20 {
         fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
     }
     fixture.log.flush().expect("flush");
-    assert!(remembers(&fixture));
+    assert!(has_override(&fixture));
     let truncations = fixture.log.corrects_checkpoints().expect("they say more than is true");
     fixture.log.checkpointed(truncations + 1).expect("write");
-    assert!(remembers(&fixture), "that was about another state of the log");
+    assert!(has_override(&fixture), "that was about another state of the log");
     fixture.log.checkpointed(truncations).expect("write");
-    assert!(!remembers(&fixture));
+    assert!(!has_override(&fixture));
 }
 
 /// Changes one byte of a segment.
@@ -451,17 +452,17 @@ fn flip(fixture: &Fixture, base_offset: i64, at: usize) {
 }
 
 #[test]
-fn a_log_at_rest_is_not_read_again() {
+fn recovery_skips_a_fully_flushed_log() {
     let mut fixture = filled();
     let (end, active) = (fixture.log.log_end_offset(), fixture.log.active_base_offset());
     assert!(fixture.log.may_rest(1000, 1000) && !fixture.log.may_rest(999, 1000));
-    fixture.rest();
+    fixture.full_flush();
     assert_eq!(fixture.log.recovery_point(), end);
     assert!(!fixture.log.may_rest(1000, 1000), "it rests already");
     let producers = |log: &Log| log.producers().map(|(id, it)| (id, it.last_sequence())).collect();
     let (expected, epochs): (Vec<_>, _) =
         (producers(&fixture.log), fixture.log.leader_epochs().to_vec());
-    // Whoever reads this finds it; a start does not.
+    // A read detects this corruption, but recovery does not scan the batch.
     flip(&fixture, active, 70);
     let log = fixture.open(unclean(end));
     assert_eq!((log.log_end_offset(), log.recovery_point()), (end, end));
@@ -469,7 +470,7 @@ fn a_log_at_rest_is_not_read_again() {
     assert!(log.read(active, 100, end, true).expect("plan").execute().is_err());
     flip(&fixture, active, 70);
 
-    // What came after the rest is walked, and its torn end cut off.
+    // Recovery scans the batches appended after the full flush, and truncates the torn one.
     for _ in 0..3 {
         fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
     }
@@ -483,8 +484,8 @@ fn a_log_at_rest_is_not_read_again() {
 }
 
 #[test]
-fn what_nobody_else_has_is_served_around_the_damage_and_no_offset_is_given_twice() {
-    for byte in DAMAGED_BYTES {
+fn an_irreplaceable_log_skips_corrupt_batches_and_reuses_no_offset() {
+    for byte in CORRUPTED_BYTES {
         let mut fixture = filled();
         let expected = read_all(&fixture.log);
         let end = fixture.log.flush().expect("flush");
@@ -492,8 +493,8 @@ fn what_nobody_else_has_is_served_around_the_damage_and_no_offset_is_given_twice
         let first = fixture.directory.join("00000000000000000000.log");
         let second = records::BatchHeader::parse(&fs::read(first).expect("read")).expect("header");
         flip(&fixture, 0, second.size_bytes() + byte);
-        let refused = Log::open(&fixture.directory, config(), Shared::new(0, 10), unclean(20), 0);
-        assert!(matches!(refused, Err(LogError::Corrupt { .. })), "byte {byte}: others have it");
+        let rejected = Log::open(&fixture.directory, config(), Shared::new(0, 10), unclean(20), 0);
+        assert!(matches!(rejected, Err(LogError::Corrupt { .. })), "byte {byte}: others have it");
         let only = Recovery { worth: Worth::Irreplaceable, ..unclean(20) };
         let log = fixture.open(only);
         assert_eq!((log.damage(), log.log_end_offset()), (Some(2), end), "byte {byte}");
@@ -509,26 +510,26 @@ fn what_nobody_else_has_is_served_around_the_damage_and_no_offset_is_given_twice
     }
 }
 
-/// As the next leader it would have all others remove what is missing here.
+/// If this replica became the leader, its followers would truncate the records that it lost.
 #[test]
-fn a_log_that_lost_its_end_is_refused_where_it_may_lead() {
+fn a_leader_candidate_that_lost_its_tail_fails_to_open() {
     let mut fixture = filled();
     let end = fixture.log.flush().expect("flush");
     let active = fixture.log.active_base_offset();
     fixture.log.close().expect("close");
     fs::write(fixture.directory.join(format!("{active:020}.log")), "").expect("write");
-    let stopped_in_order = Recovery { clean_shutdown: true, ..unclean(end) };
-    let counted_on = Recovery { worth: Worth::CountedOn, ..stopped_in_order };
-    let refused = Log::open(&fixture.directory, config(), Shared::new(0, 10), counted_on, 0);
+    let clean = Recovery { clean_shutdown: true, ..unclean(end) };
+    let candidate = Recovery { worth: Worth::CountedOn, ..clean };
+    let rejected = Log::open(&fixture.directory, config(), Shared::new(0, 10), candidate, 0);
     assert!(
-        matches!(refused, Err(LogError::Short { recovery_point, .. }) if recovery_point == end)
+        matches!(rejected, Err(LogError::Short { recovery_point, .. }) if recovery_point == end)
     );
-    // Followers fetch it again.
-    assert_eq!(fixture.open(stopped_in_order).log_end_offset(), active);
+    // A replaceable log opens, because the follower can fetch the records again.
+    assert_eq!(fixture.open(clean).log_end_offset(), active);
 }
 
 #[test]
-fn a_log_that_cannot_begin_anew_has_a_segment_all_the_same() {
+fn a_failed_full_truncation_keeps_a_segment_and_can_be_retried() {
     let mut fixture = filled();
     let next = fixture.directory.join(format!("{:020}.log", 5000));
     fs::create_dir(&next).expect("create");
@@ -546,8 +547,8 @@ fn a_log_that_cannot_begin_anew_has_a_segment_all_the_same() {
 }
 
 #[test]
-fn the_only_copy_without_its_files_goes_on_behind_the_offsets_that_were_given() {
-    // The end of the active segment is gone, then a closed segment, then everything.
+fn an_irreplaceable_log_with_missing_files_keeps_its_end_offset() {
+    // Lose the contents of the active segment, then a sealed segment, then the whole directory.
     let mut fixture = filled();
     for _ in 0..20 {
         fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
@@ -573,15 +574,15 @@ fn the_only_copy_without_its_files_goes_on_behind_the_offsets_that_were_given() 
     assert_eq!((log.log_start_offset(), log.log_end_offset()), (end, end));
 }
 
-/// A background thread syncs a log while the broker goes on writing to it. The leader epochs that it syncs may be older
-/// than those in the file by then, and must not replace them.
+/// A background thread flushes a log while the broker keeps appending. The leader epochs in its
+/// plan may be older than those in the file by then, and must not replace them.
 #[test]
-fn a_sync_that_takes_long_leaves_newer_epochs_as_they_are() {
+fn a_slow_flush_does_not_overwrite_newer_epochs() {
     let mut fixture = filled();
     let plan = fixture.log.plan_rest().expect("plan");
     let end = fixture.log.log_end_offset();
     fixture.log.append_as_leader(batch(1, 0), 9, 0).expect("append");
-    // That writes the epochs.
+    // A truncation at the log end offset writes the leader epoch checkpoint.
     assert_eq!(
         fixture.log.truncate_to(end + 1, Reason::Diverged).expect("nothing to cut"),
         end + 1

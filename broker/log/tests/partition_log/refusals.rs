@@ -1,4 +1,4 @@
-//! What a leader refuses, and what it changes in what it accepts.
+//! Which batches an append rejects, and how the leader changes those that it accepts.
 
 use bytes::Bytes;
 use partition_log::{AppendError, LogConfig, Reason, RecordError};
@@ -23,19 +23,19 @@ fn with(change: impl FnOnce(&mut BatchBuilder)) -> Bytes {
 }
 
 #[test]
-fn damaged_and_ill_formed_batches_are_refused() {
+fn corrupt_and_malformed_batches_are_rejected() {
     let mut flipped = produced(2).to_vec();
     *flipped.last_mut().expect("bytes") ^= 1;
-    let refused = append(LogConfig::KAFKA, flipped.into(), 0);
-    assert!(matches!(refused, Err(AppendError::CorruptMessage(_))));
+    let rejected = append(LogConfig::KAFKA, flipped.into(), 0);
+    assert!(matches!(rejected, Err(AppendError::CorruptMessage(_))));
 
     let cut = produced(2).slice(..70);
     assert!(matches!(append(LogConfig::KAFKA, cut, 0), Err(AppendError::CorruptMessage(_))));
 
     let mut old = produced(1).to_vec();
     old[16] = 1;
-    let refused = append(LogConfig::KAFKA, old.into(), 0);
-    assert!(matches!(refused, Err(AppendError::UnsupportedForMessageFormat(_))));
+    let rejected = append(LogConfig::KAFKA, old.into(), 0);
+    assert!(matches!(rejected, Err(AppendError::UnsupportedForMessageFormat(_))));
 
     let nothing = append(LogConfig::KAFKA, Bytes::new(), 0);
     assert!(matches!(nothing, Err(AppendError::InvalidRecord(_))));
@@ -43,12 +43,12 @@ fn damaged_and_ill_formed_batches_are_refused() {
     let elsewhere = BatchBuilder::new(7);
     let mut elsewhere = elsewhere.clone();
     elsewhere.push_next(0, None, None);
-    let refused = append(LogConfig::KAFKA, elsewhere.build().expect("build"), 0);
-    assert!(matches!(refused, Err(AppendError::InvalidRecord(_))));
+    let rejected = append(LogConfig::KAFKA, elsewhere.build().expect("build"), 0);
+    assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 
     let no_sequence = with(|builder| (builder.producer_id, builder.producer_epoch) = (1, 0));
-    let refused = append(LogConfig::KAFKA, no_sequence, 0);
-    assert!(matches!(refused, Err(AppendError::InvalidRecord(_))));
+    let rejected = append(LogConfig::KAFKA, no_sequence, 0);
+    assert!(matches!(rejected, Err(AppendError::InvalidRecord(_))));
 }
 
 #[test]
@@ -62,15 +62,15 @@ fn control_batches_and_transactional_batches_without_a_producer_are_rejected() {
 #[test]
 fn sizes_are_limited_per_batch_and_per_append() {
     let config = LogConfig { max_message_bytes: 200, segment_bytes: 1000, ..LogConfig::KAFKA };
-    let refused = append(config.clone(), batch(20, 0), 0);
-    assert!(matches!(refused, Err(AppendError::MessageTooLarge { bytes_max: 200, .. })));
+    let rejected = append(config.clone(), batch(20, 0), 0);
+    assert!(matches!(rejected, Err(AppendError::MessageTooLarge { bytes_max: 200, .. })));
     let many: Bytes = produced(1).repeat(15).into();
-    let refused = append(config, many, 0);
-    assert!(matches!(refused, Err(AppendError::RecordListTooLarge { bytes_max: 1000, .. })));
+    let rejected = append(config, many, 0);
+    assert!(matches!(rejected, Err(AppendError::RecordListTooLarge { bytes_max: 1000, .. })));
 }
 
 #[test]
-fn timestamps_out_of_range_are_refused() {
+fn timestamps_out_of_range_are_rejected() {
     let config =
         LogConfig { timestamp_before_max_ms: 100, timestamp_after_max_ms: 50, ..LogConfig::KAFKA };
     for (now_ms, accepted) in [(950, true), (949, false), (1100, true), (1101, false)] {
@@ -84,25 +84,25 @@ fn timestamps_out_of_range_are_refused() {
         }
     }
     let stamped = with(|builder| builder.timestamp_type = TimestampType::LogAppendTime);
-    let refused = append(LogConfig::KAFKA, stamped, 1000);
-    assert!(matches!(refused, Err(AppendError::Records(it)) if it.has_invalid_timestamp));
-    // Without a timestamp there is nothing to compare.
+    let rejected = append(LogConfig::KAFKA, stamped, 1000);
+    assert!(matches!(rejected, Err(AppendError::Records(it)) if it.has_invalid_timestamp));
+    // A record without a timestamp is exempt from the range check.
     let mut none = BatchBuilder::new(0);
     none.push_next(-1, None, None);
     append(config, none.build().expect("build"), 1 << 40).expect("accepted");
 }
 
 #[test]
-fn a_compacted_topic_demands_keys() {
+fn a_compacted_topic_requires_keys() {
     let config = LogConfig { compact: true, ..LogConfig::KAFKA };
     for codec in Codec::ALL {
         let mut builder = BatchBuilder::new(0);
         builder.compression = codec;
         builder.push_next(0, Some(b"key"), None);
         builder.push_next(0, None, Some(b"value"));
-        let refused = append(config.clone(), builder.build().expect("build"), 0);
+        let rejected = append(config.clone(), builder.build().expect("build"), 0);
         assert!(
-            matches!(refused, Err(AppendError::Records(it)) if it.listed == [(1, RecordError::MissingKey)]),
+            matches!(rejected, Err(AppendError::Records(it)) if it.listed == [(1, RecordError::MissingKey)]),
             "{codec}"
         );
     }
@@ -110,18 +110,18 @@ fn a_compacted_topic_demands_keys() {
 }
 
 #[test]
-fn a_compacted_topic_refuses_a_bomb() {
+fn a_compacted_topic_rejects_a_decompression_bomb() {
     let config = LogConfig { compact: true, ..LogConfig::KAFKA };
     let mut builder = BatchBuilder::new(0);
     builder.compression = Codec::Zstd;
     let value = vec![0; 80 << 20];
     builder.push_next(0, Some(b"key"), Some(&value));
-    let refused = append(config, builder.build().expect("build"), 0);
-    assert!(matches!(refused, Err(AppendError::DecompressedTooLarge { .. })));
+    let rejected = append(config, builder.build().expect("build"), 0);
+    assert!(matches!(rejected, Err(AppendError::DecompressedTooLarge { .. })));
 }
 
 #[test]
-fn a_topic_with_a_codec_of_its_own_compresses_anew() {
+fn batches_are_recompressed_with_the_codec_of_the_topic() {
     for (sent, wanted) in [(Codec::None, Codec::Gzip), (Codec::Lz4, Codec::None)] {
         let config = LogConfig { compression: Some(wanted), ..LogConfig::KAFKA };
         let record_set = with(|builder| builder.compression = sent);
@@ -135,7 +135,7 @@ fn a_topic_with_a_codec_of_its_own_compresses_anew() {
 }
 
 #[test]
-fn bytes_that_others_hold_are_not_changed_under_them() {
+fn an_append_does_not_modify_a_shared_buffer() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 1 << 20);
     fixture.log.append_as_leader(produced(3), 4, 0).expect("append");
     let held = produced(2);
@@ -147,7 +147,7 @@ fn bytes_that_others_hold_are_not_changed_under_them() {
 }
 
 #[test]
-fn a_follower_refuses_what_does_not_continue_its_log() {
+fn a_follower_rejects_overlapping_and_corrupt_batches() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 1 << 20);
     let at = |offset: i64| {
         let mut builder = BatchBuilder::new(offset);
@@ -156,20 +156,23 @@ fn a_follower_refuses_what_does_not_continue_its_log() {
         builder.build().expect("build")
     };
     fixture.log.append_as_follower(at(0), 0).expect("append");
-    let refused = fixture.log.append_as_follower(at(1), 0);
-    assert!(matches!(refused, Err(AppendError::OffsetsOutOfOrder { first: 1, log_end_offset: 2 })));
+    let rejected = fixture.log.append_as_follower(at(1), 0);
+    assert!(matches!(
+        rejected,
+        Err(AppendError::OffsetsOutOfOrder { first: 1, log_end_offset: 2 })
+    ));
     let mut flipped = at(2).to_vec();
     *flipped.last_mut().expect("bytes") ^= 1;
-    let refused = fixture.log.append_as_follower(flipped.into(), 0);
-    assert!(matches!(refused, Err(AppendError::CorruptMessage(_))));
-    // A leader whose log starts inside a batch sends all of it.
+    let rejected = fixture.log.append_as_follower(flipped.into(), 0);
+    assert!(matches!(rejected, Err(AppendError::CorruptMessage(_))));
+    // If the leader's log start offset is inside a batch, the leader sends the whole batch.
     fixture.log.truncate_fully_and_start_at(11, Reason::LeaderLogStart).expect("truncate");
     fixture.log.append_as_follower(at(10), 0).expect("append");
     assert_eq!((fixture.log.log_start_offset(), fixture.log.log_end_offset()), (10, 12));
 }
 
 #[test]
-fn gaps_beyond_the_reach_of_a_segment_begin_a_new_one() {
+fn an_offset_gap_too_large_for_a_segment_rolls_a_new_one() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
     let mut record_set = Vec::new();
     for offset in [0, 3_000_000_000, 9_000_000_000] {

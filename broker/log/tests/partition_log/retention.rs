@@ -1,4 +1,4 @@
-//! What retention removes, and what it must not.
+//! Which segments retention deletes, and which it must keep.
 
 use std::fs;
 
@@ -26,14 +26,14 @@ fn files(fixture: &Fixture, suffix: &str) -> usize {
 }
 
 #[test]
-fn old_segments_go_by_their_newest_timestamp() {
+fn segments_expire_by_their_largest_timestamp() {
     let mut fixture = ten_segments(LogConfig { retention_ms: 5000, ..LogConfig::KAFKA });
     let removed = fixture.log.delete_old_segments(8500, 20).expect("delete");
     assert_eq!(removed.segments, 4);
     assert_eq!(fixture.log.log_start_offset(), 8);
     assert_eq!(fixture.log.leader_epochs()[0].start_offset, 8);
     assert!(matches!(fixture.log.read(7, 1, 20, true), Err(ReadError::OffsetOutOfRange { .. })));
-    // The files go later.
+    // The files are unlinked only after `file.delete.delay.ms`.
     assert_eq!((files(&fixture, ".log"), files(&fixture, ".log.deleted")), (6, 4));
     removed.unlink().expect("unlink");
     assert_eq!(files(&fixture, ".log.deleted"), 4);
@@ -43,7 +43,7 @@ fn old_segments_go_by_their_newest_timestamp() {
 
 /// Sarama before 1.45.1 writes -1 where the largest timestamp belongs.
 #[test]
-fn records_are_as_young_as_they_say_whatever_the_header_says() {
+fn record_timestamps_override_a_wrong_max_timestamp() {
     let mut fixture = Fixture::new(LogConfig { retention_ms: 5000, ..LogConfig::KAFKA }, 0);
     let of_sarama = |timestamps: [i64; 2]| {
         let mut builder = BatchBuilder::new(0);
@@ -60,7 +60,7 @@ fn records_are_as_young_as_they_say_whatever_the_header_says() {
     let found = search.execute().expect("search").expect("a record");
     assert_eq!((found.offset, found.timestamp), (2, 9900));
 
-    // Without any timestamp, the write counts.
+    // Without record timestamps, retention uses the time of the append.
     fixture.log.append_as_leader(of_sarama([-1, -1]), 0, 20_000).expect("append");
     assert_eq!(fixture.log.delete_old_segments(1 << 40, 5).expect("delete").segments, 1);
     fixture.log.append_as_leader(of_sarama([-1, -1]), 0, 1 << 41).expect("append");
@@ -68,7 +68,7 @@ fn records_are_as_young_as_they_say_whatever_the_header_says() {
 }
 
 #[test]
-fn a_log_that_is_too_old_as_a_whole_goes_on_empty() {
+fn a_fully_expired_log_becomes_empty_and_keeps_its_end_offset() {
     let mut fixture = ten_segments(LogConfig { retention_ms: 5000, ..LogConfig::KAFKA });
     fixture.log.delete_old_segments(1 << 40, 20).expect("delete");
     assert_eq!((fixture.log.log_start_offset(), fixture.log.log_end_offset()), (20, 20));
@@ -80,7 +80,7 @@ fn a_log_that_is_too_old_as_a_whole_goes_on_empty() {
 #[test]
 fn a_full_disk_keeps_only_the_last_of_the_old_segments() {
     let mut fixture = ten_segments(LogConfig { retention_ms: 5000, ..LogConfig::KAFKA });
-    // What the next segment needs cannot be written.
+    // Make the roll fail: its producer snapshot cannot be written.
     let snapshot = fixture.directory.join(format!("{:020}.snapshot.tmp", 20));
     std::os::unix::fs::symlink("/dev/full", snapshot).expect("link");
     let removed = fixture.log.delete_old_segments(1 << 40, 20).expect("delete");
@@ -88,14 +88,14 @@ fn a_full_disk_keeps_only_the_last_of_the_old_segments() {
 }
 
 #[test]
-fn nothing_at_or_above_the_high_watermark_goes() {
+fn nothing_at_or_above_the_high_watermark_is_deleted() {
     let mut fixture = ten_segments(LogConfig { retention_ms: 0, ..LogConfig::KAFKA });
     fixture.log.delete_old_segments(1 << 40, 7).expect("delete");
     assert_eq!(fixture.log.log_start_offset(), 6);
 }
 
 #[test]
-fn segments_go_until_the_size_fits() {
+fn segments_are_deleted_down_to_retention_bytes() {
     let unlimited = LogConfig { retention_ms: -1, retention_bytes: -1, ..LogConfig::KAFKA };
     let mut fixture = ten_segments(unlimited.clone());
     assert_eq!(fixture.log.delete_old_segments(1 << 40, 20).expect("delete").segments, 0);
@@ -108,7 +108,7 @@ fn segments_go_until_the_size_fits() {
 }
 
 #[test]
-fn deleted_records_go_even_where_retention_keeps_everything() {
+fn delete_records_removes_segments_of_a_compacted_log() {
     let compacted = LogConfig { delete: false, compact: true, ..LogConfig::KAFKA };
     let mut fixture = ten_segments(compacted);
     assert!(fixture.log.advance_log_start_offset(9, Reason::DeleteRecords).expect("advance"));
@@ -138,7 +138,7 @@ fn a_read_that_was_planned_survives_the_removal_of_its_file() {
 }
 
 #[test]
-fn time_seals_a_segment_too() {
+fn segment_ms_rolls_a_segment() {
     let config = LogConfig { segment_ms: 5000, ..LogConfig::KAFKA };
     let mut fixture = Fixture::new(config, 0);
     for timestamp in [0, 4000, 5001, 6000, 9000, 10_500] {
@@ -148,7 +148,7 @@ fn time_seals_a_segment_too() {
 }
 
 #[test]
-fn a_deleted_log_leaves_its_name_to_a_new_one() {
+fn deleting_a_log_frees_its_directory_name() {
     let fixture = ten_segments(LogConfig::KAFKA);
     let Fixture { log, directory, .. } = &fixture;
     let parent = directory.parent().expect("parent").to_owned();
@@ -163,13 +163,13 @@ fn a_deleted_log_leaves_its_name_to_a_new_one() {
 }
 
 #[test]
-fn what_was_deleted_before_the_next_checkpoint_stays_deleted() {
+fn the_log_start_offset_survives_a_crash_before_the_next_checkpoint() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
     for round in 0..10 {
         fixture.log.append_as_leader(batch(2, round * 1000), round as i32 / 5, 0).expect("append");
     }
     assert!(fixture.log.advance_log_start_offset(7, Reason::DeleteRecords).expect("advance"));
-    // The process is killed: the checkpoint still says 0.
+    // Simulate a crash while the checkpointed log start offset is still 0.
     let reopened = fixture.open(Recovery::default());
     assert_eq!((reopened.log_start_offset(), reopened.log_end_offset()), (7, 20));
     assert_eq!(reopened.leader_epochs()[0].start_offset, 7);

@@ -54,14 +54,14 @@ impl Fixture {
         })
     }
 
-    /// What a broker does with a log that nobody writes to any more.
-    pub(crate) fn rest(&mut self) {
+    /// Performs the full flush that a broker does on an idle log.
+    pub(crate) fn full_flush(&mut self) {
         let plan = self.log.plan_rest().expect("plan");
         plan.execute().expect("sync");
         self.log.flushed(&plan);
     }
 
-    /// The log by itself, and what keeps its directory.
+    /// Returns the log and the guard that keeps its temporary directory alive.
     pub(crate) fn into_parts(self) -> (Log, tempfile::TempDir) {
         (self.log, self.root)
     }
@@ -73,14 +73,14 @@ impl Fixture {
     }
 }
 
-/// In memory where the machine offers that: these tests sync without end.
+/// Creates a temporary directory, on tmpfs if available, because these tests sync very often.
 pub(crate) fn temporary_directory() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");
     let root = if memory.is_dir() { memory.to_owned() } else { std::env::temp_dir() };
     tempfile::tempdir_in(root).expect("a temporary directory")
 }
 
-/// `count` records with keys and values of their own, the first one at `timestamp`.
+/// A batch of `count` records with distinct keys and values, and timestamps from `timestamp` on.
 pub(crate) fn batch(count: i64, timestamp: i64) -> Bytes {
     let mut builder = BatchBuilder::new(0);
     fill(&mut builder, count, timestamp);

@@ -1,4 +1,4 @@
-//! Random transactions among truncations, crashes and cleanings, compared with a list of everything appended.
+//! Random transactions, truncations, crashes and cleanings, checked against a list of all appends.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -24,13 +24,13 @@ enum Step {
     Truncate(i64),
     Clean,
     Flush,
-    Rest,
+    FullFlush,
     Restart,
     /// Index entries above the recovery point are lost.
     PowerLoss,
     /// An operator deletes the indexes.
     LoseIndexes,
-    /// All but so many of the oldest snapshots are lost.
+    /// All snapshots are lost except this many of the oldest.
     LoseSnapshots(usize),
 }
 
@@ -42,7 +42,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (1..6i64).prop_map(Step::Truncate),
         4 => Just(Step::Clean),
         1 => Just(Step::Flush),
-        1 => Just(Step::Rest),
+        1 => Just(Step::FullFlush),
         1 => Just(Step::Restart),
         1 => Just(Step::PowerLoss),
         1 => Just(Step::LoseIndexes),
@@ -73,7 +73,7 @@ impl Model {
             Step::Clean if log.config().compact => clean(log, self.high_watermark, i64::MAX),
             Step::Clean => {}
             Step::Flush => _ = log.flush().unwrap(),
-            Step::Rest => self.fixture.rest(),
+            Step::FullFlush => self.fixture.full_flush(),
             Step::Restart | Step::PowerLoss | Step::LoseIndexes | Step::LoseSnapshots(_) => {
                 self.restart(step);
                 // Snapshots do not record which markers are unreplicated.

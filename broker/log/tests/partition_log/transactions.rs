@@ -156,7 +156,8 @@ fn the_last_stable_offset_stays_between_log_start_and_high_watermark() {
     assert_eq!(log.oldest_transaction_start_ms(), None);
 }
 
-/// One long aborted transaction around 900 short ones, of which every third commits. Returns the committed offsets.
+/// One long aborted transaction around 900 short ones, of which every third commits. Returns the
+/// committed offsets.
 fn many_aborts(log: &mut Log) -> Vec<i64> {
     write(log, 2, 0);
     for number in 0..900 {

@@ -15,7 +15,7 @@ use crate::support::{Fixture, INFLATED_BYTES_MAX, read_all};
 const DAY_MS: i64 = 86_400_000;
 const NOW_MS: i64 = 100 * DAY_MS;
 
-/// As kafka-go writes it: the header's largest timestamp is that of the last record.
+/// A batch as kafka-go writes it: the header's largest timestamp is that of the last record.
 fn timed(codec: Codec, timestamps: &[i64]) -> Bytes {
     let mut builder = BatchBuilder::new(0);
     (builder.compression, builder.max_timestamp) = (codec, timestamps.last().copied());
