@@ -107,7 +107,7 @@ impl Groups {
     /// Ends a transaction in a partition of the offsets topic, and waits until the marker is
     /// replicated.
     pub async fn write_marker(&self, partition: i32, marker: Marker) -> ErrorCode {
-        match self.runtime.ask(partition, Request::WriteMarker(marker)).await {
+        match self.runtime.call(partition, Request::WriteMarker(marker)).await {
             Reply::WriteMarker(result) => result.map_or_else(ErrorCode::from, |()| ErrorCode::None),
             other => unreachable!("{other:?} is not the reply to a marker"),
         }
@@ -119,13 +119,13 @@ impl Groups {
     }
 
     /// Sends a request to the coordinator shard of a group.
-    pub async fn ask(&self, group_id: &str, request: Request) -> Reply {
+    pub async fn call(&self, group_id: &str, request: Request) -> Reply {
         match self.partitions() {
-            Some(_) if self.is_stale(group_id) => request.refuse(GroupError::NotCoordinator),
+            Some(_) if self.is_stale(group_id) => request.reject(GroupError::NotCoordinator),
             Some(partitions) => {
-                self.runtime.ask(partition_for(group_id, partitions), request).await
+                self.runtime.call(partition_for(group_id, partitions), request).await
             }
-            None => request.refuse(GroupError::CoordinatorNotAvailable),
+            None => request.reject(GroupError::CoordinatorNotAvailable),
         }
     }
 
@@ -138,8 +138,8 @@ impl Groups {
     }
 
     /// Sends a request to every shard on this broker.
-    pub async fn ask_all(&self, request: Request) -> Vec<Reply> {
-        self.runtime.ask_all(request).await
+    pub async fn call_all(&self, request: Request) -> Vec<Reply> {
+        self.runtime.call_all(request).await
     }
 
     /// Partitions group ids by their coordinator shard.

@@ -39,7 +39,9 @@ impl SelfFencing {
 
     /// Whether the lease has expired, so that the controller may have elected other leaders.
     pub fn may_have_been_replaced(&self) -> bool {
-        self.is_enabled && !self.membership.is_in_touch() && !mutants::active(Mutant::TrustOldLease)
+        self.is_enabled
+            && !self.membership.has_active_lease()
+            && !mutants::active(Mutant::TrustOldLease)
     }
 
     /// Whether this broker leads a partition according to its metadata, but no other ISR member

@@ -30,21 +30,21 @@ impl Loader {
         overrides: &[String],
         environment: impl Iterator<Item = (String, String)>,
     ) -> Result<Self, ConfigErrors> {
-        let origin: Arc<str> = path.display().to_string().into();
-        let text = read_text(path, &origin)?;
-        Ok(Self::parse(&text, origin, overrides, environment))
+        let file: Arc<str> = path.display().to_string().into();
+        let text = read_text(path, &file)?;
+        Ok(Self::parse(&text, file, overrides, environment))
     }
 
     pub(crate) fn parse(
         text: &str,
-        origin: Arc<str>,
+        file: Arc<str>,
         overrides: &[String],
         environment: impl Iterator<Item = (String, String)>,
     ) -> Self {
         let mut loader = Self::default();
-        loader.settings.origin = origin.clone();
+        loader.settings.file = file.clone();
         let (properties, malformed) = properties::parse(text);
-        let at = |line| Origin::Line { file: origin.clone(), line };
+        let at = |line| Origin::Line { file: file.clone(), line };
         for error in malformed {
             loader.fail(at(error.line), error.reason, error.suggestion);
         }
@@ -201,7 +201,7 @@ impl Loader {
             });
             before
         } else {
-            self.settings.places_mut().insert(key.name, origin.clone());
+            self.settings.origins_mut().insert(key.name, origin.clone());
             self.settings.fixed.insert(key.name, (value.to_string(), source))
         };
         if let (Some((before, Source::File { line })), Source::File { .. }) = (before, source) {
@@ -374,13 +374,13 @@ pub fn environment() -> impl Iterator<Item = (String, String)> {
         .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
 }
 
-fn read_text(path: &Path, origin: &Arc<str>) -> Result<String, ConfigError> {
+fn read_text(path: &Path, file: &Arc<str>) -> Result<String, ConfigError> {
     let unreadable = |origin: Origin, reason: String, suggestion: &str| ConfigError {
         origin,
         reason,
         suggestion: suggestion.into(),
     };
-    let whole = Origin::File(origin.clone());
+    let whole = Origin::File(file.clone());
     if path.is_dir() {
         let suggestion = "specify the path to a server.properties file";
         return Err(unreadable(whole, "the path is a directory, not a file".into(), suggestion));
@@ -392,7 +392,7 @@ fn read_text(path: &Path, origin: &Arc<str>) -> Result<String, ConfigError> {
             _ => "see docs/reference/text-files.md",
         };
         let line =
-            error.line().map(|line| Origin::Line { file: origin.clone(), line: line as usize });
+            error.line().map(|line| Origin::Line { file: file.clone(), line: line as usize });
         unreadable(line.unwrap_or(whole), reason, suggestion)
     })
 }

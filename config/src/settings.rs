@@ -28,8 +28,8 @@ pub struct Settings {
     dynamic_listener_values: Vec<ListenerValue>,
     pub(crate) warnings: Vec<String>,
     /// What the file is called.
-    pub(crate) origin: Arc<str>,
-    places: Arc<BTreeMap<&'static str, Origin>>,
+    pub(crate) file: Arc<str>,
+    origins: Arc<BTreeMap<&'static str, Origin>>,
 }
 
 impl Settings {
@@ -44,14 +44,14 @@ impl Settings {
         Loader::read(path, overrides, environment)?.finish()
     }
 
-    /// The same from a text. `origin` names it in errors.
-    pub fn from_text(text: &str, origin: &str, overrides: &[String]) -> Result<Self, ConfigErrors> {
-        Loader::parse(text, origin.into(), overrides, std::iter::empty()).finish()
+    /// The same from a text. `file` names it in errors.
+    pub fn from_text(text: &str, file: &str, overrides: &[String]) -> Result<Self, ConfigErrors> {
+        Loader::parse(text, file.into(), overrides, std::iter::empty()).finish()
     }
 
     /// Where the value of `key` stands; the file as a whole for a default.
     pub fn origin(&self, key: &str) -> Origin {
-        self.places.get(key).cloned().unwrap_or_else(|| Origin::File(self.origin.clone()))
+        self.origins.get(key).cloned().unwrap_or_else(|| Origin::File(self.file.clone()))
     }
 
     /// Something that is wrong with the value of `key`.
@@ -68,8 +68,8 @@ impl Settings {
         }
     }
 
-    pub(crate) fn places_mut(&mut self) -> &mut BTreeMap<&'static str, Origin> {
-        Arc::make_mut(&mut self.places)
+    pub(crate) fn origins_mut(&mut self) -> &mut BTreeMap<&'static str, Origin> {
+        Arc::make_mut(&mut self.origins)
     }
 
     /// What the user should hear once: keys without effect, keys set twice.
@@ -105,7 +105,7 @@ impl Settings {
                 let applies = (for_broker || key.update == Update::ClusterWide)
                     && !key.is_sensitive()
                     && key.validate(value).is_ok();
-                let origin = Origin::File(self.origin.clone());
+                let origin = Origin::File(self.file.clone());
                 applies.then(|| ListenerValue {
                     scope: scope.into(),
                     key,

@@ -101,11 +101,11 @@ async fn run(server: &Server) -> Result<(), Failure> {
         directory.path.display(),
         build()
     );
-    let mut watched = Vec::new();
+    let mut metrics_endpoints = Vec::new();
     for address in settings.list("janus.metrics.listener") {
         let listener = TcpListener::bind(address).await;
         let listener = listener.with_context(|| format!("listen on {address}"))?;
-        watched.push(security.metrics_endpoint(listener));
+        metrics_endpoints.push(security.metrics_endpoint(listener));
     }
     let stores = Arc::new(ControllerStores {
         settings: settings.clone(),
@@ -123,7 +123,8 @@ async fn run(server: &Server) -> Result<(), Failure> {
     }
     let multiplexer = StoreMultiplexer::new(me.id, stores, hint, home);
     let endpoint = me.endpoint.clone();
-    let mut node = node(settings, me, &directory, pinned_features, &security, addresses, watched);
+    let mut node =
+        node(settings, me, &directory, pinned_features, &security, addresses, metrics_endpoints);
     node.options.access.initial_users = initial_users;
     let mut terminate = signal(SignalKind::terminate()).context("wait for SIGTERM")?;
     let mut interrupt = signal(SignalKind::interrupt()).context("wait for SIGINT")?;
@@ -149,7 +150,7 @@ fn node(
     pinned_features: Levels,
     security: &Security,
     addresses: BTreeMap<ControllerId, String>,
-    watched: Vec<telemetry::Endpoint>,
+    metrics_endpoints: Vec<telemetry::Endpoint>,
 ) -> Node {
     let balance = settings.bool("auto.leader.rebalance.enable").then(|| Balance {
         interval: seconds(settings, "leader.imbalance.check.interval.seconds"),
@@ -178,7 +179,7 @@ fn node(
         session_timeout: milliseconds(settings, "broker.session.timeout.ms"),
         secret: security.secret.clone(),
         tls: security.controllers.clone(),
-        watched,
+        metrics_endpoints,
         checkpoint: Some(CheckpointFile::new(&directory.path)),
     }
 }

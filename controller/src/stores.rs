@@ -146,7 +146,7 @@ impl ControllerStores {
             Store::Raft { group, voters } => {
                 self.remove_left_groups(*group);
                 let store = raft::open(self.raft_config(*group, voters, generation)?).await?;
-                store.answer_in(&self.groups);
+                store.register_in(&self.groups);
                 Ok(Arc::new(raft::RaftQuorum(Arc::new(store))))
             }
             Store::ZooKeeper { connect } => {

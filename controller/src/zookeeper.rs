@@ -164,7 +164,7 @@ impl Quorum for ZooKeeperQuorum {
         self.store.mode()
     }
 
-    fn witnessed(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
+    fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
         Some(self.store.live())
     }
 

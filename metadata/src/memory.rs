@@ -76,7 +76,7 @@ impl MemoryStore {
 
     /// From now on, rejects every batch with a record larger than `bytes`. This simulates a store
     /// whose own encoding of a record exceeds its limit.
-    pub fn refuse_records_above(&self, bytes: usize) {
+    pub fn reject_records_above(&self, bytes: usize) {
         self.lock().record_bytes_max = Some(bytes);
     }
 

@@ -135,7 +135,7 @@ pub fn first_epoch(generation: u32, now: Duration) -> i32 {
 
 /// The initial records of the new store of `generation`, except for the mode record that lets it
 /// serve. `now` is Unix time.
-pub fn carry_on(copy: &ClusterImage, generation: u32, now: Duration) -> Vec<Record> {
+pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) -> Vec<Record> {
     let now_ms = now.as_millis().min(CLOCK_MS_MAX) as i64;
     let skip = |last: i64, skipped: i64, clock: i64| {
         last.saturating_add(skipped).max(clock + i64::from(generation) * skipped)
@@ -231,7 +231,7 @@ mod tests {
         ]);
         let recover = |copy: &ClusterImage, generation, seconds| {
             let now = CLOCK_ORIGIN + Duration::from_secs(seconds);
-            ClusterImage::from_records(&carry_on(copy, generation, now))
+            ClusterImage::from_records(&recovered_records(copy, generation, now))
         };
         let counters = |image: &ClusterImage| {
             let orders = &image.partitions[&TopicPartition::new("orders", 0)];

@@ -91,7 +91,7 @@ pub trait Shard: Sized + Send + 'static {
     fn unload(self) -> Vec<(ReplyToken, Self::Reply)>;
 
     /// Builds the error reply to a request that cannot reach a shard.
-    fn refuse(request: &Self::Request, refusal: Refusal) -> Self::Reply;
+    fn reject(request: &Self::Request, rejection: Rejection) -> Self::Reply;
 }
 
 /// The effects of one step of the shard `S`.
@@ -130,7 +130,7 @@ pub struct Moment<'a> {
 
 /// Why a request does not reach a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum Rejection {
     /// The shard is still replaying its log. The client should retry.
     Loading,
     /// The internal topic does not exist yet, or the request queue is full. The client should

@@ -25,7 +25,7 @@ impl Coordinator {
         if group.is_overdue() {
             // Members must not time out because the log is slow.
             member_id.into_iter().for_each(|id| group.renew_session(context, cluster, id));
-            context.reply(token, request.refuse(GroupError::CoordinatorNotAvailable));
+            context.reply(token, request.reject(GroupError::CoordinatorNotAvailable));
             return None;
         }
         if let Request::Join(join) = &request
@@ -33,7 +33,7 @@ impl Coordinator {
             && group.downgrade.is_none()
         {
             if let Err(error) = join.check_first_member() {
-                context.reply(token, request.refuse(error));
+                context.reply(token, request.reject(error));
                 return None;
             }
             group.downgrade_empty(context);

@@ -143,7 +143,7 @@ impl Context {
         // A write that has timed out has no timer any more, so the wait would be unbounded.
         if !self.timers.is_armed(&Timer::Write(write)) {
             let request = Request::FetchOffsets(fetch);
-            return self.reply(token, request.refuse(GroupError::CoordinatorNotAvailable));
+            return self.reply(token, request.reject(GroupError::CoordinatorNotAvailable));
         }
         if let Some(in_flight) = self.writes.get_mut(&write) {
             in_flight.fetches.push((token, fetch));

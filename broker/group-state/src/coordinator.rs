@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ::coordinator_state::{Batch, Refusal, Replayed};
+use ::coordinator_state::{Batch, Rejection, Replayed};
 use tracing::warn;
 
 use crate::admission;
@@ -87,7 +87,7 @@ impl Shard for Coordinator {
         let writes_in_flight = self.context.writes_in_flight();
         match admission::admit(&request, &self.context.config, writes_in_flight) {
             Ok(()) => self.serve(token, request, moment),
-            Err(error) => self.context.reply(token, request.refuse(error)),
+            Err(error) => self.context.reply(token, request.reject(error)),
         }
         self.context.take_effects()
     }
@@ -222,15 +222,15 @@ impl Shard for Coordinator {
                 self.context.reply(token, reply.fail(GroupError::NotCoordinator));
             }
             for (token, fetch) in write.fetches {
-                let reply = Request::FetchOffsets(fetch).refuse(GroupError::NotCoordinator);
+                let reply = Request::FetchOffsets(fetch).reject(GroupError::NotCoordinator);
                 self.context.reply(token, reply);
             }
         }
         self.context.take_effects().replies
     }
 
-    fn refuse(request: &Request, refusal: Refusal) -> Reply {
-        request.refuse(refusal.into())
+    fn reject(request: &Request, rejection: Rejection) -> Reply {
+        request.reject(rejection.into())
     }
 }
 
@@ -335,7 +335,7 @@ impl Coordinator {
 
     fn leave(&mut self, leave: Leave, token: ReplyToken) {
         let Some(group) = self.groups.get_mut(&leave.group_id) else {
-            let reply = Request::Leave(leave).refuse(GroupError::UnknownMemberId);
+            let reply = Request::Leave(leave).reject(GroupError::UnknownMemberId);
             return self.context.reply(token, reply);
         };
         let left = group.leave(&mut self.context, &leave.members);
@@ -359,7 +359,7 @@ impl Coordinator {
         for (token, fetch) in write.fetches {
             let reply = match &result {
                 Ok(()) => self.committed_offsets(&fetch),
-                Err(failure) => Request::FetchOffsets(fetch).refuse(failure.reason()),
+                Err(failure) => Request::FetchOffsets(fetch).reject(failure.reason()),
             };
             self.context.reply(token, reply);
         }

@@ -20,17 +20,17 @@ const SKIP_ASSIGNMENT_VERSION: i16 = 9;
 impl Group {
     /// Handles JoinGroup.
     pub(crate) fn join(&mut self, context: &mut Context, join: Join, token: ReplyToken) {
-        let refuse = |context: &mut Context, member_id: Name, error: GroupError| {
+        let reject = |context: &mut Context, member_id: Name, error: GroupError| {
             context.reply(token, Reply::Join(JoinReply::failed(member_id, error)));
         };
         if !self.has_capacity_for(context, &join.member_id) {
             // After `group.max.size` was lowered, the members that rejoin last are removed.
             self.remove(context, &join.member_id);
-            refuse(context, Name::default(), GroupError::GroupMaxSizeReached);
+            reject(context, Name::default(), GroupError::GroupMaxSizeReached);
             return self.complete_if_all_joined(context);
         }
         if !self.supports(&join.protocol_type, &join.protocols) {
-            return refuse(context, join.member_id, GroupError::InconsistentGroupProtocol);
+            return reject(context, join.member_id, GroupError::InconsistentGroupProtocol);
         }
         if join.member_id.is_empty() {
             self.join_new(context, join, token);
@@ -40,7 +40,7 @@ impl Group {
         } else if let Err(error) =
             self.validate_member(&join.member_id, join.group_instance_id.as_deref())
         {
-            refuse(context, join.member_id, error);
+            reject(context, join.member_id, error);
         } else {
             self.rejoin(context, join, token);
         }

@@ -22,7 +22,7 @@ impl Coordinator {
         moment: &Moment<'_>,
     ) {
         if let Err(error) = self.validate_commit(&commit) {
-            let reply = Request::CommitOffsets(commit).refuse(error);
+            let reply = Request::CommitOffsets(commit).reject(error);
             return self.context.reply(token, reply);
         }
         // A commit renews the member's session, like a heartbeat.

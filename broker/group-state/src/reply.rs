@@ -1,7 +1,7 @@
 //! The replies of a shard, and their errors.
 
 use bytes::Bytes;
-use coordinator_state::Refusal;
+use coordinator_state::Rejection;
 use kafka::messages::consumer_group_describe;
 
 use crate::request::LeavingMember;
@@ -275,12 +275,12 @@ impl From<WriteError> for GroupError {
     }
 }
 
-impl From<Refusal> for GroupError {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::Loading => Self::CoordinatorLoadInProgress,
-            Refusal::NotAvailable => Self::CoordinatorNotAvailable,
-            Refusal::NotCoordinator => Self::NotCoordinator,
+impl From<Rejection> for GroupError {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::Loading => Self::CoordinatorLoadInProgress,
+            Rejection::NotAvailable => Self::CoordinatorNotAvailable,
+            Rejection::NotCoordinator => Self::NotCoordinator,
         }
     }
 }

@@ -288,7 +288,7 @@ impl Request {
     /// ([`GroupError::CoordinatorLoadInProgress`]) or is on another broker
     /// ([`GroupError::NotCoordinator`]). A classic heartbeat succeeds during a load, because a
     /// member must not lose its session when its coordinator moves.
-    pub fn refuse(&self, error: GroupError) -> Reply {
+    pub fn reject(&self, error: GroupError) -> Reply {
         match self {
             Self::Join(join) => Reply::Join(JoinReply::failed(join.member_id.clone(), error)),
             Self::Sync(_) => Reply::Sync(Err(error)),

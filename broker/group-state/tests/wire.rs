@@ -384,14 +384,14 @@ fn rejections_match_the_request_type() {
     let heartbeat = wire::heartbeat(&HeartbeatRequest::default());
     let heartbeat = Request::Heartbeat(heartbeat);
     let loading = GroupError::CoordinatorLoadInProgress;
-    assert_eq!(heartbeat.refuse(loading), group_state::Reply::Heartbeat(Ok(())), "sessions go on");
+    assert_eq!(heartbeat.reject(loading), group_state::Reply::Heartbeat(Ok(())), "sessions go on");
     assert_eq!(
-        heartbeat.refuse(GroupError::NotCoordinator),
+        heartbeat.reject(GroupError::NotCoordinator),
         group_state::Reply::Heartbeat(Err(GroupError::NotCoordinator))
     );
     let leave = wire::leave(&LeaveGroupRequest { member_id: "m".into(), ..Default::default() }, 2);
     let group_state::Reply::Leave(Ok(left)) =
-        Request::Leave(leave).refuse(GroupError::UnknownMemberId)
+        Request::Leave(leave).reject(GroupError::UnknownMemberId)
     else {
         panic!("a leave is refused member by member");
     };

@@ -18,7 +18,7 @@ const CLEAN: Recovery = Recovery {
     cleaned_offset: None,
     topic_id: None,
     clean_shutdown: true,
-    worth: partition_log::Worth::Replaceable,
+    criticality: partition_log::Criticality::Replaceable,
 };
 
 /// The CPU time of this thread.

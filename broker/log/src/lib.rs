@@ -88,7 +88,7 @@ pub use high_watermarks::{HighWatermarkSlot, HighWatermarks};
 pub use legacy::{LegacySegment, find_legacy_segment};
 pub use log::{FlushPlan, Log, LogError};
 pub use offset_map::OffsetMap;
-pub use open::{Recovery, Worth};
+pub use open::{Criticality, Recovery};
 pub use producers::{ProducedBatch, ProducerError, ProducerState};
 pub use read::{ColdRead, Read, ReadError};
 pub use removal::Reason;

@@ -149,7 +149,7 @@ impl Log {
     }
 
     /// The offset of the first record that was found to be unreadable when the log was opened.
-    pub fn damage(&self) -> Option<i64> {
+    pub fn first_corrupt_offset(&self) -> Option<i64> {
         self.first_corrupt_offset
     }
 
@@ -329,7 +329,7 @@ impl Log {
     }
 
     /// Whether the log has been idle for `idle_ms`, and recovery would have to scan records.
-    pub fn may_rest(&self, now_ms: i64, idle_ms: i64) -> bool {
+    pub fn needs_full_flush(&self, now_ms: i64, idle_ms: i64) -> bool {
         self.needs_recovery_scan() && now_ms.saturating_sub(self.appended_ms) >= idle_ms
     }
 
@@ -340,14 +340,14 @@ impl Log {
 
     /// Whether everything is flushed and recovery would scan nothing. If so, no flush becomes due
     /// until the log changes.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_fully_flushed(&self) -> bool {
         self.recovery_point >= self.log_end_offset && !self.needs_recovery_scan()
     }
 
     /// Plans a flush of everything, including the indexes, so that the next startup reads almost
     /// nothing even after a crash. [`Self::flushed`] then writes a producer snapshot, which tells
     /// recovery that it can skip these records.
-    pub fn plan_rest(&mut self) -> Result<FlushPlan, StorageError> {
+    pub fn plan_full_flush(&mut self) -> Result<FlushPlan, StorageError> {
         self.segments.last_mut().expect("a log has an active segment").seal(&self.home)?;
         self.plan_sync(self.log_end_offset, true)
     }
@@ -449,7 +449,7 @@ impl Log {
     }
 
     /// Whether a write or sync failed and left the state on disk unknown.
-    pub fn is_damaged(&self) -> bool {
+    pub fn has_failed(&self) -> bool {
         self.has_failed
     }
 
@@ -476,7 +476,7 @@ impl Log {
         }
         let has_snapshot = self.active().size == 0 || self.snapshot_offset == self.log_end_offset;
         if !has_snapshot || self.recovery_point < self.log_end_offset {
-            let plan = self.plan_rest()?;
+            let plan = self.plan_full_flush()?;
             self.execute(&plan)?;
         }
         self.write_epochs()?;

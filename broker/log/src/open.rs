@@ -45,7 +45,7 @@ pub struct Recovery {
     /// The log directory had a clean shutdown file.
     pub clean_shutdown: bool,
     /// How much the cluster depends on this log.
-    pub worth: Worth,
+    pub criticality: Criticality,
     /// The partition has other replicas, which would delete their records if this log started
     /// later.
     pub replicated: bool,
@@ -64,13 +64,13 @@ impl Recovery {
 
 /// How much the cluster depends on a log's records, which decides how missing ones are handled.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Worth {
+pub enum Criticality {
     /// Other replicas have the records. A corrupt log fails to open; a missing tail is refetched.
     #[default]
     Replaceable,
     /// This replica may become the leader, and followers would then truncate the records that it
     /// lacks. An incomplete log fails to open.
-    CountedOn,
+    LeaderCandidate,
     /// No other replica has the records. Corrupt batches are skipped so that the rest can be read,
     /// and offsets that were already assigned are not reused.
     Irreplaceable,
@@ -85,7 +85,7 @@ impl Log {
         mut recovery: Recovery,
         now_ms: i64,
     ) -> Result<Self, LogError> {
-        let irreplaceable = recovery.worth == Worth::Irreplaceable;
+        let irreplaceable = recovery.criticality == Criticality::Irreplaceable;
         let is_new = recovery.topic_id.is_none() && disk::create_directory(directory)?;
         let home = Home { directory: directory.to_owned(), shared };
         let listing = if is_new { Listing::empty() } else { Listing::read(&home)? };
@@ -170,7 +170,7 @@ impl Log {
             log.find_end(recovery, listing.snapshots())?;
             log.rebuild_abort_indexes(irreplaceable)?;
         }
-        log.check_recovery_point(recovery.worth, now_ms)?;
+        log.check_recovery_point(recovery.criticality, now_ms)?;
         if recovery.clean_shutdown {
             log.recovery_point = log.log_end_offset;
         }
@@ -226,7 +226,7 @@ impl Log {
                 }
             }
         }
-        self.recover(recovery.worth == Worth::Irreplaceable, snapshots)
+        self.recover(recovery.criticality == Criticality::Irreplaceable, snapshots)
     }
 
     /// Scans the log from the recovery point, and truncates it at the first torn batch.
@@ -270,9 +270,13 @@ impl Log {
 
     /// Handles a log that ends below its checkpointed recovery point. Whole batches can be missing
     /// without any sign of corruption in the files.
-    fn check_recovery_point(&mut self, worth: Worth, now_ms: i64) -> Result<(), LogError> {
+    fn check_recovery_point(
+        &mut self,
+        criticality: Criticality,
+        now_ms: i64,
+    ) -> Result<(), LogError> {
         if self.log_end_offset < self.recovery_point {
-            if worth == Worth::CountedOn {
+            if criticality == Criticality::LeaderCandidate {
                 return Err(LogError::Short {
                     directory: self.home.directory.clone(),
                     log_end_offset: self.log_end_offset,
@@ -285,7 +289,7 @@ impl Log {
                 recovery_point = self.recovery_point,
                 "the log ends before its recovery point: records are missing"
             );
-            if worth == Worth::Irreplaceable {
+            if criticality == Criticality::Irreplaceable {
                 self.first_corrupt_offset.get_or_insert(self.log_end_offset);
                 self.log_end_offset = self.recovery_point;
                 return Ok(self.roll(self.log_end_offset, now_ms)?);

@@ -57,7 +57,7 @@ impl Log {
     }
 
     /// Durably brings the future log up to date. After an error the log is still usable, unless
-    /// [`Self::is_damaged`] returns true.
+    /// [`Self::has_failed`] returns true.
     pub fn complete_copy(
         &mut self,
         future: &mut FutureLog,

@@ -11,9 +11,9 @@ const FILE_NAME: &str = "janus-reserved-space";
 const DISK_SHARE: u64 = 32;
 
 /// The free space needed to resume leadership without the disk filling up again right away.
-pub const ROOM_BYTES: usize = 16 << 20;
+pub const FREE_BYTES_MIN: usize = 16 << 20;
 
-/// Reserves `bytes` in every directory. Fails, and reserves nothing more, unless [`ROOM_BYTES`] are
+/// Reserves `bytes` in every directory. Fails, and reserves nothing more, unless [`FREE_BYTES_MIN`] are
 /// free in addition to any missing reserve. If a disk `was_full`, a test write of that size must
 /// also succeed.
 pub fn take(directories: &[PathBuf], bytes: u64, was_full: bool) -> Result<(), StorageError> {
@@ -29,13 +29,13 @@ pub fn take(directories: &[PathBuf], bytes: u64, was_full: bool) -> Result<(), S
             let available = disk.f_bavail.saturating_mul(disk.f_frsize);
             // This also applies at startup, when a missing reserve is the only sign of a full disk.
             let needs_room = needed > 0 || was_full;
-            if disk.f_blocks > 0 && needs_room && available < needed + ROOM_BYTES as u64 {
+            if disk.f_blocks > 0 && needs_room && available < needed + FREE_BYTES_MIN as u64 {
                 return Err(StorageError::new("allocate", &path, rustix::io::Errno::NOSPC.into()));
             }
             missing.extend((needed > 0).then_some((path, bytes)));
         }
         if was_full {
-            disk::probe_free_space(directory, ROOM_BYTES)?;
+            disk::probe_free_space(directory, FREE_BYTES_MIN)?;
         }
     }
     missing

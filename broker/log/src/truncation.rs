@@ -50,7 +50,7 @@ impl Log {
 
     /// Removes everything from a corrupt batch on, or the whole log if that batch cannot be
     /// located. Only for a replica outside the ISR and the ELR: it removes committed records.
-    pub fn truncate_damaged(&mut self, offset: i64) -> Result<i64, LogError> {
+    pub fn truncate_corrupt(&mut self, offset: i64) -> Result<i64, LogError> {
         let start_offset = self.log_start_offset;
         self.truncate_to(offset.max(start_offset), Reason::Corrupt).or_else(|error| {
             let directory = self.home.directory.display();

@@ -13,7 +13,7 @@ use mutants::Mutant;
 
 /// The fetch parameters of one partition, from the last request that named it.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Wanted {
+pub struct FetchParams {
     pub fetch_offset: i64,
     pub max_bytes: i32,
     pub current_leader_epoch: i32,
@@ -28,7 +28,7 @@ pub struct Wanted {
 #[derive(Debug)]
 pub struct Entry<K, T> {
     pub key: K,
-    pub wanted: Wanted,
+    pub wanted: FetchParams,
     pub hosted: T,
     /// The high watermark, last stable offset and log start offset of the last response.
     sent_offsets: Option<[i64; 3]>,
@@ -39,12 +39,12 @@ pub struct Entry<K, T> {
 
 impl<K, T> Entry<K, T> {
     /// Whether these offsets differ from those in the last response.
-    pub fn is_news(&self, offsets: [i64; 3]) -> bool {
+    pub fn differs_from_sent(&self, offsets: [i64; 3]) -> bool {
         self.sent_offsets != Some(offsets)
     }
 
     /// Records the offsets that the response carries.
-    pub fn tell(&mut self, offsets: [i64; 3]) {
+    pub fn record_sent(&mut self, offsets: [i64; 3]) {
         self.sent_offsets = Some(offsets);
     }
 
@@ -58,7 +58,7 @@ impl<K, T> Entry<K, T> {
 
 /// The outcome of reading one partition in a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Look {
+pub enum ReadOutcome {
     /// The reader has caught up. The partition is checked again when one of its offsets changes.
     Complete,
     /// Records were sent. They may not have arrived until the reader advances its fetch offset.
@@ -96,7 +96,7 @@ impl<K, T> Default for Session<K, T> {
 impl<K: Clone + Eq + Hash, T> Session<K, T> {
     /// Adds a partition or updates its fetch parameters, and makes it a candidate for this fetch.
     /// Returns its index if it is new.
-    pub fn want(&mut self, key: K, wanted: Wanted, host: impl FnOnce(&K) -> T) -> Option<u32> {
+    pub fn want(&mut self, key: K, wanted: FetchParams, host: impl FnOnce(&K) -> T) -> Option<u32> {
         if let Some(index) = self.by_key.get(&key) {
             let entry = self.entries.get_mut(index).expect("both maps name the same entries");
             (entry.wanted, entry.is_suspended) = (wanted, false);
@@ -140,17 +140,17 @@ impl<K: Clone + Eq + Hash, T> Session<K, T> {
     }
 
     /// Records the outcome for a candidate, which determines when it is checked again.
-    pub fn looked_at(&mut self, index: u32, look: Look) {
+    pub fn record_outcome(&mut self, index: u32, look: ReadOutcome) {
         match look {
-            Look::Complete => {}
-            Look::Served => self.hot.push_back(index),
-            Look::LeftOut if mutants::active(Mutant::ForgetLeftOutPartitions) => {}
-            Look::LeftOut => self.left_out.push_back(index),
+            ReadOutcome::Complete => {}
+            ReadOutcome::Served => self.hot.push_back(index),
+            ReadOutcome::LeftOut if mutants::active(Mutant::ForgetLeftOutPartitions) => {}
+            ReadOutcome::LeftOut => self.left_out.push_back(index),
         }
     }
 
     /// Checks this partition again in the next fetch, even if its offsets do not change.
-    pub fn look_again(&mut self, index: u32) {
+    pub fn recheck(&mut self, index: u32) {
         self.hot.push_back(index);
     }
 

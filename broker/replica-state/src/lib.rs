@@ -18,16 +18,16 @@ mod fetch_session;
 mod fetch_session_cache;
 mod leader;
 mod proofs;
-mod refusal;
+mod rejection;
 mod replica;
 mod truncation;
 mod waiting;
 
-pub use fetch_session::{Entry, Look, Session, Wanted};
+pub use fetch_session::{Entry, FetchParams, ReadOutcome, Session};
 pub use fetch_session_cache::SessionCache;
 pub use leader::{Leader, Peers};
 pub use proofs::{Disposal, Proofs, UnassignedLog};
-pub use refusal::Refusal;
+pub use rejection::Rejection;
 pub use replica::{
     Acknowledgement, Applied, Damage, IsrProposal, Proposed, Replica, Role, common_end,
 };

@@ -8,7 +8,7 @@ use mutants::Mutant;
 
 use crate::leader::IsrChange;
 use crate::waiting::{Producers, Readers};
-use crate::{Effect, Leader, Moves, Peers, Refusal};
+use crate::{Effect, Leader, Moves, Peers, Rejection};
 
 #[derive(Debug)]
 pub enum Role {
@@ -152,19 +152,19 @@ impl<P, R> Replica<P, R> {
     }
 
     /// The leader state, if this replica leads in `current_leader_epoch` (-1 matches any epoch).
-    pub fn leader(&self, current_leader_epoch: i32) -> Result<&Leader, Refusal> {
+    pub fn leader(&self, current_leader_epoch: i32) -> Result<&Leader, Rejection> {
         check_epoch(current_leader_epoch, self.leader_epoch())?;
         match &self.role {
             Role::Leader(leader) => Ok(leader),
-            _ => Err(Refusal::NotLeader),
+            _ => Err(Rejection::NotLeader),
         }
     }
 
     /// Checks that this replica is a follower in `leader_epoch`, the epoch of a fetch.
-    pub fn follows(&self, leader_epoch: i32) -> Result<(), Refusal> {
+    pub fn follows(&self, leader_epoch: i32) -> Result<(), Rejection> {
         match self.role {
             Role::Follower { leader_epoch: current, .. } => check_epoch(leader_epoch, current),
-            _ => Err(Refusal::NotLeader),
+            _ => Err(Rejection::NotLeader),
         }
     }
 
@@ -247,19 +247,19 @@ impl<P, R> Replica<P, R> {
 
     fn fail_producers(&mut self, effects: &mut impl FnMut(Effect<'_, P, R>)) {
         for producer in self.producers.drain().chain(self.unflushed.drain()) {
-            effects(Effect::Settled(producer, Err(Refusal::NotLeader)));
+            effects(Effect::Settled(producer, Err(Rejection::NotLeader)));
         }
     }
 
     /// Checks that this replica may append as the leader, and returns the leader epoch.
-    pub fn may_append(&self, acks_all: bool) -> Result<i32, Refusal> {
-        let Role::Leader(leader) = &self.role else { return Err(Refusal::NotLeader) };
+    pub fn may_append(&self, acks_all: bool) -> Result<i32, Rejection> {
+        let Role::Leader(leader) = &self.role else { return Err(Rejection::NotLeader) };
         // The next leader would lack any record that a resigning leader still accepted.
         if leader.is_resigning() {
-            return Err(Refusal::NotLeader);
+            return Err(Rejection::NotLeader);
         }
         if acks_all && !leader.has_enough_in_sync(self.min_isr) {
-            return Err(Refusal::NotEnoughReplicas);
+            return Err(Rejection::NotEnoughReplicas);
         }
         Ok(leader.leader_epoch)
     }
@@ -370,7 +370,7 @@ impl<P, R> Replica<P, R> {
         self.high_watermark = next;
         let outcome = match leader.has_enough_in_sync(self.min_isr) {
             true => Ok(()),
-            false => Err(Refusal::NotEnoughReplicasAfterAppend),
+            false => Err(Rejection::NotEnoughReplicasAfterAppend),
         };
         while let Some(producer) = self.producers.pop_reached(next) {
             effects(Effect::Settled(producer, outcome));
@@ -441,10 +441,10 @@ impl<P, R> Replica<P, R> {
     }
 
     /// Records that the leader cannot read the record at `offset`.
-    pub fn mark_unreadable(&mut self, offset: i64) -> Result<Damage, Refusal> {
+    pub fn mark_unreadable(&mut self, offset: i64) -> Result<Damage, Rejection> {
         // A replica that has become a follower may have truncated its log since the read was
         // planned.
-        let Role::Leader(leader) = &self.role else { return Err(Refusal::NotLeader) };
+        let Role::Leader(leader) = &self.role else { return Err(Rejection::NotLeader) };
         let is_news = self.damage.is_none_or(|known| offset < known);
         if is_news {
             self.damage = Some(offset);
@@ -536,14 +536,14 @@ impl<P, R> Replica<P, R> {
 }
 
 /// Checks the leader epoch of a request against the current one; -1 skips the check.
-fn check_epoch(named: i32, current: i32) -> Result<(), Refusal> {
+fn check_epoch(named: i32, current: i32) -> Result<(), Rejection> {
     if named < 0 || current < 0 || mutants::active(Mutant::IgnoreLeaderEpoch) {
         return Ok(());
     }
     match named.cmp(&current) {
-        std::cmp::Ordering::Less => Err(Refusal::FencedLeaderEpoch),
+        std::cmp::Ordering::Less => Err(Rejection::FencedLeaderEpoch),
         std::cmp::Ordering::Equal => Ok(()),
-        std::cmp::Ordering::Greater => Err(Refusal::UnknownLeaderEpoch),
+        std::cmp::Ordering::Greater => Err(Rejection::UnknownLeaderEpoch),
     }
 }
 

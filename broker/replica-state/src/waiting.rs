@@ -3,14 +3,14 @@
 
 use std::collections::VecDeque;
 
-use crate::Refusal;
+use crate::Rejection;
 
 /// A notification for a delayed producer or reader. `P` is a produce request and `R` a reader; the
 /// broker chooses both types.
 #[derive(Debug)]
 pub enum Effect<'a, P, R> {
     /// The producer's request is complete: its records may be acknowledged, or it has failed.
-    Settled(P, Result<(), Refusal>),
+    Settled(P, Result<(), Rejection>),
     /// An offset has changed since the reader's last read. The number is the reader's index for the
     /// partition.
     Moved(&'a R, u32),

@@ -31,8 +31,8 @@ use std::path::Path;
 use goldenscript::{ArgumentConsumer, Context};
 use metadata::{BrokerId, Partition, TopicPartition};
 use replica_state::{
-    Acknowledgement, Applied, Effect, IsrProposal, Look, Peers, Proposed, Replica, Role, Session,
-    Wanted,
+    Acknowledgement, Applied, Effect, FetchParams, IsrProposal, Peers, Proposed, ReadOutcome,
+    Replica, Role, Session,
 };
 use test_each_file::test_each_path;
 
@@ -107,8 +107,8 @@ impl ScriptRunner {
             Effect::Settled(producer, Ok(())) => {
                 writeln!(trace, "producer {producer}: acknowledged").unwrap();
             }
-            Effect::Settled(producer, Err(refusal)) => {
-                writeln!(trace, "producer {producer}: {refusal}").unwrap();
+            Effect::Settled(producer, Err(rejection)) => {
+                writeln!(trace, "producer {producer}: {rejection}").unwrap();
             }
             Effect::Moved(..) | Effect::Woken(_) => {}
         };
@@ -133,8 +133,8 @@ impl ScriptRunner {
     }
 
     fn append(&mut self, count: i64, acks_all: bool) -> String {
-        if let Err(refusal) = self.replica.may_append(acks_all) {
-            return format!("refused: {refusal}\n");
+        if let Err(rejection) = self.replica.may_append(acks_all) {
+            return format!("refused: {rejection}\n");
         }
         self.log_end_offset += count;
         self.producers += 1;
@@ -213,7 +213,7 @@ impl ScriptRunner {
     fn end(&self) -> String {
         let high_watermark = self.replica.high_watermark();
         match self.replica.role() {
-            Role::Leader(leader) if leader.knows_the_end(high_watermark) => {
+            Role::Leader(leader) if leader.has_current_high_watermark(high_watermark) => {
                 format!("{high_watermark}\n")
             }
             Role::Leader(_) => "not known yet\n".into(),
@@ -228,7 +228,7 @@ impl ScriptRunner {
             self.batches.get_mut(name).expect("it was sent").drain(..*count);
         }
         for key in acknowledged.into_keys().chain(named) {
-            let wanted = Wanted {
+            let wanted = FetchParams {
                 compacted_offset: 0,
                 fetch_offset: 0,
                 max_bytes: 0,
@@ -250,18 +250,18 @@ impl ScriptRunner {
                 (count, bytes) = (count + 1, bytes + batch);
             }
             let look = match (count, batches.is_empty()) {
-                (0, true) => Look::Complete,
-                (0, false) => Look::LeftOut,
-                _ => Look::Served,
+                (0, true) => ReadOutcome::Complete,
+                (0, false) => ReadOutcome::LeftOut,
+                _ => ReadOutcome::Served,
             };
-            if look != Look::Complete {
+            if look != ReadOutcome::Complete {
                 writeln!(trace, "{key}: {look:?} {:?}", &batches.make_contiguous()[..count])
                     .unwrap();
             }
             if count > 0 {
                 self.sent.insert(key, count);
             }
-            self.reader.looked_at(index, look);
+            self.reader.record_outcome(index, look);
         }
         if trace.is_empty() { "nothing\n".into() } else { trace }
     }
@@ -344,11 +344,11 @@ impl goldenscript::Runner for ScriptRunner {
             "end" => self.end(),
             "ask" => match self.replica.leader(next(&mut arguments)? as i32) {
                 Ok(leader) => format!("leads epoch {}\n", leader.leader_epoch),
-                Err(refusal) => format!("{refusal}\n"),
+                Err(rejection) => format!("{rejection}\n"),
             },
             "damage" => match self.replica.mark_unreadable(next(&mut arguments)?) {
                 Ok(damage) => format!("{damage:?}\n"),
-                Err(refusal) => format!("{refusal}\n"),
+                Err(rejection) => format!("{rejection}\n"),
             },
             "delete" => {
                 let offset = next(&mut arguments)?;

@@ -17,8 +17,8 @@ use security::{
 };
 
 use super::Context;
+use super::error::{ApiError, error_fields};
 use super::forward::{CHANGES_MAX, DEFAULT_TIMEOUT, current_image, forward};
-use super::refusal::{ApiError, error_fields};
 
 /// The ACLs of a request are one command, which must fit into a gRPC message.
 const COMMAND_BYTES_MAX: usize = 3 << 20;

@@ -14,8 +14,8 @@ use metadata::{BrokerId, Command, ConfigResource};
 
 use super::Context;
 use super::config_resource::{ResourceType, resource};
+use super::error::{ApiError, error_fields};
 use super::forward::forward;
-use super::refusal::{ApiError, error_fields};
 
 /// Neither request has a timeout field.
 const TIMEOUT: Duration = Duration::from_secs(30);

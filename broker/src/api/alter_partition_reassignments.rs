@@ -10,8 +10,8 @@ use kafka::messages::alter_partition_reassignments::{
 use metadata::{BrokerId, Command, Partition, TopicPartition};
 
 use super::Context;
+use super::error::{ApiError, error_fields};
 use super::forward::{forward, request_timeout};
-use super::refusal::{ApiError, error_fields};
 
 pub(super) async fn alter_partition_reassignments(
     context: Context,

@@ -16,8 +16,8 @@ use metadata::control::AlterClientQuota;
 use security::{QuotaEntity, QuotaError, QuotaKey, QuotaValues, Rate};
 
 use super::Context;
+use super::error::{ApiError, error_fields};
 use super::forward::forward_valid;
-use super::refusal::{ApiError, error_fields};
 
 /// The match types of a filter component.
 const EXACT: i8 = 0;

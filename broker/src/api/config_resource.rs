@@ -4,7 +4,7 @@ use kafka::Str;
 use metadata::control::check_topic_name;
 use metadata::{BrokerId, ConfigResource};
 
-use super::refusal::ApiError;
+use super::error::ApiError;
 
 /// A config resource type of the Kafka protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -41,7 +41,7 @@ pub(super) async fn heartbeat(
     let search = authorized_search(context.clone());
     let heartbeat =
         wire::consumer_heartbeat(&request, context.version, client, Uuid::new_v4, search);
-    let reply = groups.ask(&request.group_id, Request::ConsumerHeartbeat(heartbeat)).await;
+    let reply = groups.call(&request.group_id, Request::ConsumerHeartbeat(heartbeat)).await;
     wire::consumer_heartbeat_response(expect_reply!(reply, Reply::ConsumerHeartbeat))
 }
 
@@ -75,7 +75,7 @@ pub(super) async fn describe(
         // Repeating the id of a large group must not multiply the response.
         ids.sort();
         ids.dedup();
-        let reply = coordinator.ask(&ids[0].clone(), Request::DescribeConsumerGroups(ids)).await;
+        let reply = coordinator.call(&ids[0].clone(), Request::DescribeConsumerGroups(ids)).await;
         results.extend(expect_reply!(reply, Reply::DescribeConsumerGroups));
     }
     results.insert(Name::default(), Err(GroupError::InvalidGroupId));

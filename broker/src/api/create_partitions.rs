@@ -11,8 +11,8 @@ use kafka::messages::create_partitions::{
 use metadata::Command;
 
 use super::Context;
+use super::error::{ApiError, error_fields};
 use super::forward::{forward, request_timeout};
-use super::refusal::{ApiError, error_fields};
 use crate::transactions::STATE_TOPIC;
 
 pub(super) async fn create_partitions(

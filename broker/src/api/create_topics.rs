@@ -13,8 +13,8 @@ use metadata::control::CreateTopic;
 use metadata::{BrokerId, Command, Record, Uuid};
 
 use super::Context;
+use super::error::ApiError;
 use super::forward::{forward, request_timeout};
-use super::refusal::ApiError;
 use crate::replica::dynamic_settings;
 
 /// The name of Kafka's metadata log, which clients may not create as a topic.

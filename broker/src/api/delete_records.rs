@@ -14,8 +14,8 @@ use metadata::{ClusterImage, Topic};
 use tokio::time::{Instant, timeout_at};
 
 use super::Context;
+use super::error::ApiError;
 use super::forward::request_timeout;
-use super::refusal::ApiError;
 use crate::replica::{Moves, Partition, ReplicaError, Signal, is_internal};
 
 /// The requested offset that means the high watermark.

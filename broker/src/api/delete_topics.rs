@@ -15,8 +15,8 @@ use metadata::{ClusterImage, Command, ControlError, Record, Uuid};
 use mutants::Mutant;
 
 use super::Context;
+use super::error::{ApiError, error_fields};
 use super::forward::{forward, request_timeout, while_lease_valid};
-use super::refusal::{ApiError, error_fields};
 
 /// The first version that supports TOPIC_DELETION_DISABLED.
 const DISABLED_FROM: i16 = 3;

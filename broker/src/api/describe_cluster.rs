@@ -6,9 +6,9 @@ use kafka::messages::describe_cluster::{
 use kafka::{ErrorCode, Str};
 
 use super::Context;
+use super::error::ApiError;
 use super::lookup::endpoint_of;
 use super::metadata::{CLUSTER_OPERATIONS, OPERATIONS_UNKNOWN, controller_for_clients};
-use super::refusal::ApiError;
 
 /// KIP-919: the type of endpoint that the client expects to be connected to.
 const BROKERS: i8 = 1;

@@ -13,7 +13,7 @@ use metadata::{ClusterImage, ConfigResource};
 
 use super::Context;
 use super::config_resource::resource;
-use super::refusal::{ApiError, error_fields};
+use super::error::{ApiError, error_fields};
 use crate::replica::dynamic_settings;
 
 /// The limit on entries in one response, which is about 100 MB.

@@ -11,7 +11,7 @@ use metadata::ClusterImage;
 use metadata::control::check_topic_name;
 
 use super::Context;
-use super::refusal::{ApiError, error_fields};
+use super::error::{ApiError, error_fields};
 
 pub(super) async fn describe_producers(
     context: Context,

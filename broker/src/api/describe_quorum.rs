@@ -10,7 +10,7 @@ use kafka::messages::describe_quorum::{
 use kafka::{ErrorCode, Str};
 
 use super::Context;
-use super::refusal::ApiError;
+use super::error::ApiError;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The first version whose response includes endpoints and directory ids (KIP-853).

@@ -11,8 +11,8 @@ use metadata::{ClusterImage, Command, TopicPartition};
 use tokio::time::Instant;
 
 use super::Context;
+use super::error::{ApiError, error_fields};
 use super::forward::{CHANGES_MAX, forward, request_timeout};
-use super::refusal::{ApiError, error_fields};
 
 pub(super) async fn elect_leaders(
     context: Context,

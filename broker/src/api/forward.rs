@@ -8,7 +8,7 @@ use metadata::{ClusterImage, Command, Record};
 use tokio::time::Instant;
 
 use super::Context;
-use super::refusal::ApiError;
+use super::error::ApiError;
 use crate::clock::monotonic_ms;
 use crate::control::SubmitError;
 
@@ -50,7 +50,7 @@ pub(super) async fn while_lease_valid<T>(
     };
     tokio::select! {
         result = call => result,
-        () = lease_expiry => Err(SubmitError::CutOff),
+        () = lease_expiry => Err(SubmitError::Disconnected),
     }
 }
 
@@ -81,7 +81,7 @@ pub(super) async fn forward(
     for commands in commands.chunks(CHUNK) {
         let left = deadline.saturating_duration_since(Instant::now());
         let result = if lease_expired {
-            Err(SubmitError::CutOff)
+            Err(SubmitError::Disconnected)
         } else if left.is_zero() {
             Err(SubmitError::TimedOut)
         } else {
@@ -93,7 +93,7 @@ pub(super) async fn forward(
                 outcomes.extend(result.into_iter().map(|it| it.map_err(ApiError::from)));
             }
             Err(error) => {
-                lease_expired = matches!(error, SubmitError::CutOff);
+                lease_expired = matches!(error, SubmitError::Disconnected);
                 outcomes.extend(commands.iter().map(|_| Err(ApiError::from(error.clone()))));
             }
         }

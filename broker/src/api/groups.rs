@@ -25,19 +25,19 @@ pub(super) async fn join_group(context: Context, request: JoinGroupRequest) -> J
     let host = format!("/{}", context.caller.address.ip());
     let client = wire::Client { id: &context.client_id, host: &host };
     let join = wire::join(&request, context.version, client, Uuid::new_v4());
-    let reply = context.broker.groups.ask(&request.group_id, Request::Join(join)).await;
+    let reply = context.broker.groups.call(&request.group_id, Request::Join(join)).await;
     wire::join_response(&expect_reply!(reply, Reply::Join), context.version)
 }
 
 pub(super) async fn sync_group(context: Context, request: SyncGroupRequest) -> SyncGroupResponse {
     let sync = Request::Sync(wire::sync(&request, context.version));
-    let reply = context.broker.groups.ask(&request.group_id, sync).await;
+    let reply = context.broker.groups.call(&request.group_id, sync).await;
     wire::sync_response(&expect_reply!(reply, Reply::Sync))
 }
 
 pub(super) async fn heartbeat(context: Context, request: HeartbeatRequest) -> HeartbeatResponse {
     let heartbeat = Request::Heartbeat(wire::heartbeat(&request));
-    let reply = context.broker.groups.ask(&request.group_id, heartbeat).await;
+    let reply = context.broker.groups.call(&request.group_id, heartbeat).await;
     wire::heartbeat_response(expect_reply!(reply, Reply::Heartbeat))
 }
 
@@ -46,7 +46,7 @@ pub(super) async fn leave_group(
     request: LeaveGroupRequest,
 ) -> LeaveGroupResponse {
     let leave = Request::Leave(wire::leave(&request, context.version));
-    let reply = context.broker.groups.ask(&request.group_id, leave).await;
+    let reply = context.broker.groups.call(&request.group_id, leave).await;
     wire::leave_response(&expect_reply!(reply, Reply::Leave), context.version)
 }
 
@@ -58,7 +58,7 @@ pub(super) async fn offset_commit(
     let (commit, rejected) =
         wire::commit_offsets(&request, context.version, |name, id| resolve(&image, name, id));
     let commit = Request::CommitOffsets(commit);
-    let reply = context.broker.groups.ask(&request.group_id, commit).await;
+    let reply = context.broker.groups.call(&request.group_id, commit).await;
     wire::commit_offsets_response(&expect_reply!(reply, Reply::CommitOffsets), rejected)
 }
 
@@ -78,7 +78,7 @@ pub(super) async fn offset_fetch(
     let mut groups = Vec::new();
     for group in wire::fetch_offsets(&request, context.version, find) {
         let query = Request::FetchOffsets(group.request.clone());
-        let reply = context.broker.groups.ask(&group.request.group_id, query).await;
+        let reply = context.broker.groups.call(&group.request.group_id, query).await;
         let mut found = expect_reply!(reply, Reply::FetchOffsets);
         if let Ok(topics) = &mut found {
             // The coordinator may not have removed the offsets of deleted topics yet.
@@ -97,7 +97,7 @@ pub(super) async fn offset_delete(
     let (delete, rejected) =
         wire::delete_offsets(&request, |name| resolve(&image, name, Uuid::nil()));
     let delete = Request::DeleteOffsets(delete);
-    let reply = context.broker.groups.ask(&request.group_id, delete).await;
+    let reply = context.broker.groups.call(&request.group_id, delete).await;
     wire::delete_offsets_response(&expect_reply!(reply, Reply::DeleteOffsets), rejected)
 }
 
@@ -109,7 +109,7 @@ pub(super) async fn delete_groups(
     let mut results = Vec::new();
     for (_, ids) in context.broker.groups.by_shard(names) {
         let Some(first) = ids.first().cloned() else { continue };
-        let reply = context.broker.groups.ask(&first, Request::DeleteGroups(ids)).await;
+        let reply = context.broker.groups.call(&first, Request::DeleteGroups(ids)).await;
         for (id, result) in expect_reply!(reply, Reply::DeleteGroups) {
             results.push(wire::deleted_group(&id, result));
         }
@@ -128,7 +128,7 @@ pub(super) async fn describe_groups(
             group_ids: ids,
             api_version: context.version,
         });
-        let reply = context.broker.groups.ask(&first, query).await;
+        let reply = context.broker.groups.call(&first, query).await;
         for (id, result) in expect_reply!(reply, Reply::DescribeGroups) {
             let mut group = wire::described_group(&id, &result);
             if request.include_authorized_operations && group.error_code == 0 {
@@ -147,7 +147,7 @@ pub(super) async fn list_groups(
     let query = Request::ListGroups(wire::list_groups(&request));
     let mut listed = Vec::new();
     let mut problem = None;
-    for reply in context.broker.groups.ask_all(query).await {
+    for reply in context.broker.groups.call_all(query).await {
         match expect_reply!(reply, Reply::ListGroups) {
             Ok(groups) => listed.extend(groups),
             // A shard that has just moved to another broker contributes no groups.

@@ -98,7 +98,7 @@ fn reject_all(wanted: Vec<MetadataRequestTopic>) -> MetadataResponse {
 }
 
 fn brokers(image: &ClusterImage, context: &Context) -> Vec<MetadataResponseBroker> {
-    let named = image.brokers.values().filter(|it| context.broker.membership.images.is_named(it));
+    let named = image.brokers.values().filter(|it| context.broker.membership.images.is_listed(it));
     named
         .filter_map(|it| endpoint_of(image, it.id, &context.caller.listener))
         .map(|(broker, host, port)| MetadataResponseBroker {

@@ -10,8 +10,8 @@ use metadata::{ClusterImage, Command, UserCredential};
 use security::{CredentialError, ScramCredential, ScramMechanism};
 
 use super::Context;
+use super::error::{ApiError, error_fields};
 use super::forward::{current_image, forward_valid};
-use super::refusal::{ApiError, error_fields};
 
 pub(super) async fn describe(
     context: Context,

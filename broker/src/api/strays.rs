@@ -9,8 +9,8 @@ use metadata::{Command, Uuid};
 use strays::{Report, StrayId, StraysRequest, StraysResponse};
 
 use super::Context;
+use super::error::ApiError;
 use super::forward::forward;
-use super::refusal::ApiError;
 use crate::clock::now_ms;
 use crate::replica::{ReplicaKey, Replicas, StrayError, is_internal};
 

@@ -9,7 +9,7 @@ use ::metadata::{Command, ControlError, Uuid};
 use kafka::{ErrorCode, Str};
 
 use super::Context;
-use super::refusal::ApiError;
+use super::error::ApiError;
 use crate::broker::Broker;
 use crate::control::Requester;
 use crate::groups::OFFSETS_TOPIC;

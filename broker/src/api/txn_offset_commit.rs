@@ -33,7 +33,7 @@ pub(super) async fn txn_offset_commit(
         Ok(batch) => {
             commit.batch = batch;
             let reply =
-                context.broker.groups.ask(&request.group_id, Request::CommitOffsets(commit)).await;
+                context.broker.groups.call(&request.group_id, Request::CommitOffsets(commit)).await;
             wire::txn_commit_offsets_response(
                 &expect_reply!(reply, Reply::CommitOffsets),
                 version,

@@ -6,8 +6,8 @@ use kafka::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 use metadata::Command;
 
 use super::Context;
+use super::error::error_fields;
 use super::forward::forward;
-use super::refusal::error_fields;
 
 /// The request has no timeout field.
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -7,8 +7,8 @@ use metadata::control::UpdateFeatures;
 use metadata::features::FeatureUpdate;
 
 use super::Context;
+use super::error::{ApiError, error_fields};
 use super::forward::{forward, request_timeout};
-use super::refusal::{ApiError, error_fields};
 
 const UPDATES_MAX: usize = 100;
 const NAME_BYTES_MAX: usize = 255;

@@ -104,7 +104,7 @@ impl Images {
     }
 
     /// Whether Metadata responses list this broker: it is unfenced, or was fenced very recently.
-    pub fn is_named(&self, broker: &Broker) -> bool {
+    pub fn is_listed(&self, broker: &Broker) -> bool {
         !broker.fenced || self.deaths().is_recent(broker.id, broker.epoch, Instant::now())
     }
 

@@ -98,7 +98,7 @@ impl Membership {
     }
 
     /// Whether this broker's lease is valid and not suspended.
-    pub fn is_in_touch(&self) -> bool {
+    pub fn has_active_lease(&self) -> bool {
         self.lease.is_valid(monotonic_ms()) && !self.lease.is_suspended()
     }
 }

@@ -15,6 +15,7 @@
 
 mod checkpoint;
 mod deaths;
+mod discovery;
 mod epoch;
 mod images;
 mod lease;
@@ -22,7 +23,6 @@ mod membership;
 mod offer;
 mod received;
 mod rejection;
-mod search;
 mod session;
 mod submit;
 #[cfg(test)]
@@ -30,13 +30,13 @@ mod tests;
 mod znodes;
 
 pub use checkpoint::MetadataCheckpoint;
+pub use discovery::Controllers;
 pub use images::{Images, Published};
 pub use lease::Lease;
 pub use membership::Membership;
 pub use offer::OfferRequest;
 pub use received::{Received, Update};
 pub use rejection::StoreRejection;
-pub use search::Controllers;
 pub use session::{Intent, Registration, Session, SessionOptions};
 pub use submit::{COMMANDS_PER_CALL, Controller, Requester, SubmitError};
 pub use znodes::Znodes;

@@ -17,10 +17,10 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::StreamExt;
 
+use super::discovery::{self, Controllers};
 use super::lease::LeaseSource;
 use super::offer::Offers;
 use super::received::{Received, StreamError, Update};
-use super::search::{self, Controllers};
 use super::{Images, Lease, StoreRejection, Znodes, epoch};
 use crate::clock::monotonic_ms;
 
@@ -144,7 +144,7 @@ impl Session {
         let mut waiting = None;
         loop {
             let is_new = *self.broker_epoch.borrow() < 0;
-            let searching = search::find_active(
+            let searching = discovery::find_active(
                 &self.options,
                 &mut self.controllers,
                 &self.received,
@@ -175,7 +175,7 @@ impl Session {
                 failures = 0;
             } else {
                 // Back off, because the next attempt may fail just as quickly.
-                tokio::time::sleep(search::backoff(failures)).await;
+                tokio::time::sleep(discovery::backoff(failures)).await;
                 failures += 1;
             }
         }
@@ -273,7 +273,7 @@ impl Session {
                         let mut others = self.controllers.endpoints(&self.images.load());
                         others.remove(endpoint);
                         let current = self.received.epoch();
-                        failover_checks.spawn(search::is_replaced(
+                        failover_checks.spawn(discovery::is_replaced(
                             self.options.clone(),
                             others,
                             current,

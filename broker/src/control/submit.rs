@@ -48,9 +48,9 @@ pub enum SubmitError {
     TimedOut,
     /// This broker cannot reach the controller, but another broker may.
     #[error("this broker has lost its connection to the active controller")]
-    CutOff,
+    Disconnected,
     #[error("cannot decode the controller's response: {0}")]
-    Garbled(String),
+    InvalidResponse(String),
     /// Nothing was committed, and a retry would fail in the same way.
     #[error("the active controller does not support this request; upgrade the controllers ({0})")]
     Unsupported(String),
@@ -149,7 +149,7 @@ impl Controller {
         deadline: Duration,
     ) -> Result<Outcome, SubmitError> {
         let mut outcomes = self.submit(&[command], requester, deadline).await?;
-        outcomes.pop().ok_or_else(|| SubmitError::Garbled("no outcome".into()))
+        outcomes.pop().ok_or_else(|| SubmitError::InvalidResponse("no outcome".into()))
     }
 
     /// The quorum as the active controller sees it.
@@ -222,9 +222,9 @@ impl Controller {
                         .iter()
                         .map(|it| codec::decode_outcome(it))
                         .collect::<Result<Vec<_>, _>>()
-                        .map_err(|error| SubmitError::Garbled(error.to_string()))?;
+                        .map_err(|error| SubmitError::InvalidResponse(error.to_string()))?;
                     if outcomes.len() != commands.len() {
-                        return Err(SubmitError::Garbled("outcomes are missing".into()));
+                        return Err(SubmitError::InvalidResponse("outcomes are missing".into()));
                     }
                     return Ok((outcomes, epoch, reply.offset));
                 }

@@ -145,7 +145,7 @@ async fn a_broker_without_a_metadata_stream_does_not_rely_on_its_lease() {
             ensemble.store.depose();
         }
         let noticed = async {
-            while broker.membership.is_in_touch() != connected {
+            while broker.membership.has_active_lease() != connected {
                 tokio::task::yield_now().await;
             }
         };

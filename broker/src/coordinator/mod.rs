@@ -18,7 +18,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::sync::{Arc, RwLock};
 
-use coordinator_state::{Refusal, Shard};
+use coordinator_state::{Rejection, Shard};
 use futures::future::BoxFuture;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -92,19 +92,19 @@ impl<S: Shard> Runtime<S> {
     }
 
     /// Sends a request to the shard of a partition, and waits for the reply.
-    pub async fn ask(&self, partition: i32, request: S::Request) -> S::Reply {
+    pub async fn call(&self, partition: i32, request: S::Request) -> S::Reply {
         let sender = {
             let shards = self.shards.read().expect("no panic under this lock");
             shards.get(&partition).map(|it| it.sender.clone())
         };
-        let moved = S::refuse(&request, Refusal::NotCoordinator);
+        let moved = S::reject(&request, Rejection::NotCoordinator);
         let Some(sender) = sender else { return moved };
         let (reply, replied) = oneshot::channel();
         match sender.try_reserve() {
             Ok(permit) => permit.send(Message::Request(request, reply)),
             // The shard's queue is full. Clients back off and retry.
             Err(mpsc::error::TrySendError::Full(())) => {
-                return S::refuse(&request, Refusal::NotAvailable);
+                return S::reject(&request, Rejection::NotAvailable);
             }
             Err(mpsc::error::TrySendError::Closed(())) => return moved,
         }
@@ -128,12 +128,12 @@ impl<S: Shard> Runtime<S> {
     }
 
     /// Sends the same request to every shard of this broker.
-    pub async fn ask_all(&self, request: S::Request) -> Vec<S::Reply> {
+    pub async fn call_all(&self, request: S::Request) -> Vec<S::Reply> {
         let partitions: Vec<i32> =
             self.shards.read().expect("no panic under this lock").keys().copied().collect();
         let mut replies = Vec::with_capacity(partitions.len());
         for partition in partitions {
-            replies.push(self.ask(partition, request.clone()).await);
+            replies.push(self.call(partition, request.clone()).await);
         }
         replies
     }
@@ -170,7 +170,7 @@ async fn coordinate<S: Shard>(
                 None => return,
                 Some(Message::Inspect(_)) => {}
                 Some(Message::Request(request, reply)) => {
-                    reply.send(S::refuse(&request, Refusal::Loading)).ok();
+                    reply.send(S::reject(&request, Rejection::Loading)).ok();
                 }
             },
         }

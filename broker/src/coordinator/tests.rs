@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use coordinator_state::{
-    Batch, Effects, Moment, Record, Refusal, Replayed, ReplyToken, Shard, Write, WriteError,
+    Batch, Effects, Moment, Record, Rejection, Replayed, ReplyToken, Shard, Write, WriteError,
     WriteId,
 };
 use futures::FutureExt;
@@ -50,7 +50,7 @@ enum SumRequest {
 impl<const STRICT: bool> Shard for Sums<STRICT> {
     type Config = ();
     type Request = SumRequest;
-    type Reply = Result<i64, Refusal>;
+    type Reply = Result<i64, Rejection>;
     type Call = Infallible;
     type Outcome = Infallible;
     type ReplayError = TryFromSliceError;
@@ -106,7 +106,7 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
     ) -> Effects<Self::Reply> {
         let (token, number) = self.adding.remove(&id).expect("every write has one outcome");
         self.sum += if result.is_ok() { number } else { 0 };
-        let reply = result.map(|()| self.sum).map_err(|_| Refusal::NotAvailable);
+        let reply = result.map(|()| self.sum).map_err(|_| Rejection::NotAvailable);
         Effects { replies: vec![(token, reply)], ..Effects::default() }
     }
 
@@ -132,11 +132,11 @@ impl<const STRICT: bool> Shard for Sums<STRICT> {
     fn unload(self) -> Vec<(ReplyToken, Self::Reply)> {
         let waiting = self.alarm.into_iter().map(|(_, token)| token);
         let waiting = waiting.chain(self.adding.into_values().map(|(token, _)| token));
-        waiting.map(|token| (token, Err(Refusal::NotCoordinator))).collect()
+        waiting.map(|token| (token, Err(Rejection::NotCoordinator))).collect()
     }
 
-    fn refuse(_: &SumRequest, refusal: Refusal) -> Self::Reply {
-        Err(refusal)
+    fn reject(_: &SumRequest, rejection: Rejection) -> Self::Reply {
+        Err(rejection)
     }
 }
 
@@ -220,8 +220,8 @@ impl<const STRICT: bool> Fixture<STRICT> {
         self.images.publish(Published { image, ..Published::default() });
     }
 
-    async fn ask(&self, ask: SumRequest) -> Result<i64, Refusal> {
-        self.runtime.ask(0, ask).await
+    async fn call(&self, request: SumRequest) -> Result<i64, Rejection> {
+        self.runtime.call(0, request).await
     }
 
     /// Starts to load a log with the numbers 42 and 1, of which the first is corrupt.
@@ -229,8 +229,8 @@ impl<const STRICT: bool> Fixture<STRICT> {
         let mut broker = Self::new();
         broker.lead(1);
         broker.publish();
-        assert_eq!(broker.ask_loaded(SumRequest::Add(42)).await, Ok(42));
-        assert_eq!(broker.ask(SumRequest::Add(1)).await, Ok(43));
+        assert_eq!(broker.call_loaded(SumRequest::Add(42)).await, Ok(42));
+        assert_eq!(broker.call(SumRequest::Add(1)).await, Ok(43));
         broker.follow(2, None);
         toggle_corruption(broker.directory.path());
         broker.lead(3);
@@ -243,19 +243,19 @@ impl<const STRICT: bool> Fixture<STRICT> {
         let mut broker = Self::new();
         broker.lead_with(1, &[ME, ME + 1]);
         broker.publish();
-        assert_eq!(broker.ask_loaded(SumRequest::Sum).await, Ok(0));
-        assert_eq!(broker.ask(SumRequest::Add(42)).now_or_never(), None);
-        assert_eq!(broker.ask(SumRequest::Sum).await, Ok(0));
+        assert_eq!(broker.call_loaded(SumRequest::Sum).await, Ok(0));
+        assert_eq!(broker.call(SumRequest::Add(42)).now_or_never(), None);
+        assert_eq!(broker.call(SumRequest::Sum).await, Ok(0));
         broker.lead_with(2, &[ME, ME + 1]);
         broker.publish();
         broker
     }
 
     /// Retries the request while the shard is loading, as clients do.
-    async fn ask_loaded(&self, ask: SumRequest) -> Result<i64, Refusal> {
+    async fn call_loaded(&self, request: SumRequest) -> Result<i64, Rejection> {
         loop {
-            match self.ask(ask.clone()).await {
-                Err(Refusal::Loading) => tokio::time::sleep(Duration::from_millis(1)).await,
+            match self.call(request.clone()).await {
+                Err(Rejection::Loading) => tokio::time::sleep(Duration::from_millis(1)).await,
                 reply => return reply,
             }
         }
@@ -273,18 +273,18 @@ fn toggle_corruption(directory: &Path) {
 #[tokio::test]
 async fn the_next_leader_loads_the_written_state() {
     let mut broker = Broker::new();
-    assert_eq!(broker.ask(SumRequest::Sum).await, Err(Refusal::NotCoordinator));
+    assert_eq!(broker.call(SumRequest::Sum).await, Err(Rejection::NotCoordinator));
     broker.lead(1);
     broker.publish();
-    assert_eq!(broker.ask_loaded(SumRequest::Add(40)).await, Ok(40));
-    assert_eq!(broker.ask(SumRequest::Add(2)).await, Ok(42));
-    assert_eq!(broker.ask(SumRequest::Wait(1)).await, Ok(0));
+    assert_eq!(broker.call_loaded(SumRequest::Add(40)).await, Ok(40));
+    assert_eq!(broker.call(SumRequest::Add(2)).await, Ok(42));
+    assert_eq!(broker.call(SumRequest::Wait(1)).await, Ok(0));
 
     broker.follow(2, None);
-    assert_eq!(broker.ask(SumRequest::Sum).await, Err(Refusal::NotCoordinator));
+    assert_eq!(broker.call(SumRequest::Sum).await, Err(Rejection::NotCoordinator));
     broker.lead(3);
     broker.publish();
-    assert_eq!(broker.ask_loaded(SumRequest::Sum).await, Ok(42));
+    assert_eq!(broker.call_loaded(SumRequest::Sum).await, Ok(42));
 }
 
 #[tokio::test]
@@ -292,7 +292,7 @@ async fn a_corrupt_log_is_reported_and_the_load_is_retried() {
     let mut broker = Broker::new();
     broker.lead(1);
     broker.publish();
-    assert_eq!(broker.ask_loaded(SumRequest::Add(42)).await, Ok(42));
+    assert_eq!(broker.call_loaded(SumRequest::Add(42)).await, Ok(42));
     broker.follow(2, None);
 
     toggle_corruption(broker.directory.path());
@@ -300,30 +300,30 @@ async fn a_corrupt_log_is_reported_and_the_load_is_retried() {
     broker.publish();
     let reported = broker.corrupt_partitions.recv().await.expect("the runtime lives");
     assert_eq!(reported.id, broker.partition.id);
-    assert_eq!(broker.ask(SumRequest::Sum).await, Err(Refusal::Loading));
+    assert_eq!(broker.call(SumRequest::Sum).await, Err(Rejection::Loading));
 
     toggle_corruption(broker.directory.path());
-    assert_eq!(broker.ask_loaded(SumRequest::Sum).await, Ok(42));
+    assert_eq!(broker.call_loaded(SumRequest::Sum).await, Ok(42));
 }
 
 #[tokio::test]
 async fn only_a_lenient_load_skips_corrupt_records() {
     let strict = Fixture::<true>::with_corrupt_log().await;
     let lenient = Broker::with_corrupt_log().await;
-    assert_eq!(lenient.ask_loaded(SumRequest::Sum).await, Ok(1));
-    assert_eq!(strict.ask(SumRequest::Sum).await, Err(Refusal::Loading));
+    assert_eq!(lenient.call_loaded(SumRequest::Sum).await, Ok(1));
+    assert_eq!(strict.call(SumRequest::Sum).await, Err(Rejection::Loading));
 }
 
 #[tokio::test]
 async fn only_a_lenient_load_serves_unreplicated_records() {
     let mut strict = Fixture::<true>::with_unreplicated_log().await;
     let lenient = Broker::with_unreplicated_log().await;
-    assert_eq!(lenient.ask_loaded(SumRequest::Sum).await, Ok(42));
-    assert_eq!(strict.ask(SumRequest::Sum).await, Err(Refusal::Loading));
+    assert_eq!(lenient.call_loaded(SumRequest::Sum).await, Ok(42));
+    assert_eq!(strict.call(SumRequest::Sum).await, Err(Rejection::Loading));
 
     strict.lead(3);
     strict.publish();
-    assert_eq!(strict.ask_loaded(SumRequest::Sum).await, Ok(42));
+    assert_eq!(strict.call_loaded(SumRequest::Sum).await, Ok(42));
 }
 
 #[tokio::test]
@@ -333,16 +333,16 @@ async fn a_topic_that_is_replaced_while_a_shard_loads_is_not_missed() {
     broker.publish();
     // The shard must wait for the image that made this broker the leader, and ignore older ones.
     broker.lead(1);
-    assert_eq!(broker.ask(SumRequest::Topic).await, Err(Refusal::Loading));
+    assert_eq!(broker.call(SumRequest::Topic).await, Err(Rejection::Loading));
     broker.replace_topic(2);
     broker.publish();
     broker.runtime.topics_deleted();
-    assert_eq!(broker.ask_loaded(SumRequest::Topic).await, Ok(2));
+    assert_eq!(broker.call_loaded(SumRequest::Topic).await, Ok(2));
 
     broker.replace_topic(3);
     broker.publish();
     broker.runtime.topics_deleted();
-    while broker.ask(SumRequest::Topic).await != Ok(3) {
+    while broker.call(SumRequest::Topic).await != Ok(3) {
         tokio::task::yield_now().await;
     }
 }
@@ -352,11 +352,11 @@ async fn a_waiting_request_is_rejected_when_the_leadership_moves() {
     let mut broker = Broker::new();
     broker.lead(1);
     broker.publish();
-    assert_eq!(broker.ask_loaded(SumRequest::Sum).await, Ok(0));
+    assert_eq!(broker.call_loaded(SumRequest::Sum).await, Ok(0));
     let resign = async {
         assert_eq!(broker.runtime.inspect(|shard| shard.alarm.is_some()).await, [true]);
         broker.follow(2, None);
     };
-    let (reply, ()) = tokio::join!(broker.ask(SumRequest::Wait(60_000)), resign);
-    assert_eq!(reply, Err(Refusal::NotCoordinator));
+    let (reply, ()) = tokio::join!(broker.call(SumRequest::Wait(60_000)), resign);
+    assert_eq!(reply, Err(Rejection::NotCoordinator));
 }

@@ -10,7 +10,7 @@ use crate::broker::Broker;
 use crate::replica::dynamic_settings;
 
 pub(super) fn check(broker: &Broker, allow_downtime: bool) -> Result<(), String> {
-    if !broker.membership.is_in_touch() {
+    if !broker.membership.has_active_lease() {
         return Err("this broker has no session with an active controller".into());
     }
     let (image, me) = (broker.image(), broker.options.id);

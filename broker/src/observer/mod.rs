@@ -302,7 +302,7 @@ async fn fetch_groups(groups: Arc<Groups>) -> Coordinated {
     let list = Request::ListGroups(ListGroups { states: Vec::new(), types: Vec::new() });
     let mut found = Coordinated::default();
     let mut ids = Vec::new();
-    for reply in groups.ask_all(list).await {
+    for reply in groups.call_all(list).await {
         let Reply::ListGroups(Ok(listed)) = reply else { continue };
         found.states.extend(listed.iter().map(|group| (group.group_type, group.state)));
         ids.extend(listed.into_iter().map(|group| group.group_id));
@@ -317,7 +317,7 @@ async fn fetch_groups(groups: Arc<Groups>) -> Coordinated {
             require_stable: false,
             member: None,
         };
-        let reply = groups.ask(&group, Request::FetchOffsets(fetch)).await;
+        let reply = groups.call(&group, Request::FetchOffsets(fetch)).await;
         let Reply::FetchOffsets(Ok(topics)) = reply else { continue };
         for topic in topics {
             let name = topic.topic;

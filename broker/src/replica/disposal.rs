@@ -43,15 +43,14 @@ impl Replicas {
         if evidence.continues.is_none() || proofs.is_full() {
             *proofs = Proofs::of(image, me);
         }
-        let witnessed = evidence.continues.map(|before| {
+        let derived = evidence.continues.map(|before| {
             deletion_proof::derive(before, records, Assignments::between(before, image))
         });
         let stored = records.iter().filter_map(|record| match record {
             Record::DeletionProof(deletion_proof) => Some(deletion_proof),
             _ => None,
         });
-        for deletion_proof in
-            stored.chain(evidence.deletion_proofs).chain(witnessed.iter().flatten())
+        for deletion_proof in stored.chain(evidence.deletion_proofs).chain(derived.iter().flatten())
         {
             proofs.add(deletion_proof, me);
         }

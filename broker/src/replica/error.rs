@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use kafka::ErrorCode;
 use partition_log::AppendError;
-use replica_state::Refusal;
+use replica_state::Rejection;
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReplicaError {
@@ -99,14 +99,14 @@ impl ReplicaError {
     }
 }
 
-impl From<Refusal> for ReplicaError {
-    fn from(refusal: Refusal) -> Self {
-        match refusal {
-            Refusal::NotLeader => Self::NotLeader,
-            Refusal::FencedLeaderEpoch => Self::FencedLeaderEpoch,
-            Refusal::UnknownLeaderEpoch => Self::UnknownLeaderEpoch,
-            Refusal::NotEnoughReplicas => Self::NotEnoughReplicas,
-            Refusal::NotEnoughReplicasAfterAppend => Self::NotEnoughReplicasAfterAppend,
+impl From<Rejection> for ReplicaError {
+    fn from(rejection: Rejection) -> Self {
+        match rejection {
+            Rejection::NotLeader => Self::NotLeader,
+            Rejection::FencedLeaderEpoch => Self::FencedLeaderEpoch,
+            Rejection::UnknownLeaderEpoch => Self::UnknownLeaderEpoch,
+            Rejection::NotEnoughReplicas => Self::NotEnoughReplicas,
+            Rejection::NotEnoughReplicasAfterAppend => Self::NotEnoughReplicasAfterAppend,
         }
     }
 }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use kafka::Str;
 use metadata::{BrokerId, Uuid};
-use replica_state::{Look, Moves, Session, SessionCache, Wanted};
+use replica_state::{FetchParams, Moves, ReadOutcome, Session, SessionCache};
 use security::{Acls, Principal};
 
 use super::waiting::Signal;
@@ -67,7 +67,7 @@ impl FetchSession {
     pub fn want(
         &mut self,
         key: SessionKey,
-        wanted: Wanted,
+        wanted: FetchParams,
         find: impl FnOnce(&SessionKey) -> Option<Arc<Partition>>,
     ) {
         let host = |key: &SessionKey| Hosted { partition: find(key), subscription: None };
@@ -111,18 +111,18 @@ impl FetchSession {
     }
 
     /// Records the outcome of reading a candidate.
-    pub fn looked_at(&mut self, index: u32, look: Look) {
-        self.partitions.looked_at(index, look);
+    pub fn record_outcome(&mut self, index: u32, look: ReadOutcome) {
+        self.partitions.record_outcome(index, look);
     }
 
     /// Checks this partition again in the next fetch, even if its offsets do not change.
-    pub fn look_again(&mut self, index: u32) {
-        self.partitions.look_again(index);
+    pub fn recheck(&mut self, index: u32) {
+        self.partitions.recheck(index);
     }
 
-    pub fn look_again_at_all(&mut self) {
+    pub fn recheck_all(&mut self) {
         let indexes: Vec<u32> = self.partitions.indexes().collect();
-        indexes.into_iter().for_each(|index| self.look_again(index));
+        indexes.into_iter().for_each(|index| self.recheck(index));
     }
 
     /// Checks all partitions again if the ACLs have changed, so that a revocation also reaches the
@@ -130,14 +130,14 @@ impl FetchSession {
     pub fn track_acls(&mut self, acls: &Acls) {
         if !self.acls.as_ref().is_some_and(|it| it.ptr_eq(acls)) {
             self.acls = Some(acls.clone());
-            self.look_again_at_all();
+            self.recheck_all();
         }
     }
 
     /// Checks all partitions again if a fetch may read records that the previous one could not.
     pub fn track_isolation(&mut self, read_committed: bool) {
         if std::mem::replace(&mut self.read_committed, read_committed) && !read_committed {
-            self.look_again_at_all();
+            self.recheck_all();
         }
     }
 

@@ -208,7 +208,7 @@ impl Replicas {
         let directory = placed.get_mut(&key).ok_or(MoveError::Cancelled)?;
         let switched = job.partition.relocate(|log, high_watermark| {
             log.complete_copy(future, now_ms()).inspect_err(|error| {
-                if log.is_damaged() {
+                if log.has_failed() {
                     self.disks().fail(error);
                 }
             })?;

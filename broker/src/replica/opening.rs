@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 use metadata::{BrokerId, ClusterImage, TopicPartition};
 use partition_log::stray::Summary;
-use partition_log::{Log, LogError, Recovery, StorageError, Worth};
+use partition_log::{Criticality, Log, LogError, Recovery, StorageError};
 use strays::Reason;
 
 use super::Partition;
@@ -55,17 +55,17 @@ enum OpenError {
 }
 
 /// How much the cluster depends on the records of this broker's replica.
-fn worth_of(state: &metadata::Partition, me: BrokerId) -> Worth {
+fn worth_of(state: &metadata::Partition, me: BrokerId) -> Criticality {
     let counted_on = || state.isr.iter().chain(&state.elr);
     match counted_on().any(|id| *id == me) {
         // This replica is the leader, or the only one that can be elected.
         true if state.leader == Some(me) || counted_on().all(|id| *id == me) => {
-            Worth::Irreplaceable
+            Criticality::Irreplaceable
         }
         // After a recovery the ISR is empty.
-        false if *state.replicas == [me] => Worth::Irreplaceable,
-        false if !state.isr.is_empty() => Worth::Replaceable,
-        _ => Worth::CountedOn,
+        false if *state.replicas == [me] => Criticality::Irreplaceable,
+        false if !state.isr.is_empty() => Criticality::Replaceable,
+        _ => Criticality::LeaderCandidate,
     }
 }
 
@@ -77,7 +77,7 @@ struct Opening {
     directory: usize,
     location: Location,
     config: TopicConfig,
-    worth: Worth,
+    criticality: Criticality,
     replicated: bool,
 }
 
@@ -144,13 +144,13 @@ impl Replicas {
         location: Location,
         config: TopicConfig,
     ) -> Result<Opening, OpenError> {
-        let worth = worth_of(state, self.options.me);
+        let criticality = worth_of(state, self.options.me);
         let existing = match &location {
             Location::Log { directory, .. } => Some(*directory),
             Location::Stray { entry, .. } => {
                 self.directories().iter().position(|it| entry.path.parent() == Some(&it.path))
             }
-            Location::Lost if worth != Worth::Replaceable && !state.recovering => {
+            Location::Lost if criticality != Criticality::Replaceable && !state.recovering => {
                 return Err(OpenError::Lost);
             }
             Location::New | Location::Lost => None,
@@ -163,7 +163,7 @@ impl Replicas {
             directory: self.place(key, existing),
             location,
             config,
-            worth,
+            criticality,
             replicated,
         })
     }
@@ -210,7 +210,7 @@ impl Replicas {
         }
         let checkpointed = directory.checkpointed(&name).unwrap_or_default();
         let mut log = self.open_log(opening, checkpointed)?;
-        if let Some(offset) = log.damage() {
+        if let Some(offset) = log.first_corrupt_offset() {
             tracing::error!(
                 "{id}: records from offset {offset} on are unreadable, and no other replica is known \
                  to have them; all other records are served. Stop this broker and restore the files, \
@@ -250,7 +250,7 @@ impl Replicas {
         opening: &Opening,
         checkpointed: CheckpointOffsets,
     ) -> Result<Log, OpenError> {
-        let Opening { key, id, config, location, worth, replicated, .. } = opening;
+        let Opening { key, id, config, location, criticality, replicated, .. } = opening;
         let directory = &self.directories()[opening.directory];
         let name = name_of(id);
         let path = directory.path_of(&name);
@@ -267,7 +267,7 @@ impl Replicas {
                 log_start_offset: checkpointed.log_start_offset,
                 cleaned_offset: checkpointed.cleaned_offset,
                 clean_shutdown: is_from_last_run && directory.clean_epoch.is_some(),
-                worth: *worth,
+                criticality: *criticality,
                 replicated: *replicated,
             },
         });
@@ -282,7 +282,7 @@ impl Replicas {
                 self.disks().report(&error);
                 Err(error.into())
             }
-            Err(error) if *worth == Worth::Replaceable => {
+            Err(error) if *criticality == Criticality::Replaceable => {
                 tracing::warn!("{id}: {error}; replicating the log again from the leader");
                 self.forget(&BTreeSet::from([name.clone()]))
                     .inspect_err(|error| self.disks().report(error))?;

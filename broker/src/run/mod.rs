@@ -24,7 +24,7 @@ use self::applier::Applier;
 use self::assembly::{Assembly, assemble};
 use self::ports::Ports;
 use self::storage::Storage;
-use crate::blocking::{self, Unhindered};
+use crate::blocking::{self, DedicatedThread};
 use crate::broker::Broker;
 use crate::control::Intent;
 use crate::observer::Observer;
@@ -81,7 +81,7 @@ pub async fn run(
     ));
     tokio::spawn(reporter::report_log_ends(broker.clone(), assembly.checkpoint.clone()));
     // Heartbeats and leases get their own thread, so they continue while others wait for a disk.
-    let membership = Unhindered::new("membership")
+    let membership = DedicatedThread::new("membership")
         .map_err(|error| failed(format!("start the membership thread: {error}")))?;
     let session = membership.spawn(session.run());
     // The applier blocks on the disk to open, create and remove logs. It gets its own thread, so

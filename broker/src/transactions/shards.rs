@@ -46,7 +46,7 @@ impl Shards {
             // This is the only error that every client treats as fatal.
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
-        match self.ask(id, Request::Run(id.into(), operation)).await? {
+        match self.call(id, Request::Run(id.into(), operation)).await? {
             Response::Producer(producer) => Ok(producer),
             _ => Err(ErrorCode::UnknownServerError),
         }
@@ -83,7 +83,7 @@ impl Shards {
             Ok(operation) if protocol == Protocol::Classic => {
                 self.run(id, operation).await.map(Response::Producer)
             }
-            Ok(operation) => self.ask(id, Request::Run(id.into(), operation)).await,
+            Ok(operation) => self.call(id, Request::Run(id.into(), operation)).await,
         };
         let code = |topic: &str, index: i32| match (find(topic, index), &reply) {
             (Err(code), _) | (_, &Err(code)) => code,
@@ -112,7 +112,7 @@ impl Shards {
         if !is_enabled(&self.images.load()) {
             return Err(ErrorCode::TransactionalIdNotFound);
         }
-        match self.ask(id, Request::Describe(id.into())).await? {
+        match self.call(id, Request::Describe(id.into())).await? {
             Response::Described(metadata) => Ok(metadata),
             _ => Err(ErrorCode::UnknownServerError),
         }
@@ -122,7 +122,7 @@ impl Shards {
     /// hanging.
     pub async fn list(&self, filter: Filter) -> Result<Vec<Listed>, ErrorCode> {
         let mut all = Vec::new();
-        for reply in self.runtime.ask_all(Request::List(filter)).await {
+        for reply in self.runtime.call_all(Request::List(filter)).await {
             match reply {
                 Ok(Response::Listed(listed)) => all.extend(listed),
                 _ => return Err(ErrorCode::CoordinatorLoadInProgress),
@@ -136,9 +136,9 @@ impl Shards {
         self.runtime.inspect(Coordinator::gauges).await
     }
 
-    async fn ask(&self, id: &str, request: Request) -> Reply {
+    async fn call(&self, id: &str, request: Request) -> Reply {
         request.validate(&self.config)?;
         let index = state_partition(&self.images.load(), id).map(|it| it.id.partition);
-        self.runtime.ask(index.ok_or(ErrorCode::NotCoordinator)?, request).await
+        self.runtime.call(index.ok_or(ErrorCode::NotCoordinator)?, request).await
     }
 }

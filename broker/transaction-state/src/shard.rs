@@ -8,7 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
 
 use coordinator_state::{
-    Batch, Marker, Moment, Record, Refusal, Replayed, ReplyToken, Shard, Write, WriteError, WriteId,
+    Batch, Marker, Moment, Record, Rejection, Replayed, ReplyToken, Shard, Write, WriteError,
+    WriteId,
 };
 use kafka::ErrorCode;
 use mutants::Mutant;
@@ -193,11 +194,11 @@ impl Shard for Coordinator {
         waiting.map(|token| (token, Err(ErrorCode::NotCoordinator))).collect()
     }
 
-    fn refuse(_: &Request, refusal: Refusal) -> Reply {
-        Err(match refusal {
-            Refusal::Loading => ErrorCode::CoordinatorLoadInProgress,
-            Refusal::NotAvailable => ErrorCode::CoordinatorNotAvailable,
-            Refusal::NotCoordinator => ErrorCode::NotCoordinator,
+    fn reject(_: &Request, rejection: Rejection) -> Reply {
+        Err(match rejection {
+            Rejection::Loading => ErrorCode::CoordinatorLoadInProgress,
+            Rejection::NotAvailable => ErrorCode::CoordinatorNotAvailable,
+            Rejection::NotCoordinator => ErrorCode::NotCoordinator,
         })
     }
 }

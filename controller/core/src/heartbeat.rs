@@ -21,23 +21,23 @@ pub struct Heartbeats {
     sessions: Mutex<Sessions>,
     /// The brokers that hold a lease (a znode) in the store, or `None` in a mode without such
     /// leases.
-    witnessed: watch::Receiver<Option<BTreeSet<BrokerId>>>,
+    lease_holders: watch::Receiver<Option<BTreeSet<BrokerId>>>,
     live: watch::Sender<BTreeSet<BrokerId>>,
     all_silent: Notify,
 }
 
 impl Heartbeats {
-    /// If `witnessed` holds a set, a broker must also be in that set to count as alive.
+    /// If `lease_holders` holds a set, a broker must also be in that set to count as alive.
     pub fn new(
         session_timeout: Duration,
         interval: Duration,
-        witnessed: watch::Receiver<Option<BTreeSet<BrokerId>>>,
+        lease_holders: watch::Receiver<Option<BTreeSet<BrokerId>>>,
     ) -> Self {
         let ms = |duration: Duration| duration.as_millis() as u64;
         Self {
             started: Instant::now(),
             sessions: Mutex::new(Sessions::new(ms(session_timeout), ms(interval))),
-            witnessed,
+            lease_holders,
             live: watch::Sender::default(),
             all_silent: Notify::new(),
         }
@@ -50,8 +50,8 @@ impl Heartbeats {
 
     /// Updates the live set whenever the store's lease holders change. Never returns.
     pub async fn follow(&self) -> ! {
-        let mut witnessed = self.witnessed.clone();
-        while witnessed.changed().await.is_ok() {
+        let mut lease_holders = self.lease_holders.clone();
+        while lease_holders.changed().await.is_ok() {
             self.publish(&self.lock());
         }
         match pending::<Infallible>().await {}
@@ -121,8 +121,8 @@ impl Heartbeats {
 
     fn publish(&self, sessions: &Sessions) {
         let mut live = sessions.live();
-        if let Some(witnessed) = &*self.witnessed.borrow() {
-            live.retain(|id| witnessed.contains(id) || !sessions.requires_store_lease(*id));
+        if let Some(lease_holders) = &*self.lease_holders.borrow() {
+            live.retain(|id| lease_holders.contains(id) || !sessions.requires_store_lease(*id));
         }
         self.live.send_if_modified(|published| {
             let changed = *published != live;

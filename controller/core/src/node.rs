@@ -46,7 +46,7 @@ pub struct Node {
     pub secret: Option<Secret>,
     pub tls: grpc::Tls,
     /// The endpoints for metrics and health checks (`janus.metrics.listener`).
-    pub watched: Vec<telemetry::Endpoint>,
+    pub metrics_endpoints: Vec<telemetry::Endpoint>,
     /// `None`: the identity of the store is kept in memory only.
     pub checkpoint: Option<CheckpointFile>,
 }
@@ -93,8 +93,15 @@ impl Node {
         stop: BoxFuture<'static, ()>,
     ) -> anyhow::Result<()> {
         let quorum: Arc<dyn Quorum> = Arc::new(multiplexer.clone());
-        let Node { options, heartbeat_interval, session_timeout, secret, tls, watched, checkpoint } =
-            self;
+        let Node {
+            options,
+            heartbeat_interval,
+            session_timeout,
+            secret,
+            tls,
+            metrics_endpoints,
+            checkpoint,
+        } = self;
         let me = options.me.clone();
         let cluster_id: Arc<str> = options.cluster_id.as_str().into();
         let heartbeats = Heartbeats::new(
@@ -172,7 +179,7 @@ impl Node {
             peers: peers.clone(),
         });
         let mut watching = JoinSet::new();
-        for listener in watched {
+        for listener in metrics_endpoints {
             watching.spawn(telemetry::serve(listener, observer.clone()));
         }
         let driver = Driver {

@@ -92,7 +92,7 @@ pub trait Quorum: Send + Sync + 'static {
     }
 
     /// The brokers that hold a lease (a znode) in this store, or `None` if it has no broker leases.
-    fn witnessed(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
+    fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
         None
     }
 

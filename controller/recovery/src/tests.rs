@@ -153,7 +153,8 @@ fn without_any_copy_the_topics_are_rebuilt_from_the_logs_on_request() {
     let plan = Plan::new(&survey([broker, ImageCopy::of_logs("id")]), &[], Some("logs")).unwrap();
     assert!(plan.replaces_store && plan.waiting.is_empty());
 
-    let recovered = metadata::recovery::carry_on(&plan.image, 3, std::time::Duration::ZERO);
+    let recovered =
+        metadata::recovery::recovered_records(&plan.image, 3, std::time::Duration::ZERO);
     let recovered = ClusterImage::from_records(&recovered);
     assert_eq!(*recovered.awaiting_log_ends().next().unwrap().1.replicas, [1]);
     let mark = Mark::of_logs(Vec::new(), [Uuid::from_u128(ORDERS.1)]);

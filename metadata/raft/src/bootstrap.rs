@@ -14,8 +14,8 @@ use futures::future::try_join_all;
 
 use crate::config::Voter;
 use crate::peer::Links;
-use crate::refusals::WarningLimiter;
 use crate::types::{Member, NodeKey, Raft};
+use crate::warning_limiter::WarningLimiter;
 
 const RETRY_FIRST: Duration = Duration::from_millis(10);
 const RETRY_MAX: Duration = Duration::from_millis(200);

@@ -32,7 +32,6 @@ pub mod memory;
 mod messages;
 mod peer;
 mod quorum;
-mod refusals;
 mod rocks;
 mod sender;
 mod service;
@@ -43,6 +42,7 @@ mod thread;
 mod ticking;
 mod types;
 mod wal;
+mod warning_limiter;
 mod wire;
 
 pub use config::{OpenError, RaftConfig, Voter};

@@ -36,11 +36,11 @@ use crate::messages::{
     self, AppendReply, AppendRequest, HelloReply, SnapshotReply, SnapshotStart, TransferReply,
     TransferRequest, VoteReply,
 };
-use crate::refusals::WarningLimiter;
 use crate::sender::Sender;
 use crate::snapshot::SnapshotFile;
 use crate::storage::BlockingWork;
 use crate::types::{Member, NodeKey, TypeConfig, Vote};
+use crate::warning_limiter::WarningLimiter;
 use crate::wire::{CHUNK_BYTES_MAX, Identity, Receiver, message};
 
 type Client = RaftClient<InterceptedService<Channel, Sender>>;

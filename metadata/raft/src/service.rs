@@ -21,10 +21,10 @@ use crate::messages::{
     TransferRequest, VoteReply, VoteRequest,
 };
 use crate::peer::Links;
-use crate::refusals::WarningLimiter;
 use crate::snapshot::{Incoming, SnapshotFile};
 use crate::ticking::LeaderContact;
 use crate::types::{NodeKey, Raft, SnapshotMeta, TypeConfig};
+use crate::warning_limiter::WarningLimiter;
 use crate::wire::{Receiver, message};
 
 type Reply = Result<Response<RaftFrame>, Status>;

@@ -171,12 +171,12 @@ impl RaftStore {
         &self,
     ) -> InterceptedService<RaftServer<impl grpc::raft_server::Raft + use<>>, Guard> {
         let groups = Groups::default();
-        self.answer_in(&groups);
+        self.register_in(&groups);
         groups.service(self.config.secret.clone(), &self.config.cluster_id)
     }
 
     /// Registers this store in `groups`, which then routes its peers' requests to it.
-    pub fn answer_in(&self, groups: &Groups) {
+    pub fn register_in(&self, groups: &Groups) {
         groups.add(self.config.group, &self.service);
     }
 

@@ -16,7 +16,7 @@ use crate::access::{Access, Security};
 use crate::config::{Ensemble, OpenError};
 use crate::lease::{self, Renewal};
 use crate::session::{self, retried};
-use crate::znodes::{BROKER_IDS, signs};
+use crate::znodes::{BROKER_IDS, coordination};
 
 /// Backoff before a new session is requested.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
@@ -195,6 +195,6 @@ impl Holder {
 
     fn value(&self) -> Vec<u8> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        signs::broker_id(&self.config.listeners, self.config.rack.as_deref(), now)
+        coordination::broker_id(&self.config.listeners, self.config.rack.as_deref(), now)
     }
 }

@@ -17,9 +17,9 @@ use zookeeper_client::{CheckWriteError, Client, Error, MultiReadResult, MultiWri
 
 use crate::leadership::Term;
 use crate::session::{is_lost, retried};
+use crate::znodes::coordination::{self, OffsetJson};
 use crate::znodes::json::ReadError;
 use crate::znodes::plan::{CHANGES_BYTES_MAX, Change, format_after, missing_parents};
-use crate::znodes::signs::{self, OffsetJson};
 use crate::znodes::{CONTROLLER_EPOCH, JANUS, OFFSET};
 
 /// Maximum number of concurrent requests when many znodes are read.
@@ -172,7 +172,7 @@ async fn try_write(
     let mut writer = client.new_check_writer(CONTROLLER_EPOCH, epoch_version)?;
     writer.add_set_data(
         OFFSET,
-        &signs::offset(cursor.format, offset, token, cursor.digest),
+        &coordination::offset(cursor.format, offset, token, cursor.digest),
         Some(cursor.version),
     )?;
     for change in changes {
@@ -217,9 +217,10 @@ async fn try_write(
 /// Recreates `/janus/offset` with its previous offset, because brokers reject metadata with a lower
 /// offset than they have seen.
 async fn create_offset(term: &Term, Cursor { offset, format, .. }: Cursor) -> Result<(), Error> {
-    for (path, data) in
-        [(JANUS, signs::format(format)), (OFFSET, signs::offset(format, offset, Uuid::nil(), None))]
-    {
+    for (path, data) in [
+        (JANUS, coordination::format(format)),
+        (OFFSET, coordination::offset(format, offset, Uuid::nil(), None)),
+    ] {
         let options = term.access.persistent(path);
         match retried(|| term.client.create(path, &data, &options)).await {
             Ok(_) | Err(Error::NodeExists) => {}
@@ -280,8 +281,8 @@ pub(crate) async fn read_fences(client: &Client) -> Result<(u64, OffsetJson, i32
         None => Err(WriteError::Unknown(format!("{path}: no response"))),
     };
     let ((epoch, _), (offset, version)) = (next(CONTROLLER_EPOCH)?, next(OFFSET)?);
-    let epoch = signs::parse_controller_epoch(CONTROLLER_EPOCH, &epoch)?;
-    Ok((epoch, signs::parse_offset(OFFSET, &offset)?, version))
+    let epoch = coordination::parse_controller_epoch(CONTROLLER_EPOCH, &epoch)?;
+    Ok((epoch, coordination::parse_offset(OFFSET, &offset)?, version))
 }
 
 /// Adapts the changes to the actual tree, after another client created or deleted znodes.

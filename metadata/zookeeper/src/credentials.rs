@@ -7,7 +7,7 @@ use zookeeper_client::{Client, Error};
 use crate::commit::{WriteError, read_fences};
 use crate::config::{OpenError, ZooKeeperConfig};
 use crate::session::{chrooted, read};
-use crate::znodes::{MODE, OFFSET, access, json, signs};
+use crate::znodes::{MODE, OFFSET, access, coordination, json};
 use crate::{inspection, load};
 
 #[derive(Clone, Copy, Debug, thiserror::Error)]
@@ -47,7 +47,7 @@ async fn remove(client: &Client, generation: u32) -> Result<usize, WriteError> {
         let mut writer = client.new_multi_writer();
         writer.add_set_data(
             OFFSET,
-            &signs::offset(last.version, last.offset, Uuid::nil(), None),
+            &coordination::offset(last.version, last.offset, Uuid::nil(), None),
             Some(version),
         )?;
         writer.add_set_data(path, data, None)?;

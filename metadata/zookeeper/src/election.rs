@@ -41,7 +41,7 @@ use crate::leadership::{ElectionState, Term};
 use crate::lease;
 use crate::registration::{self, Session};
 use crate::session::{self, SessionError, is_lost, retried};
-use crate::znodes::signs::{self, Lock};
+use crate::znodes::coordination::{self, Lock};
 use crate::znodes::{
     BROKER_IDS, CANDIDATES, CONTROLLER, CONTROLLER_EPOCH, MODE, candidate_path, json,
 };
@@ -338,7 +338,7 @@ impl Election {
     /// blocks elections instead.
     async fn lock(&self, client: &Client, view: &View, left: Option<u32>) -> Result<(), Error> {
         let term = view.term.max(self.state.epoch().term) + 1;
-        let lock = signs::lock(&Lock {
+        let lock = coordination::lock(&Lock {
             controller: self.config.controller_id,
             timestamp: milliseconds().to_string(),
             term: Some(term),
@@ -451,7 +451,7 @@ impl Election {
         successor: Option<ControllerId>,
     ) -> Result<(), Error> {
         let (Some(term), Some(held)) = (self.state.term(), &view.lock) else { return Ok(()) };
-        let lock = signs::lock(&Lock { successor, ..held.value.clone() });
+        let lock = coordination::lock(&Lock { successor, ..held.value.clone() });
         let mut writer = client.new_check_writer(CONTROLLER_EPOCH, Some(term.epoch_version))?;
         writer.add_set_data(CONTROLLER, &lock, None)?;
         ended_or(writer.commit().await.map_err(Error::from).map(drop))
@@ -484,7 +484,7 @@ impl Election {
         for id in names.iter().filter_map(|name| name.parse().ok()) {
             let path = candidate_path(id);
             if let Some(data) = session::read(client, &path).await? {
-                match signs::parse_candidate(&path, &data) {
+                match coordination::parse_candidate(&path, &data) {
                     Ok(endpoint) => drop(candidates.insert(id, endpoint)),
                     Err(error) => tracing::warn!("{error}"),
                 }
@@ -548,9 +548,9 @@ async fn read_view(client: &Client) -> Result<(Option<View>, BoxFuture<'static, 
         tracing::warn!("{CONTROLLER_EPOCH} was deleted by another client");
         return Err(Error::NoNode);
     };
-    let view = signs::parse_controller_epoch(CONTROLLER_EPOCH, &epoch).and_then(|term| {
+    let view = coordination::parse_controller_epoch(CONTROLLER_EPOCH, &epoch).and_then(|term| {
         let lock = lock.map(|(data, stat)| {
-            let value = signs::parse_lock(CONTROLLER, &data)?;
+            let value = coordination::parse_lock(CONTROLLER, &data)?;
             Ok(HeldLock { value, owner: stat.ephemeral_owner, created: stat.czxid })
         });
         Ok(View { term, term_version: version, lock: lock.transpose()? })

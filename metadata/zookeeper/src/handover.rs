@@ -6,7 +6,7 @@ use crate::config::{OpenError, ZooKeeperConfig};
 use crate::inspection::{connect, open_error};
 use crate::session::{SessionError, children, chrooted, read};
 use crate::znodes::access::ENCODED;
-use crate::znodes::{BROKER_IDS, CANDIDATES, CONTROLLER, JANUS, signs};
+use crate::znodes::{BROKER_IDS, CANDIDATES, CONTROLLER, JANUS, coordination};
 use crate::{capabilities, commit, load, unsupported};
 
 #[derive(Debug)]
@@ -53,7 +53,7 @@ async fn inspect(config: &ZooKeeperConfig) -> Result<Handover, SessionError> {
         janus_session = janus_session.or(first.map(|name| format!("{directory}/{name}")));
     }
     let lock = read(&client, CONTROLLER).await?;
-    let lock = lock.and_then(|data| signs::parse_lock(CONTROLLER, &data).ok());
+    let lock = lock.and_then(|data| coordination::parse_lock(CONTROLLER, &data).ok());
     let mut encoded_acl = None;
     for path in commit::descendants(&client, ENCODED).await? {
         if read(&client, &path).await?.is_some_and(|data| !data.is_empty()) {

@@ -7,7 +7,7 @@ use crate::access;
 use crate::config::{Ensemble, OpenError, ZooKeeperConfig};
 use crate::session::{SessionError, children, chrooted, read, retried};
 use crate::znodes::json::{self, ReadError};
-use crate::znodes::{BROKER_IDS, CANDIDATES, CLUSTER_ID, JANUS, candidate_path, signs};
+use crate::znodes::{BROKER_IDS, CANDIDATES, CLUSTER_ID, JANUS, candidate_path, coordination};
 use crate::{capabilities, load, unsupported};
 
 /// Checks that a cluster could keep its metadata in this ensemble. The caller uses [`contents`] to
@@ -43,7 +43,7 @@ async fn read_contents(config: &ZooKeeperConfig) -> Result<Contents, SessionErro
         if let Some(data) = read(&client, &path).await? {
             contents
                 .live_controllers
-                .insert(id, signs::parse_candidate(&path, &data).unwrap_or_default());
+                .insert(id, coordination::parse_candidate(&path, &data).unwrap_or_default());
         }
     }
     Ok(contents)
@@ -70,7 +70,7 @@ pub(crate) async fn check_tree(
     let unreadable =
         |error: ReadError| OpenError::Unreadable { connect: connect(), reason: error.to_string() };
     if let Some(data) = read(client, JANUS).await? {
-        signs::check_format(JANUS, &data).map_err(unreadable)?;
+        coordination::check_format(JANUS, &data).map_err(unreadable)?;
     }
     if let Some(data) = read(client, CLUSTER_ID).await? {
         let found = json::parse_cluster_id(CLUSTER_ID, &data).map_err(unreadable)?;

@@ -14,7 +14,7 @@ use crate::protection::protect_tree;
 use crate::session::{SessionError, children, chrooted, claim, connect, read, retried};
 use crate::znodes::{
     BASE, BROKER_IDS, CONTROLLER_EPOCH, CONTROLLERS, FEATURE, JANUS, OFFSET, Znode, candidate_path,
-    json, signs,
+    coordination, json,
 };
 
 /// How often a controller that may have reached the wrong ensemble resolves the address again.
@@ -85,7 +85,8 @@ async fn register(
     }
     *known = tree_id(&client).await?;
     let path = candidate_path(config.controller_id);
-    let registered = claim(&client, access, &path, &signs::candidate(&config.endpoint)).await?;
+    let registered =
+        claim(&client, access, &path, &coordination::candidate(&config.endpoint)).await?;
     let bulk = chrooted(connect(ensemble, &config.security).await?, ensemble)?;
     if tree_id(&bulk).await? != *known {
         return Err(SessionError::WrongEnsemble(
@@ -182,8 +183,8 @@ async fn check_membership(
 /// ZooKeeper transaction.
 async fn create_missing(client: &Client, access: Access, term: u64) -> Result<(), Error> {
     let base = BASE.into_iter().map(|path| match path {
-        JANUS => (path, signs::format(json::FORMAT_VERSION)),
-        OFFSET => (path, signs::offset(json::FORMAT_VERSION, 0, Uuid::nil(), None)),
+        JANUS => (path, coordination::format(json::FORMAT_VERSION)),
+        OFFSET => (path, coordination::offset(json::FORMAT_VERSION, 0, Uuid::nil(), None)),
         FEATURE => (path, json::features(&ClusterImage::default())),
         _ => (path, Vec::new()),
     });

@@ -10,7 +10,7 @@ use zookeeper_client::{Client, Error};
 use crate::commit::descendants;
 use crate::config::{OpenError, ZooKeeperConfig};
 use crate::session::{SessionError, children, read};
-use crate::znodes::{BROKER_IDS, CONTROLLER, CONTROLLERS, JANUS, json, signs};
+use crate::znodes::{BROKER_IDS, CONTROLLER, CONTROLLERS, JANUS, coordination, json};
 
 const READS_IN_FLIGHT: usize = 256;
 
@@ -87,14 +87,14 @@ pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(
 /// A znode that a Kafka broker or controller owns.
 pub(crate) async fn kafka_session(client: &Client) -> Result<Option<String>, Error> {
     let lock = read(client, CONTROLLER).await?;
-    if lock
-        .is_some_and(|data| signs::parse_lock(CONTROLLER, &data).is_ok_and(|it| it.term.is_none()))
-    {
+    if lock.is_some_and(|data| {
+        coordination::parse_lock(CONTROLLER, &data).is_ok_and(|it| it.term.is_none())
+    }) {
         return Ok(Some(CONTROLLER.into()));
     }
     for name in children(client, BROKER_IDS).await? {
         let path = format!("{BROKER_IDS}/{name}");
-        if read(client, &path).await?.is_some_and(|data| !signs::is_janus_broker(&data)) {
+        if read(client, &path).await?.is_some_and(|data| !coordination::is_janus_broker(&data)) {
             return Ok(Some(path));
         }
     }
@@ -105,7 +105,7 @@ pub(crate) async fn kafka_session(client: &Client) -> Result<Option<String>, Err
 pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Error> {
     let mut found = BTreeMap::new();
     let janus = read(client, JANUS).await?;
-    let format = janus.as_ref().and_then(|data| signs::check_format(JANUS, data).ok());
+    let format = janus.as_ref().and_then(|data| coordination::check_format(JANUS, data).ok());
     let supports_access = format >= Some(json::format_at(SECURITY));
     for (kind, root, depth) in ENTRIES.into_iter().filter(|it| !supports_access || it.0 != ACLS) {
         let paths = descendants(client, root).await?.into_iter();

@@ -132,7 +132,7 @@ impl ConsumerGroup {
             context.reply(token, reply.fail(error));
         }
         for (token, request) in self.downgrade.iter_mut().flat_map(|it| take(&mut it.parked)) {
-            context.reply(token, request.refuse(error));
+            context.reply(token, request.reject(error));
         }
     }
 }

@@ -219,7 +219,7 @@ fn offsets_and_records_are_removed_only_after_the_last_member() {
     it.commit(commit("a", 2, 0, 7)).unwrap();
     it.advance(20_000);
     let delete = Request::DeleteGroups(vec![GROUP.into()]);
-    assert_eq!(it.call(delete.clone()), delete.refuse(GroupError::NonEmptyGroup));
+    assert_eq!(it.call(delete.clone()), delete.reject(GroupError::NonEmptyGroup));
     it.call(Request::DeleteOffsets(DeleteOffsets { group_id: GROUP.into(), topics: one(0) }));
     it.heartbeat(beat("a", LEAVE_EPOCH, &[])).unwrap();
     it.send(delete);

@@ -8,7 +8,7 @@ mod kafka_directories;
 mod model;
 mod producers;
 mod recovery;
-mod refusals;
+mod rejections;
 mod retention;
 mod support;
 mod transaction_model;

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use partition_log::{
-    AppendError, Log, LogConfig, LogError, ReadError, Reason, Recovery, Shared, Worth,
+    AppendError, Criticality, Log, LogConfig, LogError, ReadError, Reason, Recovery, Shared,
 };
 use proptest::prelude::*;
 use records::batches;
@@ -215,7 +215,7 @@ fn batches_before_a_corrupt_one_are_served_and_the_error_names_file_and_offset()
 fn a_log_truncated_before_a_corrupt_batch_accepts_appends() {
     for (byte, end) in [(70, 2), (16, 0)] {
         let (mut fixture, ..) = corrupted_at(byte);
-        assert_eq!(fixture.log.truncate_damaged(3).expect("cut"), end, "byte {byte}");
+        assert_eq!(fixture.log.truncate_corrupt(3).expect("cut"), end, "byte {byte}");
         assert_eq!((fixture.log.log_end_offset(), fixture.log.segments()), (end, 1));
         fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
         assert_eq!(fixture.reopen_unclean(0).log_end_offset(), end + 3, "byte {byte}");
@@ -455,10 +455,10 @@ fn flip(fixture: &Fixture, base_offset: i64, at: usize) {
 fn recovery_skips_a_fully_flushed_log() {
     let mut fixture = filled();
     let (end, active) = (fixture.log.log_end_offset(), fixture.log.active_base_offset());
-    assert!(fixture.log.may_rest(1000, 1000) && !fixture.log.may_rest(999, 1000));
+    assert!(fixture.log.needs_full_flush(1000, 1000) && !fixture.log.needs_full_flush(999, 1000));
     fixture.full_flush();
     assert_eq!(fixture.log.recovery_point(), end);
-    assert!(!fixture.log.may_rest(1000, 1000), "it rests already");
+    assert!(!fixture.log.needs_full_flush(1000, 1000), "it rests already");
     let producers = |log: &Log| log.producers().map(|(id, it)| (id, it.last_sequence())).collect();
     let (expected, epochs): (Vec<_>, _) =
         (producers(&fixture.log), fixture.log.leader_epochs().to_vec());
@@ -495,9 +495,13 @@ fn an_irreplaceable_log_skips_corrupt_batches_and_reuses_no_offset() {
         flip(&fixture, 0, second.size_bytes() + byte);
         let rejected = Log::open(&fixture.directory, config(), Shared::new(0, 10), unclean(20), 0);
         assert!(matches!(rejected, Err(LogError::Corrupt { .. })), "byte {byte}: others have it");
-        let only = Recovery { worth: Worth::Irreplaceable, ..unclean(20) };
+        let only = Recovery { criticality: Criticality::Irreplaceable, ..unclean(20) };
         let log = fixture.open(only);
-        assert_eq!((log.damage(), log.log_end_offset()), (Some(2), end), "byte {byte}");
+        assert_eq!(
+            (log.first_corrupt_offset(), log.log_end_offset()),
+            (Some(2), end),
+            "byte {byte}"
+        );
         assert!(log.read(2, 100, end, true).expect("plan").execute().is_err(), "byte {byte}");
         for offset in [0, 5, 6, 7, end - 1] {
             let read = log.read(offset, 1, end, true).expect("plan").execute().expect("read");
@@ -519,7 +523,7 @@ fn a_leader_candidate_that_lost_its_tail_fails_to_open() {
     fixture.log.close().expect("close");
     fs::write(fixture.directory.join(format!("{active:020}.log")), "").expect("write");
     let clean = Recovery { clean_shutdown: true, ..unclean(end) };
-    let candidate = Recovery { worth: Worth::CountedOn, ..clean };
+    let candidate = Recovery { criticality: Criticality::LeaderCandidate, ..clean };
     let rejected = Log::open(&fixture.directory, config(), Shared::new(0, 10), candidate, 0);
     assert!(
         matches!(rejected, Err(LogError::Short { recovery_point, .. }) if recovery_point == end)
@@ -537,7 +541,7 @@ fn a_failed_full_truncation_keeps_a_segment_and_can_be_retried() {
         .log
         .truncate_fully_and_start_at(5000, Reason::LeaderLogStart)
         .expect_err("a folder is in the way");
-    assert!(fixture.log.is_damaged() && fixture.log.active_base_offset() == 5000);
+    assert!(fixture.log.has_failed() && fixture.log.active_base_offset() == 5000);
     fs::remove_dir(&next).expect("remove");
     fixture
         .log
@@ -554,17 +558,17 @@ fn an_irreplaceable_log_with_missing_files_keeps_its_end_offset() {
         fixture.log.append_as_leader(batch(3, 0), 9, 0).expect("append");
     }
     let end = fixture.log.flush().expect("flush");
-    let only = Recovery { worth: Worth::Irreplaceable, ..unclean(end) };
+    let only = Recovery { criticality: Criticality::Irreplaceable, ..unclean(end) };
     let active = fixture.log.active_base_offset();
     fs::write(fixture.directory.join(format!("{active:020}.log")), "").expect("write");
     let log = fixture.open(only);
-    assert_eq!((log.log_end_offset(), log.damage()), (end, Some(active)));
+    assert_eq!((log.log_end_offset(), log.first_corrupt_offset()), (end, Some(active)));
 
     let first = fixture.directory.join("00000000000000000000.log");
     fs::remove_file(&first).expect("remove");
     fs::create_dir(&first).expect("create");
     let log = fixture.open(only);
-    assert_eq!((log.log_end_offset(), log.damage()), (end, Some(0)));
+    assert_eq!((log.log_end_offset(), log.first_corrupt_offset()), (end, Some(0)));
     assert!(log.read(0, 100, end, true).is_err());
     let second = log.read(active - 1, 100, end, true).expect("plan").execute().expect("read");
     assert!(!second.is_empty());
@@ -579,7 +583,7 @@ fn an_irreplaceable_log_with_missing_files_keeps_its_end_offset() {
 #[test]
 fn a_slow_flush_does_not_overwrite_newer_epochs() {
     let mut fixture = filled();
-    let plan = fixture.log.plan_rest().expect("plan");
+    let plan = fixture.log.plan_full_flush().expect("plan");
     let end = fixture.log.log_end_offset();
     fixture.log.append_as_leader(batch(1, 0), 9, 0).expect("append");
     // A truncation at the log end offset writes the leader epoch checkpoint.
@@ -607,9 +611,15 @@ fn a_replicated_log_does_not_start_later_because_segments_are_missing() {
         0,
     );
     assert!(matches!(opened, Err(LogError::MissingSegments { from: 0, .. })), "{opened:?}");
-    let log =
-        fixture.open(Recovery { worth: Worth::Irreplaceable, recovery_point: 0, ..replicated });
-    assert_eq!((log.log_start_offset(), log.damage(), log.log_end_offset()), (0, Some(0), end));
+    let log = fixture.open(Recovery {
+        criticality: Criticality::Irreplaceable,
+        recovery_point: 0,
+        ..replicated
+    });
+    assert_eq!(
+        (log.log_start_offset(), log.first_corrupt_offset(), log.log_end_offset()),
+        (0, Some(0), end)
+    );
 }
 
 #[test]

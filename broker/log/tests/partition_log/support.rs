@@ -56,7 +56,7 @@ impl Fixture {
 
     /// Performs the full flush that a broker does on an idle log.
     pub(crate) fn full_flush(&mut self) {
-        let plan = self.log.plan_rest().expect("plan");
+        let plan = self.log.plan_full_flush().expect("plan");
         plan.execute().expect("sync");
         self.log.flushed(&plan);
     }

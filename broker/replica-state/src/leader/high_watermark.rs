@@ -9,7 +9,7 @@ use super::{Leader, UNKNOWN_OFFSET};
 impl Leader {
     /// Whether the high watermark has reached the start offset of this leader epoch. Until then, it
     /// may be lower than the one that the previous leader reported to clients (KIP-207).
-    pub fn knows_the_end(&self, high_watermark: i64) -> bool {
+    pub fn has_current_high_watermark(&self, high_watermark: i64) -> bool {
         high_watermark >= self.epoch_start_offset || mutants::active(Mutant::NameTheEndTooEarly)
     }
 

@@ -21,7 +21,7 @@ use metadata::{ClusterImage, Uuid};
 use security::{Action, CLUSTER_NAME, Operation, ResourceType};
 
 use super::Context;
-use super::refusal::authorization_error;
+use super::error::authorization_error;
 
 pub(super) trait Access: Request {
     /// `Err` is the complete response, and the handler is not called.

@@ -19,7 +19,8 @@ const RACK_VERSION: i16 = 11;
 pub(super) fn is_enabled(broker: &Broker, version: i16) -> bool {
     broker.options.follower_fetching
         && version >= RACK_VERSION
-        && (broker.membership.is_in_touch() || mutants::active(Mutant::FollowerServesWhenCutOff))
+        && (broker.membership.has_active_lease()
+            || mutants::active(Mutant::FollowerServesWhenCutOff))
 }
 
 /// Selects a preferred read replica among the brokers in the consumer's rack.

@@ -72,7 +72,7 @@ impl Partition {
                 self.disks.fail(error);
             }
         }
-        let has_succeeded = synced.is_ok() && !log.is_damaged();
+        let has_succeeded = synced.is_ok() && !log.has_failed();
         state.update_flush_limit();
         state.record_high_watermark(&self.disks);
         drop(state);

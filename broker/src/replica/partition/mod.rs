@@ -217,7 +217,7 @@ impl Partition {
                     && log.hold().is_none()
                     && let Some(damage) = replica.take_truncation_offset(partition, me)
                 {
-                    match log.truncate_damaged(damage) {
+                    match log.truncate_corrupt(damage) {
                         Ok(end) => {
                             replica.truncated(end);
                             tracing::warn!(
@@ -324,10 +324,12 @@ impl Partition {
     /// Whether the high watermark may be reported to clients as the latest offset. A new leader
     /// must first advance it to the start of its epoch (KIP-207). Once true, it stays true for the
     /// leader epoch.
-    pub fn knows_the_end(&self) -> bool {
+    pub fn has_current_high_watermark(&self) -> bool {
         let replica = &self.lock_quietly().replica;
         // A follower rejects the request anyway, with NOT_LEADER_OR_FOLLOWER.
-        replica.leader(-1).map_or(true, |it| it.knows_the_end(replica.high_watermark()))
+        replica
+            .leader(-1)
+            .map_or(true, |it| it.has_current_high_watermark(replica.high_watermark()))
     }
 
     /// Runs maintenance on the log in any role, with the high watermark; `None` once it is deleted.
@@ -348,7 +350,7 @@ impl Partition {
             // The files no longer match the segments in memory. Stop the broker, so that the next
             // start reopens the log.
             if let Err(CleanError::Storage(error)) = &finished
-                && log.is_damaged()
+                && log.has_failed()
             {
                 self.disks.fail(error);
             }
@@ -384,7 +386,7 @@ impl Partition {
         let truncations = log.corrects_checkpoints();
         let has_changed =
             self.checkpointed.lock().expect("no panic under this lock").replace(now) != Some(now);
-        let idle = log.is_at_rest() && truncations.is_none() && !has_changed;
+        let idle = log.is_fully_flushed() && truncations.is_none() && !has_changed;
         self.idle.disk.store(idle, Ordering::Relaxed);
         (has_changed || truncations.is_some())
             .then_some(Checkpoint { checkpointed: now, truncations })

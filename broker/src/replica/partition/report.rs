@@ -30,7 +30,7 @@ impl Partition {
             end: up_to(end),
             epoch_start_offset: epoch_before(end).map_or(end, |it| it.start_offset),
             committed: up_to(state.replica.high_watermark().min(end)),
-            corrupt: log.damage().is_some(),
+            corrupt: log.first_corrupt_offset().is_some(),
             retention: None,
         }))
     }

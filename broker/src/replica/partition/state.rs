@@ -45,7 +45,7 @@ impl State {
     pub(super) fn new(log: Log, high_watermark: i64, min_isr: usize) -> Self {
         let high_watermark = high_watermark.clamp(log.log_start_offset(), log.log_end_offset());
         Self {
-            replica: Replica::new(high_watermark, min_isr, log.damage()),
+            replica: Replica::new(high_watermark, min_isr, log.first_corrupt_offset()),
             synced_cleaned_offset: log.cleaned_offset().unwrap_or(0),
             log: Some(log),
             guard: TruncationGuard::default(),
@@ -172,9 +172,9 @@ pub(super) fn unreadable(
     };
     let id = &partition.id;
     match state.replica.mark_unreadable(offset) {
-        Err(refusal) => {
+        Err(rejection) => {
             tracing::warn!("{id}: {reason}; sending the consumer to the leader");
-            refusal.into()
+            rejection.into()
         }
         Ok(Damage { is_news, has_successor: true }) => {
             if is_news {
@@ -203,7 +203,7 @@ pub(super) fn gone() -> ReplicaError {
 /// Converts the error of a failed append, and reports an I/O error to [`Disks`].
 pub(super) fn append_failed(disks: &Disks, log: &Log, error: AppendError) -> ReplicaError {
     match &error {
-        AppendError::Io(storage) if log.is_damaged() => disks.fail(storage),
+        AppendError::Io(storage) if log.has_failed() => disks.fail(storage),
         AppendError::Io(storage) => disks.report(storage),
         _ => {}
     }

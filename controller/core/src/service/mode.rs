@@ -184,7 +184,7 @@ impl ControllerService {
     /// Returns the problems that the other reachable controllers report with a store.
     async fn check_target_on_peers(&self, store: &Store, image: &ClusterImage) -> Option<String> {
         let store = serde_json::to_string(store).expect("the name of a store is JSON");
-        let ask = |peers: Peers, controller: Arc<Controller>| {
+        let query = |peers: Peers, controller: Arc<Controller>| {
             let store = store.clone();
             async move {
                 let endpoint = peers.address(controller.id, &controller.endpoint);
@@ -199,7 +199,7 @@ impl ControllerService {
                 (!problem.is_empty()).then(|| format!("controller {}: {problem}", controller.id))
             }
         };
-        let problems = self.query_peers(image, ask).await;
+        let problems = self.query_peers(image, query).await;
         (!problems.is_empty()).then(|| problems.join("; "))
     }
 
@@ -220,14 +220,14 @@ impl ControllerService {
 
     /// Names the controllers that do not respond, and so could not follow a switch.
     async fn unresponsive_controllers(&self, image: &ClusterImage) -> Option<String> {
-        let ask = |peers: Peers, controller: Arc<Controller>| async move {
+        let query = |peers: Peers, controller: Arc<Controller>| async move {
             let endpoint = peers.address(controller.id, &controller.endpoint);
             // Check the id, because another controller may now listen at that address.
             let responds =
                 fetch_hint(&peers, &endpoint).await.is_some_and(|(id, _)| id == controller.id);
             (!responds).then(|| format!("controller {} at {endpoint}", controller.id))
         };
-        let silent = self.query_peers(image, ask).await;
+        let silent = self.query_peers(image, query).await;
         (!silent.is_empty()).then(|| {
             format!(
                 "no response from {}: start or upgrade it, or remove it permanently with `janus quorum remove ID`",
@@ -240,13 +240,13 @@ impl ControllerService {
     async fn query_peers<Query>(
         &self,
         image: &ClusterImage,
-        ask: impl Fn(Peers, Arc<Controller>) -> Query,
+        query: impl Fn(Peers, Arc<Controller>) -> Query,
     ) -> Vec<String>
     where
         Query: Future<Output = Option<String>> + Send + 'static,
     {
         let others = image.controllers.values().filter(|it| it.id != self.id);
-        let queries: JoinSet<_> = others.map(|it| ask(self.peers.clone(), it.clone())).collect();
+        let queries: JoinSet<_> = others.map(|it| query(self.peers.clone(), it.clone())).collect();
         let mut responses: Vec<String> = queries.join_all().await.into_iter().flatten().collect();
         responses.sort();
         responses

@@ -56,7 +56,7 @@ struct Inner {
     home: watch::Sender<Arc<Opened>>,
     target: watch::Sender<Option<Arc<Opened>>>,
     leadership: watch::Sender<Leadership>,
-    witnessed: watch::Sender<Option<BTreeSet<BrokerId>>>,
+    lease_holders: watch::Sender<Option<BTreeSet<BrokerId>>>,
     progress: Arc<Progress>,
     /// Whether the peers have been asked for their hints since this process started.
     peers_queried: watch::Sender<bool>,
@@ -120,7 +120,7 @@ impl StoreMultiplexer {
         quorum: Arc<dyn Quorum>,
     ) -> Self {
         let leadership = *quorum.store().leadership().borrow();
-        let witnessed = quorum.witnessed().map(|live| live.borrow().clone());
+        let lease_holders = quorum.lease_holders().map(|live| live.borrow().clone());
         let home = Opened::new(hint.home.clone(), hint.generation, quorum);
         Self(Arc::new(Inner {
             me,
@@ -130,7 +130,7 @@ impl StoreMultiplexer {
             home: watch::Sender::new(home),
             target: watch::Sender::default(),
             leadership: watch::Sender::new(leadership),
-            witnessed: watch::Sender::new(witnessed),
+            lease_holders: watch::Sender::new(lease_holders),
             progress: Arc::default(),
             peers_queried: watch::Sender::default(),
             requested_hint: watch::Sender::default(),
@@ -152,7 +152,7 @@ impl StoreMultiplexer {
     /// The brokers that hold a lease (a znode) in the serving store, or `None` if the store has no
     /// leases.
     pub(crate) fn subscribe_lease_holders(&self) -> watch::Receiver<Option<BTreeSet<BrokerId>>> {
-        self.0.witnessed.subscribe()
+        self.0.lease_holders.subscribe()
     }
 
     /// The leases that brokers must hold for `image`: `base`, the znodes of the serving store, and
@@ -198,7 +198,7 @@ impl StoreMultiplexer {
         loop {
             let home = homes.borrow_and_update().clone();
             let mut leadership = home.quorum.store().leadership();
-            let mut witnessed = home.quorum.witnessed();
+            let mut lease_holders = home.quorum.lease_holders();
             loop {
                 let mut now = *leadership.borrow_and_update();
                 if home.generation < hints.borrow_and_update().lost_before {
@@ -207,8 +207,8 @@ impl StoreMultiplexer {
                     now.leader = None;
                 }
                 // Publish the brokers first, because a newly elected controller acts on them.
-                let live = witnessed.as_mut().map(|live| live.borrow_and_update().clone());
-                self.0.witnessed.send_if_modified(|known| replace(known, live));
+                let live = lease_holders.as_mut().map(|live| live.borrow_and_update().clone());
+                self.0.lease_holders.send_if_modified(|known| replace(known, live));
                 self.0.leadership.send_if_modified(|known| replace(known, now));
                 tokio::select! {
                     biased;
@@ -222,7 +222,7 @@ impl StoreMultiplexer {
                         homes.changed().await.ok();
                         break;
                     },
-                    () = next(&mut witnessed) => {}
+                    () = next(&mut lease_holders) => {}
                 }
             }
         }
@@ -233,9 +233,10 @@ impl StoreMultiplexer {
         let mut targets = self.0.target.subscribe();
         loop {
             let target = targets.borrow_and_update().clone();
-            let mut witnessed = target.as_ref().and_then(|target| target.quorum.witnessed());
+            let mut lease_holders =
+                target.as_ref().and_then(|target| target.quorum.lease_holders());
             loop {
-                let prepared = match (&target, &mut witnessed) {
+                let prepared = match (&target, &mut lease_holders) {
                     (None, _) => Prepared::Unknown,
                     (Some(_), None) => Prepared::All,
                     (Some(_), Some(live)) => Prepared::Only(live.borrow_and_update().clone()),
@@ -244,7 +245,7 @@ impl StoreMultiplexer {
                 tokio::select! {
                     biased;
                     _ = targets.changed() => break,
-                    () = next(&mut witnessed) => {}
+                    () = next(&mut lease_holders) => {}
                 }
             }
         }

@@ -278,7 +278,7 @@ async fn a_record_that_the_store_rejects_fails_only_its_own_command() {
     let epoch = running.elect();
     running.until(|_| true).await;
     running.serve(1).await;
-    running.store.refuse_records_above(1000);
+    running.store.reject_records_above(1000);
     let describe = |name: &str, length: usize| {
         let listeners = vec![listener("PLAINTEXT", &"x".repeat(length), 9092)];
         let incarnation = Uuid::from_u128(name.len() as u128);

@@ -94,7 +94,7 @@ impl World {
             session_timeout,
             secret: None,
             tls: Default::default(),
-            watched: Vec::new(),
+            metrics_endpoints: Vec::new(),
             checkpoint: None,
         };
         let known = self.hints.lock().unwrap().get(&id).cloned();
@@ -219,7 +219,7 @@ impl Quorum for MemoryQuorum {
         self.store.mode()
     }
 
-    fn witnessed(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
+    fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
         let is_ensemble = self.mode == metadata::Mode::ZooKeeper;
         self.world.seen.lock().unwrap().clone().filter(|_| is_ensemble)
     }

@@ -350,7 +350,7 @@ async fn adding_a_voter_waits_until_it_has_opened_the_group() {
     let mut adding = std::pin::pin!(cluster.store(1).add_voter(voter));
     let early = tokio::time::timeout(Duration::from_millis(300), &mut adding).await;
     assert!(early.is_err(), "{early:?}");
-    cluster.store(2).answer_in(&groups);
+    cluster.store(2).register_in(&groups);
     adding.await.unwrap();
 }
 

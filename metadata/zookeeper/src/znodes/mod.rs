@@ -4,16 +4,16 @@
 //! stored in a `janus` member of its JSON, or below `/janus`. All of this module is pure:
 //!
 //! - `json`: the format of every znode that holds an entity.
-//! - `signs`: the format of the other znodes (liveness, election, commit offset).
+//! - `coordination`: the format of the other znodes (liveness, election, commit offset).
 //! - `access`: ACLs, credentials and quotas, which are read from `janus.version` 3 on.
 //! - `plan`: the writes that turn one image into another.
 //! - `assembly`: builds the image from the znodes that were read.
 
 pub(crate) mod access;
 pub(crate) mod assembly;
+pub(crate) mod coordination;
 pub(crate) mod json;
 pub(crate) mod plan;
-pub(crate) mod signs;
 #[cfg(test)]
 mod tests;
 

@@ -14,7 +14,7 @@ use imbl::ordmap::DiffItem;
 use metadata::features::DATA_SAFETY;
 use metadata::{ClusterImage, ConfigResource, Partition, Record};
 
-use super::{DELETION_PROOFS, JANUS, Znode, json, partition_path, partitions_path, signs};
+use super::{DELETION_PROOFS, JANUS, Znode, coordination, json, partition_path, partitions_path};
 
 /// The largest packet that a server accepts by default (`jute.maxbuffer`).
 const PACKET_BYTES_MAX: usize = 0xf_ffff;
@@ -192,7 +192,7 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) ->
 /// The format version of the tree after `changes`, if it was `before`.
 pub(crate) fn format_after(before: u32, changes: &[Change]) -> u32 {
     let set = changes.iter().find_map(|change| match change {
-        Change::Set { path, data } if path == JANUS => signs::check_format(path, data).ok(),
+        Change::Set { path, data } if path == JANUS => coordination::check_format(path, data).ok(),
         _ => None,
     });
     set.map_or(before, |format| format.max(before))
@@ -209,7 +209,7 @@ fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     {
         let data = json::versioned(after.level(), levels);
         changes.push(put(before.feature_levels.is_some(), &Znode::FeatureLevels, data));
-        let data = signs::format(json::format_at(after.level()));
+        let data = coordination::format(json::format_at(after.level()));
         changes.push(Change::Set { path: JANUS.into(), data });
     }
     if let Some(lineage) = &after.lineage

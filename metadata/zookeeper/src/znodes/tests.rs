@@ -13,9 +13,9 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 
 use super::assembly::{Assembled, Assembly};
+use super::coordination::{self, Lock};
 use super::json::ReadError;
 use super::plan::{CHANGES_BYTES_MAX, Change, Limits, find_oversized, plan};
-use super::signs::{self, Lock};
 use super::{BASE, CONTROLLER, DIRECTORIES, SINGLE, Znode, access, decode_name, encode_name};
 
 #[allow(dead_code)]
@@ -197,8 +197,8 @@ proptest! {
                 assembly.add(znode, &data);
                 let _ = assembly.finish();
             }
-            let _ = signs::parse_lock(CONTROLLER, &data);
-            let _ = signs::parse_offset("/janus/offset", &data);
+            let _ = coordination::parse_lock(CONTROLLER, &data);
+            let _ = coordination::parse_offset("/janus/offset", &data);
         }
     }
 }
@@ -304,11 +304,11 @@ fn golden() {
         successor: None,
         left: None,
     };
-    tree.0.insert(CONTROLLER.into(), signs::lock(&lock));
-    tree.0.insert("/janus".into(), signs::format(1));
-    tree.0.insert("/janus/offset".into(), signs::offset(1, 17, Uuid::nil(), None));
-    tree.0.insert("/janus/candidates/101".into(), signs::candidate("controller1:9093"));
-    let liveness = signs::broker_id(&listeners, Some("dc1"), 1_795_505_725_024);
+    tree.0.insert(CONTROLLER.into(), coordination::lock(&lock));
+    tree.0.insert("/janus".into(), coordination::format(1));
+    tree.0.insert("/janus/offset".into(), coordination::offset(1, 17, Uuid::nil(), None));
+    tree.0.insert("/janus/candidates/101".into(), coordination::candidate("controller1:9093"));
+    let liveness = coordination::broker_id(&listeners, Some("dc1"), 1_795_505_725_024);
     tree.0.insert("/brokers/ids/1".into(), liveness);
     let text: String = tree
         .0
@@ -318,11 +318,11 @@ fn golden() {
         .collect();
     assert_eq!(text, include_str!("../../tests/fixtures/golden.txt"));
 
-    assert_eq!(signs::parse_lock(CONTROLLER, &signs::lock(&lock)), Ok(lock.clone()));
+    assert_eq!(coordination::parse_lock(CONTROLLER, &coordination::lock(&lock)), Ok(lock.clone()));
     let left = Lock { left: Some(3), ..lock };
-    let text = signs::lock(&left);
+    let text = coordination::lock(&left);
     assert!(String::from_utf8_lossy(&text).contains(r#""kraftControllerEpoch":3"#));
-    assert_eq!(signs::parse_lock(CONTROLLER, &text), Ok(left));
+    assert_eq!(coordination::parse_lock(CONTROLLER, &text), Ok(left));
 }
 
 #[test]
@@ -391,7 +391,7 @@ fn kafkas_own_tree_is_read() {
     assert_eq!(values(ConfigResource::Topic("solo".into())), None, "empty is none");
     assert!(values(ConfigResource::Broker(1)).is_some());
     assert!(values(ConfigResource::BrokerDefault).is_some());
-    let lock = signs::parse_lock(CONTROLLER, &tree.0[CONTROLLER]).unwrap();
+    let lock = coordination::parse_lock(CONTROLLER, &tree.0[CONTROLLER]).unwrap();
     assert_eq!((lock.controller, lock.term, lock.endpoint), (1, None, None));
 
     // Changes that Janus writes on top of Kafka's tree can be read back too.

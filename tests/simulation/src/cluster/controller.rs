@@ -62,7 +62,7 @@ impl ControllerProcess {
             session_timeout: time("broker.session.timeout.ms"),
             secret: security.secret.clone(),
             tls: Default::default(),
-            watched: Vec::new(),
+            metrics_endpoints: Vec::new(),
             checkpoint: Some(CheckpointFile::inline(&site.folder)),
         };
         Self { me, security, listener, node, metadata: site.metadata.clone() }

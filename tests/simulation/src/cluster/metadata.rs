@@ -318,8 +318,8 @@ impl Quorum for WatchedQuorum {
         self.quorum.change(change).await
     }
 
-    fn witnessed(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
-        self.quorum.witnessed()
+    fn lease_holders(&self) -> Option<watch::Receiver<BTreeSet<BrokerId>>> {
+        self.quorum.lease_holders()
     }
 
     fn znodes(&self) -> Vec<ZnodeLease> {

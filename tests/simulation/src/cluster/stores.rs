@@ -80,7 +80,7 @@ impl SimulatedStores {
         let config = RaftConfig { snapshot_after_entries: SNAPSHOT_AFTER_ENTRIES, ..config };
         let log = self.logs.open(self.node, config.group);
         let store = RaftStore::open_on(log, config).await.map_err(StoreError::unavailable)?;
-        store.answer_in(&self.real.groups);
+        store.register_in(&self.real.groups);
         Ok(Arc::new(RaftQuorum(Arc::new(store))))
     }
 }

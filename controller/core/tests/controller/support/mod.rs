@@ -140,7 +140,7 @@ impl Ensemble {
             session_timeout: self.session_timeout,
             secret: self.secret.clone(),
             tls: Default::default(),
-            watched: Vec::new(),
+            metrics_endpoints: Vec::new(),
             checkpoint: None,
         };
         let (store, endpoints) = (self.store.clone(), self.endpoints.clone());

@@ -2,7 +2,7 @@
 
 /// An error that follows from the replica's role, leader epoch or ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum Rejection {
     #[error("this broker is not the leader of the partition")]
     NotLeader,
     #[error("the leader epoch is behind")]

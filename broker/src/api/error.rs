@@ -106,10 +106,10 @@ impl From<SubmitError> for ApiError {
         let code = match error {
             SubmitError::TimedOut => ErrorCode::RequestTimedOut,
             // The client then refreshes its metadata, which directs it to another broker.
-            SubmitError::CutOff => ErrorCode::NotController,
+            SubmitError::Disconnected => ErrorCode::NotController,
             SubmitError::Unsupported(_) => ErrorCode::UnsupportedVersion,
             SubmitError::Denied(_) => ErrorCode::ClusterAuthorizationFailed,
-            SubmitError::Garbled(_) => ErrorCode::UnknownServerError,
+            SubmitError::InvalidResponse(_) => ErrorCode::UnknownServerError,
         };
         Self::new(code, error.to_string())
     }
