@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result};
 use clap::Args;
+use client::words::plural;
 use cluster::tool_credentials;
 use indicatif::ProgressBar;
 use recovery::{Cluster, Export, Operator, Options, Plan, Report, Waiting};
@@ -137,8 +138,14 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
     let mut lines = vec!["copies of the metadata:".to_owned()];
     lines.extend(plan.copies.iter().map(|it| {
         format!(
-            "  {:<22} epoch {}.{}, offset {}, {} topics, {} partitions: {}",
-            it.name, it.generation, it.term, it.offset, it.topics, it.partitions, it.status
+            "  {:<22} epoch {}.{}, offset {}, {}, {}: {}",
+            it.name,
+            it.generation,
+            it.term,
+            it.offset,
+            plural(it.topics, "topic"),
+            plural(it.partitions, "partition"),
+            it.status
         )
     }));
     for (role, ids) in
@@ -168,7 +175,8 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
         };
         let (topic, partitions) = (it.topic.escape_debug(), it.partitions);
         lines.push(format!(
-            "topic {topic} will be restored with {partitions} partitions and {configuration}"
+            "topic {topic} will be restored with {} and {configuration}",
+            plural(partitions, "partition")
         ));
     }
     if !plan.restored_topics.is_empty() {
@@ -206,7 +214,9 @@ fn describe(plan: &Plan, accept_data_loss: bool) -> String {
 fn summarize(report: &Report) -> String {
     let Report { mode, generation, from, topics, partitions, .. } = report;
     let state = format!(
-        "{mode} mode, generation {generation}, {topics} topics, {partitions} partitions, {} offline",
+        "{mode} mode, generation {generation}, {}, {}, {} offline",
+        plural(topics, "topic"),
+        plural(partitions, "partition"),
         report.waiting.len()
     );
     let mut lines = vec![match report.store_replaced {
@@ -250,7 +260,7 @@ fn waiting_lines(waiting: &[Waiting], verb: &str) -> Vec<String> {
             names.truncate(NAMED_MAX);
             names.push("...".into());
         }
-        format!("{count} partitions {verb} brokers {brokers:?}: {}", names.join(", "))
+        format!("{} {verb} brokers {brokers:?}: {}", plural(count, "partition"), names.join(", "))
     };
     groups.into_iter().map(line).collect()
 }
