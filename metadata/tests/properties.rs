@@ -101,6 +101,7 @@ impl World {
             self.forget_unregistered(record, command);
             self.acknowledge();
             self.check();
+            self.producer_ids = self.image.producer_ids.as_ref().map_or(0, |ids| ids.next);
         }
         let rebuilt = ClusterImage::from_records(&self.image.records());
         assert!(rebuilt == self.image, "records rebuild the image, and so its indexes");
