@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
 use metadata::log_report::LogReports;
-use metadata::recovery::{Step, carry_on, position};
+use metadata::recovery::{Step, position, recovered_records};
 use metadata::switch::Hint;
 use metadata::{BrokerId, ClusterImage, Command, ModeRecord, Record, Uuid, codec};
 use metadata_copy::{ImageCopy, Origin};
@@ -111,7 +111,9 @@ impl ControllerService {
     ) -> Result<(), Status> {
         match self.collection.add(self.receive_from_broker(request).await?) {
             true => Ok(()),
-            false => Err(Status::failed_precondition("no collection is in progress")),
+            false => {
+                Err(Status::failed_precondition("no collection is in progress, or it is full"))
+            }
         }
     }
 
@@ -245,7 +247,8 @@ impl ControllerService {
         }
         warn!("Recovering the metadata from a copy, in generation {generation}");
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        Ok(bootstrap(&self.multiplexer, carry_on(&image, generation, now), generation).await?)
+        Ok(bootstrap(&self.multiplexer, recovered_records(&image, generation, now), generation)
+            .await?)
     }
 }
 
