@@ -158,7 +158,7 @@ switches: build tools-test
 	JANUS_SWITCHES=20 $(NEXTEST_SOAK) -E 'test(switches::a_loaded)'
 
 # Enables each mutant and reports how many seeds it takes to find; then the lab must find some in real clusters.
-mutants: build build-test-programs tools-test ## Check that the tests find each deliberate bug
+mutants: build-test-programs tools-test ## Check that the tests find each deliberate bug
 	$(SIMULATION) mutants
 	cargo build --locked --release -p janus -p mutant-servers --features mutant-servers/servers --bin 'mutant-*'
 	$(NEXTEST_SOAK) --run-ignored only -E 'test(lab::a_cluster_that_is_wrong) | test(soak_each_mutant)'
