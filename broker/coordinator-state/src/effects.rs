@@ -45,8 +45,8 @@ pub enum Batch {
     Transactional {
         producer_id: i64,
         producer_epoch: i16,
-        /// The log's verification guard, taken before the transaction coordinator verified the
-        /// write.
+        /// The log's verification guard (KIP-890), taken before the transaction coordinator
+        /// verified the write. The append fails if a marker has invalidated it since.
         guard: u64,
     },
     Marker(Marker),
@@ -59,8 +59,8 @@ pub struct Marker {
     pub producer_epoch: i16,
     pub coordinator_epoch: i32,
     pub commit: bool,
-    /// From version 2 on, the marker's producer epoch is higher than that of the transaction's
-    /// records.
+    /// The transaction protocol version. From version 2 on, the marker's producer epoch is higher
+    /// than that of the transaction's records.
     pub transaction_version: i16,
 }
 

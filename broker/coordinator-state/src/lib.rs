@@ -29,8 +29,9 @@ pub trait Shard: Sized + Send + 'static {
     /// Why a record cannot be decoded.
     type ReplayError: std::error::Error;
 
-    /// Whether the shard may serve only after its whole log is decoded and replicated. Otherwise it
-    /// skips unreadable records that no replica can supply, and waits only briefly for replication.
+    /// If true, the shard serves only after its whole log is decoded and replicated. If false, the
+    /// load skips unreadable records that no replica can supply, and waits only briefly for
+    /// replication.
     const STRICT_LOAD: bool = false;
 
     /// Creates an empty shard, which [`Shard::replay`] then fills.
@@ -65,8 +66,8 @@ pub trait Shard: Sized + Send + 'static {
         moment: &Moment<'_>,
     ) -> EffectsOf<Self>;
 
-    /// A call has finished. Calls finish in any order, and are cancelled when the shard is
-    /// unloaded.
+    /// Delivers the result of a [`Shard::Call`]. Calls finish in any order, and are cancelled when
+    /// the shard is unloaded.
     fn called(&mut self, outcome: Self::Outcome, moment: &Moment<'_>) -> EffectsOf<Self>;
 
     /// Fires the expired timers. Called at [`Shard::next_timer_ms`], or later.
@@ -81,8 +82,8 @@ pub trait Shard: Sized + Send + 'static {
         Effects::default()
     }
 
-    /// Topics, partition counts, configurations or feature levels may have changed. Changes are
-    /// coalesced.
+    /// Called when topics, partition counts, configurations or feature levels may have changed. One
+    /// call can cover several changes.
     fn metadata_changed(&mut self, _moment: &Moment<'_>) -> EffectsOf<Self> {
         Effects::default()
     }

@@ -67,7 +67,7 @@ impl Assignor {
 }
 
 impl GroupSpec {
-    /// Partitions plus subscriptions, to which the work of an assignor is roughly proportional.
+    /// The number of partitions plus subscriptions, as an estimate of the assignor's work.
     pub(crate) fn size(&self) -> usize {
         let partitions = self.topics.iter().map(|topic| topic.partitions as usize);
         let subscriptions =

@@ -83,8 +83,8 @@ pub enum GroupConfigError {
 }
 
 impl Bounded {
-    /// The effective value for a group. Its override is clamped, because the range may have changed
-    /// since the override was validated.
+    /// The effective value for a group, given its override `own`. The override is clamped, because
+    /// the allowed range may have changed since it was validated.
     pub(crate) fn resolve(self, own: Option<&str>) -> i32 {
         parse(own).map_or(self.default, |value| value.max(self.min).min(self.max))
     }

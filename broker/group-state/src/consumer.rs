@@ -39,13 +39,13 @@ use state::GroupState;
 #[derive(Debug)]
 pub(crate) struct ConsumerGroup {
     pub(crate) id: Name,
-    /// Includes the changes that are not replicated yet.
+    /// The group's persistent state, including changes that are not replicated yet.
     pub(crate) state: GroupState,
     journal: Journal,
     pub(crate) origin: Origin,
     pub(crate) downgrade: Option<Downgrade>,
-    /// The shard's metadata version at which the subscribed topics were last compared with the
-    /// cluster.
+    /// The value of `Context::metadata_version` when the subscribed topics were last checked for
+    /// changes.
     checked_version: Option<u64>,
     /// The job that is computing the next target assignment.
     assigning: Option<JobId>,
@@ -64,7 +64,7 @@ pub(crate) enum Origin {
     Stored,
     /// The group is not in the log yet, and is removed.
     New,
-    /// The group reverts to this classic group, which it replaces.
+    /// The group is being upgraded from this classic group, and reverts to it.
     Upgraded(Box<Group>),
 }
 

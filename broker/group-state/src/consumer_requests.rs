@@ -12,7 +12,8 @@ use crate::request::{ConsumerHeartbeat, JOIN_EPOCH, Request};
 use crate::{Moment, Name, ReplyToken};
 
 impl Coordinator {
-    /// Serves a membership request for a consumer group. Any other request is returned.
+    /// Serves a join, sync, heartbeat or leave request for an existing consumer group. Returns any
+    /// other request to the caller, unhandled.
     pub(crate) fn serve_consumer_group(
         &mut self,
         token: ReplyToken,
@@ -23,7 +24,8 @@ impl Coordinator {
         let Some((group_id, member_id)) = request.membership() else { return Some(request) };
         let Some(group) = self.consumer_groups.get_mut(group_id) else { return Some(request) };
         if group.is_overdue() {
-            // Members must not time out because the log is slow.
+            // The group's write has timed out. Reject the request but renew the session, so that
+            // slow replication does not expire members.
             member_id.into_iter().for_each(|id| group.renew_session(context, cluster, id));
             context.reply(token, request.reject(GroupError::CoordinatorNotAvailable));
             return None;
@@ -75,8 +77,8 @@ impl Coordinator {
             (JOIN_EPOCH, None) if self.is_full() => return Err(GroupError::GroupMaxSizeReached),
             (JOIN_EPOCH, _) => {}
             (_, None) => return Err(GroupError::GroupIdNotFound),
-            // The group was downgraded when this member timed out. GROUP_ID_NOT_FOUND would be
-            // fatal to the client.
+            // This member timed out, and the group then became a classic group. UNKNOWN_MEMBER_ID
+            // makes the client rejoin, whereas GROUP_ID_NOT_FOUND would be fatal to it.
             (1.., Some(_)) => return Err(GroupError::UnknownMemberId),
             (_, Some(_)) => return Err(GroupError::NotAConsumerGroup),
         }
@@ -136,7 +138,8 @@ impl Coordinator {
             Origin::Stored => group.restore_timers(&mut self.context, cluster),
             Origin::Upgraded(classic) => self.replace_consumer_group(id, Some(*classic)),
             Origin::New => {
-                // Offsets may have been committed meanwhile, and they need a group.
+                // The group's creation failed. If offsets were committed meanwhile, keep an empty
+                // classic group to hold them.
                 let has_offsets = !self.offsets.keys_of(id).is_empty();
                 let classic = has_offsets.then(|| Group::new(id.clone(), self.context.wall_ms));
                 self.replace_consumer_group(id, classic);

@@ -15,7 +15,8 @@ use crate::request::{FetchOffsets, Request};
 use crate::timers::{Timer, Timers};
 use crate::{Effects, Moment, Name, Record, ReplyToken, Write, WriteId};
 
-/// With this many jobs running, regular expressions wait for a later heartbeat.
+/// While this many background jobs run, the evaluation of a regular expression is postponed to a
+/// later heartbeat.
 const JOBS_MAX: usize = 256;
 
 /// A write that waits for replication, and what depends on it.
@@ -161,7 +162,8 @@ impl Context {
     pub(crate) fn expire_write(&mut self, id: WriteId) -> InFlight {
         let Some(write) = self.writes.get_mut(&id) else { return InFlight::default() };
         let outcome = match &write.outcome {
-            // A consumer group needs the final result too.
+            // Keep a copy of this outcome: a consumer group must learn both of the timeout and of
+            // whether the write finally succeeds.
             Some(Outcome::ConsumerGroup(id)) => Some(Outcome::ConsumerGroup(id.clone())),
             _ => write.outcome.take(),
         };
@@ -191,7 +193,7 @@ impl Context {
 
 #[cfg(test)]
 impl Context {
-    /// Whether the assignment of a generation is in flight.
+    /// Whether the group's assignment for this generation is written but not yet replicated.
     pub(crate) fn is_assigning(&self, id: &Name, generation: i32) -> bool {
         self.writes.values().any(|write| match &write.outcome {
             Some(Outcome::Assigned { group_id, generation_id, .. }) => {

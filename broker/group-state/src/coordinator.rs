@@ -28,7 +28,7 @@ pub struct Coordinator {
     pub(crate) deleted: BTreeMap<WriteId, Vec<DeletedGroup>>,
     pub(crate) offsets: Offsets,
     pub(crate) context: Context,
-    /// The last write to the offsets topic failed.
+    /// Whether the last write to the offsets topic failed. Used to log repeated failures once.
     writes_fail: bool,
 }
 
@@ -92,8 +92,8 @@ impl Shard for Coordinator {
         self.context.take_effects()
     }
 
-    /// This is not called for a write that is merely slow. The shard itself fails the waiting
-    /// requests after `offsets.commit.timeout.ms`, and still applies the result when it arrives.
+    /// Handles a write's final result, so it is not called on a timeout. The shard itself fails the
+    /// waiting requests after `offsets.commit.timeout.ms`, and still applies a later result.
     fn written(
         &mut self,
         id: WriteId,

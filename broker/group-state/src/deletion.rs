@@ -132,7 +132,8 @@ impl Coordinator {
     }
 
     fn remove_empty_group(&mut self, id: &Name) -> Result<DeletedGroup, GroupError> {
-        // The removal of a consumer group's last member can fail until it is replicated.
+        // A consumer group with unreplicated changes counts as non-empty, because the write that
+        // removes its last member can still fail.
         let has_members = |it: &ConsumerGroup| !it.is_empty() || !it.is_replicated();
         if self.groups.get(id).is_some_and(|it| it.state != State::Empty)
             || self.consumer_groups.get(id).is_some_and(has_members)

@@ -137,7 +137,8 @@ impl Group {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// If the consumers' subscriptions cannot be parsed, every topic counts as subscribed.
+    /// Whether a consumer subscribes to the topic. True for every topic if the subscriptions cannot
+    /// be parsed.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
@@ -410,7 +411,8 @@ impl Group {
             let holds = match self.state {
                 State::PreparingRebalance => member.sync.is_none(),
                 State::CompletingRebalance => member.join.is_none(),
-                // A static member's join may wait for its replacement to be replicated.
+                // A stable group can have a waiting JoinGroup: that of a restarted static member,
+                // until its new member id is replicated.
                 State::Stable => member.sync.is_none(),
                 State::Empty | State::Dead => false,
             };

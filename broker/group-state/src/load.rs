@@ -15,7 +15,7 @@ use crate::request::Protocol;
 use crate::timers::Timer;
 use crate::{Moment, Name, WriteId, subscription};
 
-/// Orders replayed records before all writes of this coordinator.
+/// The write id given to replayed records. It sorts before the ids of all new writes.
 const REPLAYED: WriteId = WriteId(0);
 
 impl Coordinator {
@@ -48,8 +48,9 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Compaction can remove any earlier record, so any value creates the group and determines its
-    /// type.
+    /// Replays one record of a consumer group. Any record but a tombstone creates the group,
+    /// replacing a classic group with that id, because compaction may have removed the earlier
+    /// records.
     fn restore_change(&mut self, id: Name, change: Change) {
         if change == Change::GroupEpoch(None) {
             self.consumer_groups.remove(&id);
@@ -71,7 +72,8 @@ impl Coordinator {
     /// Starts a full session timeout for every member, and deletes the offsets of topics that were
     /// deleted while the shard was not loaded.
     pub(crate) fn finish_loading(&mut self, moment: &Moment<'_>) {
-        // A group that Kafka converted to an unsupported type keeps its offsets.
+        // Create an empty group for offsets that have none. This keeps the offsets of a group that
+        // Kafka converted to a type that Janus does not support.
         for group_id in self.offsets.group_ids() {
             self.ensure_group(&group_id, None);
         }
@@ -134,7 +136,8 @@ fn restored(group_id: &Name, metadata: GroupMetadata) -> Group {
         group.insert(member, &metadata.protocol_type);
     }
     if !group.members.is_empty() {
-        // Only the record of a downgrade has members but no leader.
+        // A record with members but no leader comes from the downgrade of a consumer group, which
+        // must be followed by a rebalance.
         group.state =
             if metadata.leader.is_some() { State::Stable } else { State::PreparingRebalance };
         if let Some(leader) = metadata.leader.filter(|leader| group.members.contains_key(leader)) {

@@ -114,8 +114,8 @@ impl Group {
         let needs_rebalance = match self.state {
             State::PreparingRebalance => true,
             State::CompletingRebalance => !is_unchanged,
-            // A leader joins again when something changed that no member's metadata shows, such as
-            // the number of partitions of a topic.
+            // The leader's JoinGroup always starts a rebalance: it may have seen a change that is
+            // not in any member's metadata, such as a topic's partition count.
             State::Stable => !is_unchanged || self.is_leader(&join.member_id),
             State::Empty | State::Dead => {
                 let error = GroupError::UnknownMemberId;

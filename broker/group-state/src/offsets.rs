@@ -25,7 +25,8 @@ pub(crate) struct CommittedOffset {
     /// Set if the client requested a retention time, which is possible before OffsetCommit version
     /// 5.
     pub(crate) expire_timestamp_ms: Option<i64>,
-    /// Zero in records of Kafka before 4.1, and in those with an expiry time.
+    /// The topic id, or zero if unknown. Records written by Kafka before 4.1 and records with an
+    /// expiry time store none.
     pub(crate) topic_id: Uuid,
 }
 
@@ -148,7 +149,7 @@ impl Offsets {
         pending.filter_map(|it| it.value.as_ref()).chain(self.latest(group_id, topic, *partition))
     }
 
-    /// The keys of a group that have [`Offsets::values`], in order.
+    /// The sorted keys of a group's offsets, including unreplicated and transactional ones.
     pub(crate) fn keys_of(&self, group_id: &Name) -> Vec<OffsetKey> {
         let partitions: BTreeSet<(&Name, i32)> =
             (self.committed.group(group_id).map(|it| (it.0, it.1)))

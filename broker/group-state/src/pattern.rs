@@ -30,13 +30,15 @@ fn reason(error: &regex::Error) -> String {
 }
 
 impl TopicPattern {
-    /// This can take milliseconds, so the broker calls it on a background thread.
+    /// Compiles a pattern. This can take milliseconds, so the broker calls it on a background
+    /// thread.
     pub fn compile(pattern: &str) -> Result<Self, PatternError> {
         if pattern.len() > PATTERN_BYTES_MAX {
             return Err(PatternError::TooLong(pattern.len()));
         }
         let pattern = expand_quotes(pattern);
-        // Checked alone first, because the anchoring group would balance `a)(b`.
+        // Validate the bare pattern first: wrapping it in parentheses to anchor it would make an
+        // invalid pattern such as `a)(b` valid.
         build(&pattern)?;
         Ok(Self(build(&format!(r"\A(?:{pattern})\z"))?))
     }
@@ -46,8 +48,8 @@ impl TopicPattern {
     }
 }
 
-/// Topic names are ASCII, and `\w` is far smaller without Unicode. Only classes such as `\pL` need
-/// it.
+/// Compiles without Unicode support if possible: topic names are ASCII, and `\w` then compiles to a
+/// far smaller program. Only classes such as `\pL` need Unicode.
 fn build(pattern: &str) -> Result<Regex, regex::Error> {
     let mut builder = RegexBuilder::new(pattern);
     builder.size_limit(COMPILED_BYTES_MAX).octal(true);

@@ -20,8 +20,9 @@ use crate::{Name, Record};
 const OFFSET_VALUE_VERSION: i16 = 4;
 const EXPIRING_OFFSET_VALUE_VERSION: i16 = 1;
 const GROUP_VALUE_VERSION: i16 = 3;
-/// Up to this size every string of a record can be encoded again. Decoding turns an invalid byte
-/// into three.
+/// Up to this size in bytes, a decoded record can always be encoded again. In a larger one a string
+/// can outgrow its length limit, because decoding replaces each invalid UTF-8 byte with three
+/// bytes.
 const ALWAYS_WRITABLE_BYTES: usize = i16::MAX as usize / 3;
 
 /// Why a record cannot be replayed: it is corrupt, or a newer version wrote it.
@@ -203,7 +204,7 @@ fn loaded_member(member: MemberMetadata) -> LoadedMember {
             timeout_ms => timeout_ms,
         },
         session_timeout_ms: member.session_timeout,
-        // A slice would keep the whole batch of the log in memory.
+        // Copy the bytes, because a slice would keep the whole record batch in memory.
         subscription: Bytes::copy_from_slice(&member.subscription),
         assignment: Bytes::copy_from_slice(&member.assignment),
     }

@@ -126,7 +126,7 @@ pub struct FetchedOffset {
     pub leader_epoch: i32,
     /// The metadata that the client committed with the offset.
     pub metadata: String,
-    /// An open transaction may change the offset, so it is not returned.
+    /// Whether the offset is withheld because an open transaction may change it.
     pub is_unstable: bool,
 }
 

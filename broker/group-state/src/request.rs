@@ -70,7 +70,8 @@ pub struct ConsumerHeartbeat {
 }
 
 impl ConsumerHeartbeat {
-    /// A client sends all fields when it joins and after an error, and then expects its assignment.
+    /// Whether the heartbeat carries all fields. A client sends such a heartbeat when it joins and
+    /// after an error, and expects its assignment in the response.
     pub(crate) fn is_full(&self) -> bool {
         self.rebalance_timeout_ms.is_some()
             && (self.topics.is_some() || self.pattern.is_some())
@@ -206,7 +207,7 @@ pub struct CommitOffsets {
     pub topics: Vec<TopicPartitions<CommitPartition>>,
     /// The request's version.
     pub api_version: i16,
-    /// Transactional for TxnOffsetCommit.
+    /// The kind of batch to write: transactional for TxnOffsetCommit, otherwise plain.
     pub batch: Batch,
 }
 
@@ -348,7 +349,7 @@ impl Request {
         }
     }
 
-    /// Whether serving the request may append to the log.
+    /// Whether the request counts as a write, and is rejected when too many writes are in flight.
     pub(crate) fn may_write(&self) -> bool {
         match self {
             Self::Join(_)
@@ -357,8 +358,8 @@ impl Request {
             | Self::DeleteOffsets(_)
             | Self::WriteMarker(_)
             | Self::DeleteGroups(_) => true,
-            // Existing members must keep their sessions, and their group has at most one write in
-            // flight.
+            // Only a joining heartbeat counts. Existing members must keep their sessions, and their
+            // group has at most one write in flight anyway.
             Self::ConsumerHeartbeat(heartbeat) => heartbeat.member_epoch == JOIN_EPOCH,
             // LeaveGroup frees resources, so the limit on writes in flight never rejects it.
             Self::Leave(_)

@@ -23,8 +23,8 @@ pub(crate) fn topics(group: &Group) -> Option<BTreeSet<Name>> {
     Some(topics)
 }
 
-/// Whether two consumers subscribe to different topics. The rest of the metadata changes with every
-/// restart.
+/// Whether two consumers subscribe to different topics. The rest of their metadata is ignored,
+/// because it changes with every restart.
 pub(crate) fn differs(group: &Group, old: &Member, new: &Member) -> bool {
     let protocol_name = group.protocol_name.as_deref().unwrap_or_default();
     let topics = |member: &Member| parse(&member.metadata(protocol_name)).map(BTreeSet::from_iter);

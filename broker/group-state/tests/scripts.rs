@@ -49,7 +49,7 @@ struct ScriptRunner {
     joins: u128,
 }
 
-/// Classic groups look up topics only by name.
+/// The cluster metadata for the scripts: topic ids by name, which is all that classic groups need.
 struct Topics<'a>(&'a BTreeMap<String, Option<Uuid>>);
 
 impl Cluster for Topics<'_> {

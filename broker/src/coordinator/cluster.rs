@@ -3,7 +3,7 @@
 use coordinator_state::{Cluster, Topic};
 use metadata::{ClusterImage, ConfigResource, TopicPartition, Uuid};
 
-/// The image, and the partition of the shard that reads it.
+/// The cluster metadata image, and the internal topic partition of the shard that reads it.
 pub(super) struct ImageView<'a>(pub(super) &'a ClusterImage, pub(super) &'a TopicPartition);
 
 impl Cluster for ImageView<'_> {

@@ -29,7 +29,8 @@ const REPLICATION_WAIT: Duration = Duration::from_secs(2);
 /// The initial backoff after a failed replay. It doubles with each failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// Once the backoff exceeds this, corrupt records are skipped if no other replica can be elected.
+/// Once the retry backoff exceeds this, a replay skips corrupt records, provided that no other
+/// replica can be elected leader.
 const SKIP_CORRUPT_AFTER: Duration = Duration::from_secs(2);
 
 /// The configuration and resources that all loads of a runtime share.
@@ -61,7 +62,8 @@ impl<S: Shard> Loader<S> {
         let mut backoff = RETRY_BACKOFF;
         loop {
             let started_ms = monotonic_ms();
-            // Records that stay unreadable for this long are considered lost.
+            // Give up on corrupt records only after several retries, and if no other replica can
+            // lead.
             let skip_corrupt =
                 !S::STRICT_LOAD && backoff > SKIP_CORRUPT_AFTER && partition.leads_alone();
             match self.replay(partition, leader_epoch, skip_corrupt).await {
@@ -161,17 +163,17 @@ impl<S: Shard> Loader<S> {
             tokio::time::timeout(REPLICATION_WAIT, replicated).await.ok();
         } else if !mutants::active(Mutant::ServeUnreplicatedLoad) {
             replicated.await;
-            // The wait also ends when the leadership is lost. The records may then be truncated, so
-            // block until the load is cancelled.
+            // The wait for replication also ends when the leadership is lost. The loaded records
+            // may then be truncated, so never serve them: block until the load is cancelled.
             if partition.with_leader_log(leader_epoch, |_, _| ()).is_err() {
                 std::future::pending::<()>().await;
             }
         }
     }
 
-    /// Waits for the image that made this broker the leader. Every topic in the log was known to an
-    /// earlier leader, so it is in this image or an earlier one. A topic that this image lacks was
-    /// therefore deleted.
+    /// Waits for the metadata image that made this broker the leader. Every topic that the log
+    /// names was created before that image, so the shard can treat a topic missing from it as
+    /// deleted.
     async fn wait_for_image(&self, partition: &Partition, leader_epoch: i32) {
         let mut changes = self.images.changes();
         let has_epoch = |image: &ClusterImage| {

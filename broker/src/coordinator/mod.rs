@@ -28,7 +28,8 @@ use crate::replica::{LeadershipChange, Partition};
 use load::Loader;
 use serve::Serving;
 
-/// Starts a call of a shard. Dropping the future cancels it.
+/// A function that starts the network or background work that a shard asks for. Dropping the
+/// returned future cancels the work.
 pub type Calls<S> =
     Arc<dyn Fn(<S as Shard>::Call) -> BoxFuture<'static, <S as Shard>::Outcome> + Send + Sync>;
 
@@ -145,7 +146,8 @@ impl<S: Shard> Runtime<S> {
         self.metadata.send_modify(|deletions| *deletions += 1);
     }
 
-    /// Topics, configurations or feature levels have changed in the newest image.
+    /// Signals that topics, configurations or feature levels have changed in the latest metadata
+    /// image.
     pub fn metadata_changed(&self) {
         self.metadata.send_modify(|_| ());
     }

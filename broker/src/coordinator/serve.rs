@@ -83,8 +83,8 @@ impl<S: Shard> Serving<S> {
         let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
         let mut timer_set_to_ms = None;
         loop {
-            // Most events postpone a deadline. Letting the timer fire early is cheaper than moving
-            // it each time.
+            // Reset the timer only for an earlier deadline. Most events postpone the deadline, and
+            // waking up early is cheaper than resetting the timer each time.
             let due_ms = self.shard.next_timer_ms().unwrap_or(i64::MAX);
             if timer_set_to_ms.is_none_or(|set_to_ms| due_ms < set_to_ms) {
                 let sleep_ms = due_ms.saturating_sub(timer_ms()).clamp(0, SLEEP_MAX_MS);

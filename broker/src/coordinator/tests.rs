@@ -158,7 +158,7 @@ impl<const STRICT: bool> Fixture<STRICT> {
         let id = TopicPartition { topic: "__sums".into(), partition: 0 };
         let recovery = Recovery::default();
         let path = directory.path().join("__sums-0");
-        // The tail cache has no memory, so every read goes to the disk.
+        // The cache of recent batches has size zero, so every read goes to the disk.
         let log = Log::open(&path, LogConfig::KAFKA, Shared::new(0, 10), recovery, 0);
         let log = log.expect("an empty log");
         let disks = Arc::new(Disks::new(Vec::new()));

@@ -6,7 +6,8 @@ use crate::Partitions;
 pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {
     let mut targets = vec![Partitions::new(); spec.members.len()];
     for (mut subscribers, topics) in spec.topics_by_subscribers() {
-        // A static member keeps its range when it restarts with a new member id.
+        // Sort by instance id, so that a static member keeps its range when it restarts with a new
+        // member id.
         subscribers.sort_by_key(|&index| {
             let member = &spec.members[index];
             (member.instance_id.is_none(), &member.instance_id, &member.id)

@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::GroupSpec;
 use crate::{PartitionId, Partitions};
 
-/// Balancing one pool can unbalance another. Every round improves the result, which is valid after
-/// any round.
+/// The maximum number of balancing rounds. Several can be needed, because balancing one pool can
+/// unbalance another. Stopping early leaves a valid but less even assignment.
 const ROUNDS_MAX: usize = 32;
 
 struct Pool {
@@ -44,7 +44,8 @@ pub(super) fn assign(spec: &GroupSpec) -> Vec<Partitions> {
     targets
 }
 
-/// The pools, with the part of the previous assignment that is still valid.
+/// Groups topics with the same subscribers into pools. Each partition starts with its previous
+/// owner, if that member still subscribes to the topic.
 fn pools(spec: &GroupSpec) -> Vec<Pool> {
     let mut owners = BTreeMap::new();
     for (index, member) in spec.members.iter().enumerate() {
@@ -59,8 +60,8 @@ fn pools(spec: &GroupSpec) -> Vec<Pool> {
                 kept.unwrap_or(&mut pool.unassigned).push(partition);
             }
         }
-        // Partitions move from the end. In this order a member gives up some of each topic, not
-        // whole topics.
+        // Balancing takes partitions from the end of a member's list. Sort by partition index, so
+        // that a member gives up some partitions of each topic rather than whole topics.
         for partitions in pool.assigned.values_mut() {
             partitions.sort_by_key(|&(_, index)| index);
         }
@@ -81,14 +82,14 @@ impl Pool {
         }
     }
 
-    /// Returns how many partitions moved.
+    /// Moves partitions from the most to the least loaded subscribers. Returns how many moved.
     fn balance(&mut self, loads: &mut [usize]) -> usize {
         let mut members = self.by_load(loads);
         let mut moved = 0;
         while let Some((load, donor)) = members.pop_last()
             && members.first().is_some_and(|(lowest, _)| lowest + 1 < load)
         {
-            // A member whose whole load is in other pools has nothing to give.
+            // Skip a member that has no partitions in this pool.
             let Some(partition) = self.assigned.get_mut(&donor).and_then(Vec::pop) else {
                 continue;
             };

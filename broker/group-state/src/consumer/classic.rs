@@ -74,7 +74,7 @@ impl ConsumerGroup {
         self.refresh_target(context, cluster);
         self.reconcile(cluster, id, Some(&subscription.owned), subscription_changed);
         self.renew_session(context, cluster, id);
-        // The member must sync within this time.
+        // The member must send SyncGroup within its rebalance timeout.
         context.schedule(self.rebalance_timer(id), join.rebalance_timeout_ms.into());
         Ok(Joined {
             generation_id: self.state.current(id).epoch,
@@ -118,8 +118,8 @@ impl ConsumerGroup {
         let id = &sync.member_id;
         let classic =
             self.classic_member(id, sync.group_instance_id.as_ref(), sync.generation_id)?;
-        // A member that joined before the upgrade uses the protocol that the classic group
-        // selected.
+        // Accept any of the member's protocols: if it joined before the upgrade to a consumer
+        // group, it uses the one that the classic group selected.
         let protocol = (classic.protocols.iter())
             .find(|it| sync.protocol_name.as_ref().is_none_or(|name| *name == it.name))
             .filter(|_| sync.protocol_type.as_deref().is_none_or(|it| it == CONSUMER))

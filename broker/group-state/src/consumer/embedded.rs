@@ -14,8 +14,8 @@ use crate::records::{encode, name, string};
 use crate::reply::GroupError;
 use crate::{Name, Partitions, TopicNames, by_topic};
 
-/// These assignors need no user data in assignments, although librdkafka copies the subscription's
-/// user data into them.
+/// Client assignors whose user data in assignments can be dropped when a classic group is upgraded.
+/// They do not need it, but librdkafka copies it there from the subscription.
 const BUILT_IN_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 pub(super) struct Subscription {

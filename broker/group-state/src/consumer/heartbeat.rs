@@ -63,10 +63,11 @@ impl ConsumerGroup {
     /// The id of the member that a joining static member replaces.
     fn predecessor(&self, request: &ConsumerHeartbeat) -> Result<Option<Name>, GroupError> {
         let owner = request.instance_id.as_ref().and_then(|it| self.state.static_member(it));
-        // With the same id, the member retries a join whose response was lost, or rejoins after
-        // being fenced.
+        // If the instance id already belongs to this member id, no member is replaced: the member
+        // is retrying a join whose response was lost, or rejoining after being fenced.
         let Some(old_id) = owner.filter(|id| **id != request.member_id) else { return Ok(None) };
-        // A static member of the classic protocol shuts down without leaving.
+        // A static member of the classic protocol sends no LeaveGroup when it shuts down, so it
+        // always counts as having left.
         let has_left = self.state.current(old_id).epoch == STATIC_LEAVE_EPOCH
             || self.state.members[old_id].classic.is_some();
         if !has_left {
@@ -122,8 +123,8 @@ impl ConsumerGroup {
     }
 }
 
-/// The previous epoch is accepted from a member that missed a response, if it owns only what is
-/// still assigned to it.
+/// Checks the request's member epoch. The previous epoch is accepted too (the member missed a
+/// response), if the member owns only partitions that are still assigned to it.
 fn check_epoch(current: &Current, request: &ConsumerHeartbeat) -> Result<(), GroupError> {
     let epoch = request.member_epoch;
     let missed_response = epoch < current.epoch

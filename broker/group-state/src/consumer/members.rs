@@ -59,8 +59,8 @@ impl ConsumerGroup {
         let old = old.cloned().unwrap_or_default();
         let (topics_changed, pattern_changed) =
             (old.topics != new.topics, old.pattern != new.pattern);
-        // An unresolved pattern bumps the epoch when it is resolved, unless it replaces one that
-        // had matches.
+        // A changed regular expression bumps the group epoch now only if the topics that match the
+        // old or the new one are known. Otherwise the bump comes when the new one is evaluated.
         let matches_changed = pattern_changed
             && (self.state.matched_topics(&old).is_some()
                 || self.state.matched_topics(&new).is_some());
@@ -122,8 +122,8 @@ impl ConsumerGroup {
         self.change(Change::Member(id.clone(), None));
     }
 
-    /// Repairs what a log with unreadable records can leave behind, and starts the members'
-    /// sessions.
+    /// Called after a load. Deletes assignments and regular expressions that belong to no member,
+    /// which skipped unreadable records can leave behind, and starts the members' sessions.
     pub(crate) fn loaded(&mut self, context: &mut Context, cluster: &dyn Cluster) {
         let state = &self.state;
         let assigned = state.currents.keys().chain(state.targets.keys());
@@ -163,8 +163,8 @@ impl ConsumerGroup {
         context.schedule(self.session_timer(id), timeout_ms.into());
     }
 
-    /// Runs the rebalance timer of a member of the consumer protocol exactly while it has
-    /// partitions to revoke.
+    /// Starts a member's rebalance timer if it has partitions to revoke, and cancels it otherwise.
+    /// Does nothing for a member of the classic protocol.
     pub(super) fn watch_revocation(&self, context: &mut Context, id: &Name) {
         if self.state.members[id].classic.is_some() {
             return;

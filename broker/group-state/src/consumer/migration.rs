@@ -27,7 +27,7 @@ pub(crate) struct Downgrade {
 }
 
 impl ConsumerGroup {
-    /// A new group, whose first write replaces `classic`.
+    /// Creates a consumer group. If `classic` is given, the first write replaces that group.
     pub(crate) fn create(
         id: &Name,
         classic: Option<&Group>,
@@ -44,7 +44,8 @@ impl ConsumerGroup {
             let epoch = classic.generation_id.max(initial.epoch);
             group.adopt_members(classic, cluster)?;
             group.change(Change::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
-            // A hash that does not match forces a new assignment, which completes an interrupted
+            // If the classic group is not fully assigned, store a wrong metadata hash on purpose.
+            // The mismatch forces a new target assignment, which completes the interrupted
             // rebalance.
             let hash = group.metadata_hash(cluster);
             let metadata_hash =
@@ -106,7 +107,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Adds a downgrade to the current operation if only classic members remain after it.
+    /// Converts the group to a classic group, as part of the operation in progress, if that
+    /// operation leaves only classic members.
     pub(crate) fn downgrade_if_all_classic(&mut self, context: &Context, cluster: &dyn Cluster) {
         let (config, members) = (&context.config, self.state.members.len());
         let is_wanted = self.has_open_changes()
@@ -119,7 +121,8 @@ impl ConsumerGroup {
         let Some(mut classic) = self.to_classic(context, cluster) else { return };
         let assignments: BTreeMap<Name, Bytes> =
             classic.members.values().map(|it| (it.id.clone(), it.assignment.clone())).collect();
-        // A record without a leader makes the next coordinator rebalance too.
+        // Write the group record without a leader, so that a coordinator that loads it after a
+        // failover also starts a rebalance.
         let leader = classic.leader.take();
         let mut batch = self.tombstones();
         batch.push(records::group_metadata(&classic, &assignments));
@@ -130,7 +133,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// A group without members can change its type under any migration policy.
+    /// Converts an empty group to a classic group, which every migration policy allows.
     pub(crate) fn downgrade_empty(&mut self, context: &mut Context) {
         let classic = Group::new(self.id.clone(), context.wall_ms);
         let mut batch = self.tombstones();
@@ -167,8 +170,8 @@ impl ConsumerGroup {
         }
         group.protocol_name = Some(group.vote()?);
         group.subscribed_topics = subscription::topics(&group);
-        // Without a rebalance no member would know that it is the leader, which has to watch for
-        // new partitions.
+        // Start with a rebalance, so that a member learns that it is the group leader. Only the
+        // leader watches for new partitions.
         group.state = State::PreparingRebalance;
         Some(group)
     }

@@ -45,15 +45,16 @@ impl ConsumerGroup {
         }
     }
 
-    /// A regular expression that is not resolved yet may match any topic.
+    /// Whether a member may be subscribed to the topic. True for every topic while a regular
+    /// expression has not been evaluated yet.
     pub(crate) fn is_subscribed_to(&self, topic: &str) -> bool {
         self.state.topics.contains_key(topic)
             || self.state.resolved.len() < self.state.patterns.len()
     }
 
-    /// When the retention of an offset started; `None` while it cannot expire. A restart of all
-    /// members must not expire the offsets of an idle topic, so an empty group counts from when it
-    /// became empty.
+    /// When the retention period of an offset started; `None` while it cannot expire. In an empty
+    /// group it starts no earlier than when the last member left, so that a restart of all members
+    /// does not expire the offsets of an idle topic.
     pub(crate) fn retention_start_ms(&self, topic: &str, committed_ms: i64) -> Option<i64> {
         let emptied_ms = self.member_removed_ms.filter(|_| self.is_empty());
         (self.is_replicated() && !self.is_subscribed_to(topic))

@@ -9,7 +9,8 @@ use crate::job::{Input, JobId};
 use crate::pattern::TopicSearch;
 use crate::{Name, TopicNames};
 
-/// Limits the work per regular expression while the metadata keeps changing.
+/// The minimum time between two evaluations of a regular expression, which limits the work while
+/// the metadata keeps changing.
 const REFRESH_INTERVAL_MIN_MS: i64 = 1_000;
 
 /// The latest evaluation of a regular expression.

@@ -41,7 +41,7 @@ impl ConsumerGroup {
             .chain(state.members.keys().map(|id| Change::Member(id.clone(), None)))
             .chain(state.resolved.keys().map(|it| Change::Pattern(it.clone(), None)));
         let mut records: Vec<Record> = changes.map(|it| encode(&self.id, &it)).collect();
-        // Kafka 4.0 may have written this record.
+        // Also delete the partition metadata record, which Kafka 4.0 may have written.
         let key = PartitionMetadataKey { group_id: string(&self.id) };
         records.push(record(&OffsetsKey::PartitionMetadata(key), None::<GroupValue>));
         records.push(encode(&self.id, &Change::GroupEpoch(None)));
@@ -82,8 +82,8 @@ pub(super) fn encode(group_id: &Name, change: &Change) -> Record {
             }),
             value.as_ref().map(|it| PatternValue {
                 topics: it.topics.iter().map(string).collect(),
-                // In Kafka this is an offset of the metadata log. Those are not ordered across a
-                // mode switch.
+                // Kafka stores a metadata log offset here. Janus does not, because such offsets are
+                // not comparable across a switch between ZooKeeper and Raft mode.
                 version: 0,
                 timestamp: it.timestamp_ms,
             }),
@@ -157,7 +157,7 @@ fn member_value(member: &Member) -> MemberValue {
 }
 
 fn member(value: MemberValue) -> Member {
-    // A slice would keep the whole batch in memory.
+    // Copy the metadata, because a slice would keep the whole record batch in memory.
     let protocol = |it: &ClassicProtocol| Protocol {
         name: name(&it.name),
         metadata: Bytes::copy_from_slice(&it.metadata),
@@ -225,8 +225,8 @@ fn current(value: CurrentValue) -> Arc<Current> {
         progress: match value.state {
             0 => Progress::Stable,
             2 => Progress::Unreleased,
-            // For an unknown state too: the member keeps its partitions until it reports what it
-            // owns.
+            // An unknown state is also read as `Unrevoked`, so the member keeps its partitions
+            // until it reports what it owns.
             _ => Progress::Unrevoked,
         },
         assigned: owned(&value.assigned_partitions),

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::request::Protocol;
 use crate::{Name, PartitionId, Partitions, TopicNames};
 
-/// The epoch of a group that has had no assignment. 0 is reserved for members that join.
+/// The epoch of a group before its first assignment. Member epoch 0 is reserved for joining.
 const INITIAL_EPOCH: i32 = 1;
 
 /// The new value of one record; `None` is a tombstone.
@@ -94,7 +94,7 @@ pub(crate) struct Resolved {
     pub(super) timestamp_ms: i64,
 }
 
-/// Modified only by [`GroupState::apply`].
+/// The persistent state of a consumer group. Modified only by [`GroupState::apply`].
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct GroupState {
     pub(super) group_epoch: Option<GroupEpoch>,

@@ -29,8 +29,9 @@ impl ConsumerGroup {
         self.state.topics.keys().filter_map(|name| cluster.topic(name))
     }
 
-    /// The hash is stored, so that a new coordinator detects the changes that its predecessor
-    /// missed. It differs from Kafka's hash, so a group that Kafka wrote gets one extra epoch bump.
+    /// Hashes the subscribed topics' metadata. The hash is stored, so that a new coordinator
+    /// detects changes that its predecessor missed. It differs from Kafka's hash, so a group that
+    /// Kafka wrote gets one extra epoch bump.
     pub(super) fn metadata_hash(&self, cluster: &dyn Cluster) -> i64 {
         const FNV_PRIME: i64 = 0x100_0000_01b3;
         let bytes = self.subscribed_topics(cluster).flat_map(|topic| {
@@ -105,8 +106,8 @@ impl ConsumerGroup {
         result: JobResult,
     ) {
         match result.output {
-            // A result for an older epoch is used too, so that a group that keeps changing makes
-            // progress.
+            // Accept an assignment even if it was computed for an older group epoch, so that a
+            // group that keeps changing still makes progress.
             Output::Assigned { epoch, targets } => {
                 if self.assigning.take_if(|id| *id == result.id).is_some() && !self.is_empty() {
                     self.set_target(context, epoch, targets);

@@ -11,7 +11,7 @@ use crate::WriteId;
 pub(super) struct Pending {
     write: WriteId,
     producer_id: i64,
-    /// `None` once a later record has taken effect.
+    /// The offset to commit; `None` once a later record for the same partition has superseded it.
     pub(super) value: Option<CommittedOffset>,
 }
 

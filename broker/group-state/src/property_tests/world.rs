@@ -322,7 +322,8 @@ impl World {
         }
     }
 
-    /// Fails the shard over. The first `appended` writes in flight have reached the log.
+    /// Simulates a coordinator failover, in which only the first `appended` writes in flight have
+    /// reached the log.
     pub(super) fn reload(&mut self, appended: usize) {
         for write in std::mem::take(&mut self.in_flight).into_iter().take(appended) {
             self.log.extend(write.records);

@@ -14,8 +14,8 @@ use crate::reply::{GroupError, MemberStatus};
 use crate::request::{ConsumerHeartbeat, JOIN_EPOCH};
 use crate::{Name, by_topic};
 
-/// In version 0 the coordinator chooses the id of a new member; later clients choose their own
-/// (KIP-1082).
+/// Converts a ConsumerGroupHeartbeat request. In version 0 the coordinator chooses a new member's
+/// id; in later versions the client does (KIP-1082).
 pub fn consumer_heartbeat(
     request: &ConsumerGroupHeartbeatRequest,
     api_version: i16,

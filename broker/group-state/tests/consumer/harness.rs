@@ -170,7 +170,7 @@ impl Harness {
         topics[0].partitions[0].result
     }
 
-    /// The offset of partition 0; `None` if it is unstable.
+    /// The committed offset of partition 0; `None` if an open transaction makes it unstable.
     pub(crate) fn offset(&mut self, require_stable: bool) -> Option<i64> {
         let request = Request::FetchOffsets(FetchOffsets { require_stable, ..fetch() });
         let Reply::FetchOffsets(Ok(topics)) = self.call(request) else { panic!("wrong reply") };

@@ -13,7 +13,7 @@ use super::requests::*;
 
 const ALL: [i32; 4] = [0, 1, 2, 3];
 
-/// Member `a` has been told to revoke two partitions for `b`.
+/// Builds a group in which member `a` has been told to revoke two partitions for member `b`.
 fn revoking() -> Harness {
     let mut it = Harness::new();
     assert_eq!(it.heartbeat(beat("a", 0, &[])), Ok((2, ALL.into())));

@@ -61,7 +61,7 @@ struct Client {
     waiting: Option<ReplyToken>,
     /// The next request of a classic member; `None` means JoinGroup.
     next: Option<Request>,
-    /// The partition count that the client used when it assigned as the leader of a classic group.
+    /// If the client leads a classic group, the partition count that its assignment was based on.
     led: Option<i32>,
 }
 

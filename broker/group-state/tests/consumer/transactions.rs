@@ -34,7 +34,8 @@ enum Entry {
     Marker(i64, bool),
 }
 
-/// The offset of the last visible record, and whether a transaction with a record is still open.
+/// What OffsetFetch should report for `log`: the last committed offset (-1 if none), and whether an
+/// open transaction has an offset pending.
 fn expected(log: &[(i64, Entry)]) -> (i64, bool) {
     let (mut visible, mut is_pending) = (-1, false);
     for (index, (offset, entry)) in log.iter().enumerate() {
