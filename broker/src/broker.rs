@@ -38,7 +38,7 @@ pub struct Options {
     pub fetch_bytes_max: usize,
     /// `auto.create.topics.enable`
     pub auto_create_topics: bool,
-    /// `replica.selector.class` lets consumers fetch from followers.
+    /// Whether `replica.selector.class` lets consumers fetch from followers.
     pub follower_fetching: bool,
     /// `None` if ACLs are disabled.
     pub authorizer: Option<Authorizer>,

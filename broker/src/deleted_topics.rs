@@ -1,8 +1,8 @@
 //! The names of recently deleted topics.
 //!
-//! A Metadata request that auto-creates a topic usually describes it immediately, whereas Kafka
-//! reports it as unknown. After a deletion the broker must respond as Kafka does, or a client that
-//! waits for the topic to disappear would wait forever.
+//! When a Metadata request auto-creates a topic, Janus usually describes it in the same response,
+//! whereas Kafka reports it as unknown. For a recently deleted topic Janus must do as Kafka does,
+//! or a client that polls until the topic disappears would wait forever.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};

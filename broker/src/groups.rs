@@ -28,7 +28,7 @@ pub struct Groups {
     images: Images,
     self_fencing: SelfFencing,
     runtime: Runtime<Coordinator>,
-    /// `group.coordinator.rebalance.protocols` includes `consumer`.
+    /// Whether `group.coordinator.rebalance.protocols` includes `consumer`.
     offers_consumer_protocol: bool,
     pub consumer_config: ConsumerConfig,
     pub background: Background,
@@ -55,7 +55,7 @@ pub struct Background(Arc<Semaphore>);
 impl Background {
     pub async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let permit = self.0.acquire_owned().await;
-        // The work continues if this future is dropped, so it holds the permit.
+        // The closure holds the permit, because it keeps running if this future is dropped.
         let finished = crate::blocking::run(move || {
             let _permit = permit;
             work()
@@ -113,7 +113,7 @@ impl Groups {
         }
     }
 
-    /// Loads or unloads the shard of a partition of the offsets topic.
+    /// Loads or unloads the groups of one offsets partition (a shard) when its leadership changes.
     pub fn follow(&self, change: LeadershipChange) {
         self.runtime.follow(change);
     }

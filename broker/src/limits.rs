@@ -18,8 +18,8 @@ pub const RESPONSE_BYTES_UNDER_PRESSURE: usize = 1 << 20;
 /// the other half.
 pub const LARGE_REQUEST_BYTES: usize = 2 << 20;
 
-/// While other requests wait for memory, a request that holds some must complete or deliver this
-/// many bytes per [`SLOW_REQUEST_TIME`].
+/// While other requests wait for memory, a request that holds some must arrive in full, or at no
+/// less than this many bytes per [`SLOW_REQUEST_TIME`].
 pub const SLOW_REQUEST_BYTES: usize = 1 << 20;
 pub const SLOW_REQUEST_TIME: Duration = Duration::from_secs(3);
 
@@ -42,7 +42,7 @@ pub const LOGIN_FRAME_BYTES: usize = 68 << 10;
 /// The limit on buffers in one vectored write.
 pub const WRITE_SLICES: usize = 64;
 
-/// The capacity of the ISR task's partition queue. If it overflows, the task checks all partitions.
+/// The capacity of the queue of partitions that need an ISR check. On overflow, all are checked.
 pub const ISR_QUEUE: usize = 4_096;
 
 /// The capacity of a fetcher's queue. Each item is the partition changes of one metadata update.

@@ -18,7 +18,8 @@ use crate::clock::now_ms;
 use crate::groups::{Groups, OFFSETS_TOPIC};
 use crate::replica::{Completion, Partition, ReplicaError, Replicas};
 
-/// The request has no timeout of its own. A coordinator retries, and a repeated marker is harmless.
+/// How long to wait for markers to replicate, since the request has no timeout field. The
+/// coordinator then retries, and a repeated marker is harmless.
 const REPLICATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The sender of a WriteTxnMarkers request.
@@ -29,7 +30,7 @@ pub enum Requester {
     Client,
 }
 
-/// The results are in the order of the request.
+/// Writes the markers of a request, and returns the results in request order.
 pub async fn write_markers(
     replicas: &Replicas,
     groups: &Groups,
@@ -85,9 +86,9 @@ fn code_of(completion: &Completion, slot: usize) -> Option<ErrorCode> {
     Some(completion.outcome(slot)?.map_or_else(|error| error.code(), |()| ErrorCode::None))
 }
 
-/// A coordinator whose log was restored from an older copy can be behind the partitions. It would
-/// retry for ever, so its marker counts as written once the records that supersede it are
-/// replicated.
+/// Treats an outdated marker as written once the partition's later records from the same producer
+/// are replicated. A coordinator whose log was restored from an older copy can send such a marker,
+/// and would retry forever if it were rejected.
 async fn skip_superseded(
     hosted: Result<Arc<Partition>, ReplicaError>,
     marker: Marker,

@@ -39,7 +39,8 @@ struct Pool {
 }
 
 impl Memory {
-    /// `queued.max.request.bytes`, half of it for large requests. `None`: no limit.
+    /// `request_bytes_max` is `queued.max.request.bytes`, or `None` for no limit. Half of it is for
+    /// large requests.
     pub fn new(request_bytes_max: Option<usize>, response_bytes_max: usize) -> Self {
         let half = request_bytes_max.map_or(Semaphore::MAX_PERMITS, |bytes| bytes / 2);
         Self {
@@ -162,7 +163,7 @@ impl Reservation {
     }
 }
 
-/// Counts a request as waiting for memory until it is dropped.
+/// Counts a request as waiting for memory for as long as this value lives.
 struct Waiter(Arc<AtomicUsize>);
 
 impl Waiter {

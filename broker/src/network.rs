@@ -89,8 +89,8 @@ impl Network {
         )
     }
 
-    /// The dynamic values after a change, if it affects the network. The controller rejects a
-    /// malformed one.
+    /// The dynamic network settings as they would be after `change`. `None` if it leaves them
+    /// unchanged, or is malformed, in which case the controller rejects it.
     pub fn preview(&self, image: &ClusterImage, change: &AlterConfigs) -> Option<Dynamic> {
         let index = match change.resource {
             ConfigResource::BrokerDefault => 0,
@@ -136,7 +136,7 @@ impl Network {
     }
 
     /// Handles dynamic values that [`Self::apply`] rejects at startup. Applies them without the
-    /// dynamic listeners, which an edit of the configuration file may have outdated. If that fails
+    /// dynamic listeners, which may conflict with a since-edited configuration file. If that fails
     /// too, returns the listeners that must not serve, because the static configuration alone may
     /// be less secure. Blocks.
     pub fn fall_back(&self, mut dynamic: Dynamic) -> BTreeSet<String> {
@@ -269,8 +269,8 @@ fn per_ip_overrides(settings: &Settings) -> Result<BTreeMap<IpAddr, usize>, Conf
 mod tests {
     use super::*;
 
-    /// Starts with one of two mechanisms disabled dynamically, next to a value that cannot be
-    /// applied.
+    /// Simulates a startup whose dynamic configuration disables one of two SASL mechanisms and also
+    /// has the `invalid` entry. Returns the network and the listeners that must not serve.
     fn start_with(invalid: (&str, &str)) -> (Network, BTreeSet<String>) {
         let text = "node.id=1\nsasl.enabled.mechanisms=SCRAM-SHA-256,SCRAM-SHA-512\n\
                     listeners=PLAINTEXT://127.0.0.1:1,SASL_PLAINTEXT://127.0.0.1:2";

@@ -12,7 +12,8 @@ use std::process::Command;
 use partition_log::reserve;
 use rustix::io::Errno;
 
-/// Passes the failed directories to the next process. Entries of `log.dirs` contain no comma.
+/// The environment variable that passes the failed directories to the restarted process. They are
+/// comma-separated, as in `log.dirs`.
 const VARIABLE: &str = "JANUS_OFFLINE_LOG_DIRS";
 
 /// The directories that failed before the broker re-executed itself, and those whose disk fails a

@@ -27,7 +27,7 @@ use crate::blocking;
 use crate::clock::now_ms;
 use crate::control::Images;
 
-/// The mechanism that only brokers use.
+/// The SASL mechanism that only brokers use.
 pub const MECHANISM: &str = "JANUS";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
@@ -168,7 +168,8 @@ impl PeerConnection {
         options: &PeerOptions,
         expected: BrokerId,
     ) -> Result<Option<String>, PeerError> {
-        // Where possible, the token is not sent to another cluster. Such a cluster would reject it.
+        // Check the cluster id first if the listener allows it, so that this broker's token is not
+        // sent to another cluster, which would reject it.
         let checks_cluster = !options.security.has_sasl || options.security.login.is_some();
         if checks_cluster {
             self.send(&DescribeClusterRequest::default(), 0, CONNECT_TIMEOUT).await?;
@@ -193,7 +194,8 @@ impl PeerConnection {
         let token = options.security.credentials.token_text(Role::Broker, options.me);
         self.send(&SaslAuthenticateRequest { auth_bytes: token.into() }, 2, CONNECT_TIMEOUT)
             .await?;
-        // In every release, a broker describes only its own configuration.
+        // Verify the node id with DescribeConfigs: in every release, a broker describes only
+        // itself.
         let resource = DescribeConfigsResource {
             resource_type: BROKER_RESOURCE,
             resource_name: Str::from(expected.to_string()),
@@ -361,7 +363,7 @@ mod tests {
         let response = loop {
             tokio::select! {
                 response = connection.receive::<FetchRequest>(17) => break response,
-                // Other events cancel the receive more often than the timeout.
+                // Keep cancelling `receive` before its time limit. It must still time out.
                 () = tokio::time::sleep(time_limit / 10) => {}
             }
         };

@@ -17,7 +17,8 @@ const BLOCK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The unused ids of the current block.
 #[derive(Debug, Default)]
 pub struct ProducerIds {
-    /// The metadata store generation in which the block was requested, and its unused ids.
+    /// (generation when the block was requested, the block's unused ids). The generation increases
+    /// with each metadata recovery or switch of coordination mode.
     left: Mutex<(u32, Range<i64>)>,
 }
 
@@ -28,8 +29,8 @@ impl ProducerIds {
         // block.
         let (requested_in, left) = &mut *self.left.lock().await;
         let generation = membership.images.published().epoch.generation;
-        // Discard a block from before a recovery, because a restored store may assign it a second
-        // time.
+        // Discard a block from before a metadata recovery, because the restored metadata may assign
+        // it a second time.
         if left.is_empty() || *requested_in != generation {
             *left = allocate(me, membership).await?;
             *requested_in = generation;

@@ -1,8 +1,8 @@
 //! Detects that this broker may have lost the leadership that its metadata shows
 //! (`janus.self.fencing`).
 //!
-//! A valid lease rules that out. Without one, clients are sent elsewhere once the possible
-//! successors stop fetching.
+//! A valid lease (recent contact with the controller) rules that out. Without one, clients are sent
+//! to other brokers once the replicas that could have become leader stop fetching from this one.
 
 use std::sync::Arc;
 
@@ -53,8 +53,8 @@ impl SelfFencing {
     /// Whether another broker may be the coordinator for a partition of an internal topic that this
     /// one leads.
     ///
-    /// A coordinator responds to heartbeats without a write that would expose its successor, so the
-    /// ELR counts too.
+    /// Eligible leader replicas (ELR) count as possible successors too, because a coordinator
+    /// answers heartbeats without a replicated write, which would reveal that it was replaced.
     pub fn is_stale_coordinator(&self, partition: &Partition) -> bool {
         let since_ms = monotonic_ms() - 2 * self.silence_max_ms;
         let follows = |id| self.fetches(id) && self.contacts.keeps_fetching(id, since_ms);

@@ -3,8 +3,8 @@
 
 use config::Settings;
 
-/// Each budget, and the divisor of the memory limit that caps its default. They reach their full
-/// size at 2 GiB.
+/// (memory setting, divisor): the setting's default is capped at the process's memory limit divided
+/// by the divisor. From a limit of 2 GiB, no default is reduced.
 const MEMORY_SHARES: [(&str, u64); 5] = [
     ("queued.max.request.bytes", 8),
     ("janus.queued.max.response.bytes", 8),

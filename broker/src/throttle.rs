@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::clock::monotonic_ms;
 
-/// Clones share one deadline, which is 0 until the first violation.
+/// The time until which a connection is muted, or 0 if it never was. Clones share the value.
 #[derive(Clone, Debug, Default)]
 pub struct Throttle(Arc<AtomicI64>);
 

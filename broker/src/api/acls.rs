@@ -20,7 +20,7 @@ use super::Context;
 use super::error::{ApiError, error_fields};
 use super::forward::{CHANGES_MAX, DEFAULT_TIMEOUT, current_image, forward};
 
-/// The ACLs of a request are one command, which must fit into a gRPC message.
+/// The size limit for the ACLs of one request, which go to the controller in one gRPC message.
 const COMMAND_BYTES_MAX: usize = 3 << 20;
 
 pub(super) async fn describe_acls(

@@ -17,7 +17,7 @@ use super::config_resource::{ResourceType, resource};
 use super::error::{ApiError, error_fields};
 use super::forward::forward;
 
-/// Neither request has a timeout field.
+/// How long to wait for the controller. Neither request has a timeout field.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 const SET: i8 = 0;
@@ -36,7 +36,7 @@ struct Change {
 /// Options that apply to all resources of a request.
 #[derive(Clone, Copy)]
 struct AlterOptions {
-    /// Keys that the request omits are reset to their defaults.
+    /// Whether keys that the request omits are reset to their defaults.
     replace: bool,
     validate_only: bool,
 }

@@ -36,7 +36,7 @@ pub(super) async fn alter_replica_log_dirs(
     })
 }
 
-/// `result` is called with each directory, topic and partition of the request.
+/// Builds the response, calling `result` for each directory, topic and partition of the request.
 pub(super) fn respond(
     request: &AlterReplicaLogDirsRequest,
     result: impl Fn(&Path, &str, i32) -> ErrorCode,

@@ -21,7 +21,7 @@ pub(super) async fn api_versions(
     response.finalized_features_epoch = finalized.epoch;
     for (name, range) in TABLE.supported(context.broker.build.max_level) {
         let (min_version, max_version) = range.into_inner();
-        // Clients before version 4 reject a minimum of 0 (KAFKA-17011).
+        // Clients before version 4 reject a feature whose minimum level is 0 (KAFKA-17011).
         if min_version > 0 || context.version >= 4 {
             response.supported_features.push(SupportedFeatureKey {
                 name: name.into(),

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::throttle::Throttle;
 
-/// Longer client ids are valid, and are truncated.
+/// A longer client id is accepted, but truncated to this length.
 const CLIENT_ID_BYTES_MAX: usize = 512;
 
 static ANONYMOUS: LazyLock<Principal> = LazyLock::new(Principal::anonymous);
@@ -22,7 +22,7 @@ pub struct Caller {
     /// The listener that accepted the connection. Responses contain the endpoints of this listener.
     pub listener: Arc<str>,
     pub address: SocketAddr,
-    /// Notified when a broker has sent its next request, which ends a long poll.
+    /// Notified when the calling broker sends another request, which ends its waiting fetch.
     pub next_request: Notify,
     pub(super) throttle: Throttle,
     /// The client id of the first request.
@@ -56,18 +56,19 @@ impl Caller {
         self.principal.get().unwrap_or_else(|| &ANONYMOUS)
     }
 
-    /// Returns false if the connection already has a different principal.
+    /// Sets the connection's principal. Returns false if it already has a different principal.
     pub fn authenticate(&self, principal: Principal) -> bool {
         *self.principal.get_or_init(|| principal.clone()) == principal
     }
 
-    /// The broker that has authenticated with the cluster secret. ACLs and quotas do not apply to
-    /// it.
+    /// The caller's broker id, if it has authenticated as a broker with the cluster secret. ACLs
+    /// and quotas do not apply to brokers.
     pub fn broker(&self) -> Option<BrokerId> {
         self.broker.get().copied()
     }
 
-    /// Returns false if a broker has already authenticated on this connection.
+    /// Records that the caller is broker `id`. Returns false if a broker has already authenticated
+    /// on this connection.
     pub fn authenticate_broker(&self, id: BrokerId) -> bool {
         self.broker.set(id).is_ok()
     }

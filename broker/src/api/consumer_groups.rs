@@ -59,7 +59,7 @@ pub(super) async fn describe(
 ) -> ConsumerGroupDescribeResponse {
     let coordinator = &context.broker.groups;
     if let Err(disabled) = coordinator.check_consumer_protocol() {
-        // Admin clients fall back to DescribeGroups.
+        // On this error, admin clients fall back to DescribeGroups.
         let message = Str::from(disabled.to_string());
         let groups = request.group_ids.into_iter().map(|group_id| DescribedGroup {
             group_id,
@@ -72,7 +72,7 @@ pub(super) async fn describe(
     let ids: Vec<Name> = request.group_ids.iter().map(|id| Name::from(&**id)).collect();
     let mut results = BTreeMap::new();
     for (_, mut ids) in coordinator.by_shard(ids.clone()) {
-        // Repeating the id of a large group must not multiply the response.
+        // Describe each group once, so that repeating an id cannot inflate the response.
         ids.sort();
         ids.dedup();
         let reply = coordinator.call(&ids[0].clone(), Request::DescribeConsumerGroups(ids)).await;

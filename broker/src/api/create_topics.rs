@@ -147,7 +147,7 @@ fn created(
     }
 }
 
-/// The partition count and replication factor in the controller's records.
+/// The partition count and replication factor in the metadata records that created the topic.
 fn actual_counts(records: &[Record]) -> Option<(i32, i16)> {
     let partitions = records.iter().find_map(|record| match record {
         Record::Topic(topic) => Some(topic.partitions),
@@ -185,7 +185,7 @@ fn warn_of_other_defaults(command: &CreateTopic, records: &[Record], settings: &
 }
 
 /// The expected partition count and replication factor for a `validate_only` request, which yields
-/// no records.
+/// no metadata records to read them from.
 fn expected(command: &CreateTopic, settings: &Settings) -> (i32, i16) {
     if let Some(first) = command.assignments.first() {
         return (command.assignments.len() as i32, first.len() as i16);

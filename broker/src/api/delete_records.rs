@@ -114,7 +114,7 @@ struct Deletion {
     partition: Arc<Partition>,
     /// The offset that the low watermark must reach.
     required: i64,
-    /// The key of the subscription to the partition's log start offset.
+    /// Identifies this request's subscription to changes of the partition's log start offset.
     key: usize,
 }
 

@@ -144,8 +144,8 @@ fn deleted(
             Record::TopicRemoved(name) => Some(name),
             _ => None,
         }),
-        // The topic existed at the lookup, so an earlier attempt succeeded and its response was
-        // lost.
+        // Report success: the topic existed when this broker looked it up, so an earlier attempt
+        // deleted it and the controller's response was lost.
         Err(error) if error.code == ErrorCode::UnknownTopicId && known.is_some() => known,
         Err(_) => return topic_result(wanted, outcome.map(drop)),
     };

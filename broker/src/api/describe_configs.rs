@@ -16,7 +16,7 @@ use super::config_resource::resource;
 use super::error::{ApiError, error_fields};
 use crate::replica::dynamic_settings;
 
-/// The limit on entries in one response, which is about 100 MB.
+/// The limit on config entries in one response. This many take about 100 MB.
 const ENTRIES_MAX: usize = 500_000;
 
 /// Config sources of the Kafka protocol that [`Source`] does not have.
@@ -29,7 +29,8 @@ type Synonym = (Str, Option<String>, i8);
 /// One config entry of any resource type.
 struct Entry {
     name: Str,
-    /// `None` for an unknown key. It may be a plugin's password, so it is treated as sensitive.
+    /// The key's definition, or `None` for an unknown key. An unknown key may hold a plugin's
+    /// password, so it is treated as sensitive.
     key: Option<&'static Key>,
     value: Option<String>,
     source: i8,

@@ -56,7 +56,8 @@ fn find_one(context: &Context, image: &ClusterImage, key_type: i8, key: Str) -> 
         error_message: Some(Str::from_static(code.message())),
         ..Default::default()
     };
-    // A coordinator that was replaced without knowing it would direct clients to itself forever.
+    // Do not name this broker if it may have been replaced as coordinator without knowing it.
+    // Clients would be directed to it forever.
     let leader = |partition: &Partition| {
         partition.leader.filter(|_| !context.broker.self_fencing.is_stale_coordinator(partition))
     };

@@ -18,7 +18,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(300);
 pub(super) const DEFAULT_TIMEOUT: Duration = Duration::from_secs(25);
 /// The number of commands that are submitted together, and that time out together.
 const CHUNK: usize = 64;
-/// How long a request waits at a broker that cannot reach a controller.
+/// How long a request waits before it fails, if this broker has lost contact with the controllers.
 const EXPIRED_LEASE_DELAY: Duration = Duration::from_millis(500);
 /// The limit on changes in one request, as in Kafka.
 pub(super) const CHANGES_MAX: usize = 10_000;

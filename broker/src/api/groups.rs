@@ -150,7 +150,7 @@ pub(super) async fn list_groups(
     for reply in context.broker.groups.call_all(query).await {
         match expect_reply!(reply, Reply::ListGroups) {
             Ok(groups) => listed.extend(groups),
-            // A shard that has just moved to another broker contributes no groups.
+            // Skip a partition of the offsets topic whose leadership has just moved away.
             Err(GroupError::NotCoordinator) => {}
             Err(error) => problem = Some(error),
         }

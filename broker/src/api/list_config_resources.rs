@@ -9,7 +9,7 @@ use metadata::{ClusterImage, ConfigResource};
 use super::Context;
 use super::config_resource::ResourceType;
 
-/// Before version 1 the request was called ListClientMetricsResources.
+/// The first version that selects resource types. Version 0 is ListClientMetricsResources.
 const TYPES_FROM: i16 = 1;
 
 pub(super) async fn list_config_resources(

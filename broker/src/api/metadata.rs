@@ -20,7 +20,7 @@ use crate::replica::is_internal;
 
 /// The value of authorized operations that were not requested or are unknown (KIP-430).
 pub(super) const OPERATIONS_UNKNOWN: i32 = i32::MIN;
-/// Without an authorizer, all operations are allowed. The bits are those of Kafka's AclOperation.
+/// All topic operations, as bits of Kafka's AclOperation. Reported when there is no authorizer.
 pub(super) const TOPIC_OPERATIONS: i32 = 0b0000_1101_1111_1000;
 pub(super) const GROUP_OPERATIONS: i32 = 0b0000_1101_0100_1000;
 pub(super) const CLUSTER_OPERATIONS: i32 = 0b0001_1111_1010_0000;
@@ -165,7 +165,8 @@ fn describe(image: &ClusterImage, topic: &Topic, context: &Context) -> MetadataR
     }
 }
 
-/// `lease_expired`: this broker may have been replaced as a leader without knowing it.
+/// Builds a partition's metadata. `lease_expired` means that this broker has lost contact with the
+/// controllers, and may have been replaced as a leader without knowing it.
 pub(super) fn describe_partition(
     image: &ClusterImage,
     partition: &Partition,
@@ -174,7 +175,8 @@ pub(super) fn describe_partition(
 ) -> MetadataResponsePartition {
     let reachable =
         |id: &i32| endpoint_of(image, *id, &context.caller.listener).is_some_and(|it| !it.0.fenced);
-    // A leader that was replaced without knowing it would direct clients to itself forever.
+    // Do not name this broker if it may have been replaced as leader without knowing it. Clients
+    // would be directed to it forever.
     let leader = partition
         .leader
         .filter(|_| !lease_expired || !context.broker.has_lost_followers(partition));

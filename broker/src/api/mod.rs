@@ -83,7 +83,7 @@ pub enum Reply {
     Now(Chunks),
     /// Resolves to `None` if no valid response can be sent, which closes the connection.
     Later(Pin<Box<dyn Future<Output = Option<Chunks>> + Send>>),
-    /// The request is not handled yet. The connection dispatches no other until this resolves.
+    /// Handling is postponed. The connection dispatches no further request until this resolves.
     Deferred(Pin<Box<dyn Future<Output = Reply> + Send>>),
     /// Nothing is sent (acks=0).
     Nothing,

@@ -1,9 +1,10 @@
 //! Produce (KIP-98 batches only). Records are appended during dispatch, so that pipelined requests
 //! keep their order. With acks=all, the response is sent once the whole ISR has them.
 //!
-//! With acks=1 the leader's own append is enough while its lease is valid. A broker whose lease has
-//! expired waits for the ISR even then. A follower that fetches past a record has not switched to
-//! another leader, whatever the controllers do, so producers continue during a coordination outage.
+//! With acks=1 the leader's own append is enough while its lease is valid (it has had recent
+//! contact with the controller). Without a lease, acks=1 also waits for the ISR: followers that
+//! fetch the record prove that they have not switched to another leader. Producers can therefore
+//! continue while the controllers are unavailable.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;
@@ -29,8 +30,8 @@ use crate::replica::{Acknowledge, Completion, Partition, ReplicaError, is_intern
 
 /// The first version whose responses include the current leader (KIP-951).
 const LEADERS_VERSION: i16 = 10;
-/// How long producers may take to switch over from the previous leader, which is the time that
-/// requests to it may take to time out. After that, a sequence gap is reported as an error.
+/// For this long after a leader change, a gap in producer sequence numbers gets a retriable error,
+/// because the missing batch may still be waiting to time out at the previous leader.
 const LEADER_CHANGE_GRACE_MS: i64 = 10_000;
 /// Clients with this client id may write to internal topics. Kafka's own tools use it.
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -188,7 +189,8 @@ impl Pending {
             if broker.may_have_been_replaced() {
                 return ReplicaError::NotLeader;
             }
-            // The followers have had enough time, so fail the request as soon as the lease expires.
+            // Wake up no later than the lease expiry, to fail the request then. The followers have
+            // already had their time to replicate.
             pause = match broker.membership.lease_left() {
                 Duration::ZERO => EXPIRED_LEASE_TIMEOUT,
                 left => left.min(EXPIRED_LEASE_TIMEOUT),
@@ -216,9 +218,10 @@ fn retry_gap_after_leader_change(partition: &Partition, error: ReplicaError) -> 
     if skips && !grace_expired { ReplicaError::NotLeader } else { error }
 }
 
-/// Makes the error for an invalidated verification guard retriable. A repeated marker or a leader
-/// change also invalidates a guard, and INVALID_TXN_STATE is fatal to a producer. The retry is
-/// verified again, which shows whether the transaction has really ended.
+/// Makes the error for an invalidated verification guard retriable. A guard (KIP-890) is
+/// invalidated when the transaction ends, but also by a repeated marker or a leader change, and
+/// INVALID_TXN_STATE is fatal to a producer. The retry is verified again, which shows whether the
+/// transaction has really ended.
 fn retry_unverified(error: ReplicaError) -> ReplicaError {
     match &error {
         ReplicaError::Append(append)

@@ -43,8 +43,8 @@ impl Validator {
         check_request_rules(&records, self.version)?;
         let mut result = Validated::within(&records, config, self.now_ms, &mut self.inline_bytes);
         if matches!(result, Err(AppendError::DecompressedTooLarge { .. })) {
-            // Start again with the topic's limit, after moving the other connections to another
-            // thread.
+            // The request's decompression budget is used up. Move the other connections to another
+            // thread, and validate again with the topic's size limit.
             self.inline_bytes = 0;
             result = blocking::in_place(|| Validated::new(records, config, self.now_ms));
         }

@@ -20,12 +20,12 @@ use crate::transactions::Verification;
 /// The first version that supports TRANSACTION_ABORTABLE.
 const ABORTABLE_VERSION: i16 = 11;
 /// From this version on, Produce adds its partitions to the transaction, and each transaction has
-/// its own epoch.
+/// its own producer epoch.
 const EPOCH_BUMP_VERSION: i16 = 12;
 
 #[derive(Default)]
 pub(super) struct Guards {
-    /// One per partition of the request; none for a request without a transactional id.
+    /// The verification guard or error of each partition. Empty without a transactional id.
     results: Vec<Result<Option<VerificationGuard>, ReplicaError>>,
     producer: Option<Verification>,
     /// The partitions that the coordinator must confirm, each with its index in `results`.

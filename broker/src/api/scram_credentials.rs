@@ -56,7 +56,8 @@ pub(super) async fn alter(
     context: Context,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    // Existence is checked here, so that a resent deletion does not fail at the controller.
+    // Check here that a credential to delete exists. If the controller checked, a resent deletion
+    // would fail.
     let image = current_image(&context).await;
     let deletions = request
         .deletions

@@ -1,4 +1,6 @@
-//! JanusStrays: lists, restores and deletes strays, and resumes halted followers.
+//! JanusStrays, a Janus-specific API. It lists, restores and deletes strays (logs that a broker
+//! keeps but does not serve), and resumes followers that stopped replicating because their leader
+//! lacks committed records.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -61,7 +63,8 @@ async fn handle(context: &Context, request: StraysRequest) -> Result<Report, Api
             {
                 return Err(ApiError::invalid_request(format!("broker {id} is not registered")));
             }
-            // The lost metadata may have used leader epochs that no log contains.
+            // Start at a high leader epoch: before its metadata was lost, the topic may have used
+            // epochs that appear in none of its logs.
             let generation = context.broker.membership.images.published().epoch.generation;
             let epoch =
                 first_epoch(generation, Duration::from_millis(now_ms().max(0).unsigned_abs()));
@@ -90,8 +93,8 @@ fn create(topic: &str, id: Uuid, replicas: Vec<Vec<i32>>, epoch: i32) -> Command
     }))
 }
 
-/// Replaces a partition's log with a stray. The swap happens when this broker applies its own
-/// election as leader, so a log never changes within a leader epoch.
+/// Replaces a partition's log with a stray (a log that was set aside). The swap happens when this
+/// broker applies its own election as leader, so a log never changes within a leader epoch.
 async fn replace(
     context: &Context,
     key: ReplicaKey,

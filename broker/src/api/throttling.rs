@@ -26,14 +26,14 @@ impl Quota {
         let mut limit =
             Limit::new(rate, Duration::from_secs(setting("quota.window.size.seconds").into()));
         if key == QuotaKey::RequestPercentage {
-            // A pause of the broker counts as request time, and must not penalize a client for
-            // long.
+            // Cap the client's debt: a stall of the broker itself counts as request time, and must
+            // not throttle the client for long.
             limit.debt_max = limit.debt_max.min(limit.burst * setting("quota.window.num"));
         }
         Some(Self { bucket: (key, entity), limit })
     }
 
-    /// Returns the throttle time.
+    /// Charges `amount` to the quota, and returns the throttle time.
     fn charge(&self, context: &Context, amount: f64) -> Duration {
         let now = Duration::from_millis(monotonic_ms().unsigned_abs());
         context.broker.quotas.charge(&self.bucket, self.limit, amount, now)
@@ -52,8 +52,8 @@ pub(super) struct Meter {
 }
 
 impl Meter {
-    /// `None` if no quota can apply. A Produce request is charged now, to hold back those pipelined
-    /// behind it.
+    /// Starts measuring a request, or returns `None` if no quota can apply. A Produce request is
+    /// charged now, so that its throttle time delays the requests pipelined behind it.
     pub(super) fn start(context: &Context, request_bytes: usize) -> Option<Self> {
         if !may_have_quota(context) {
             return None;

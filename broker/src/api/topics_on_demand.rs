@@ -41,8 +41,8 @@ pub(super) async fn create_topics_on_demand(
     timeout: Duration,
 ) -> Vec<(Str, ErrorCode)> {
     let broker = &context.broker;
-    // Do not auto-create reserved internal topics: ordinary defaults would not suit the coordinator
-    // that uses them at a later feature level.
+    // Do not auto-create reserved internal topics: they would get the ordinary topic defaults,
+    // which do not suit the coordinator that uses them once its feature is enabled.
     let is_reserved = |name: &Str| match &**name {
         STATE_TOPIC => !is_enabled(&broker.image()),
         name => RESERVED_TOPICS.contains(&name),

@@ -18,7 +18,7 @@ use crate::transactions::is_enabled;
 const FENCED_VERSION: i16 = 2;
 /// From this version on, AddPartitionsToTxn is a batch from another broker.
 const BATCH_VERSION: i16 = 4;
-/// From this version on, EndTxn bumps the epoch.
+/// From this version on, EndTxn bumps the producer epoch.
 const EPOCH_BUMP_VERSION: i16 = 5;
 /// How many transactions of one batched request are processed concurrently.
 const CONCURRENT_ADDS: usize = 128;

@@ -46,7 +46,8 @@ pub(super) async fn txn_offset_commit(
     }
 }
 
-/// Makes sure that a marker will follow the offsets. Without one they would stay unstable forever.
+/// Verifies that the group's offsets partition is part of the transaction. Otherwise it would get
+/// no commit or abort marker, and the offsets would stay pending forever.
 async fn verify(context: &Context, request: &TxnOffsetCommitRequest) -> Result<Batch, ErrorCode> {
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);

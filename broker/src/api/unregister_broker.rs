@@ -9,7 +9,7 @@ use super::Context;
 use super::error::error_fields;
 use super::forward::forward;
 
-/// The request has no timeout field.
+/// How long to wait for the controller. The request has no timeout field.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn unregister_broker(

@@ -56,7 +56,7 @@ fn update(key: &FeatureUpdateKey) -> Result<FeatureUpdate, ApiError> {
         return Err(ApiError::invalid_request(reason));
     }
     let allow_downgrade = match key.upgrade_type {
-        // Version 0 has a flag instead of the type.
+        // Version 0 has the `allow_downgrade` flag instead of an upgrade type.
         UPGRADE => key.allow_downgrade,
         SAFE_DOWNGRADE | UNSAFE_DOWNGRADE => true,
         other => {

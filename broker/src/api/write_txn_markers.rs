@@ -17,8 +17,9 @@ pub(super) async fn write_txn_markers(
     request: WriteTxnMarkersRequest,
 ) -> WriteTxnMarkersResponse {
     let (broker, image) = (&context.broker, context.broker.image());
-    // Reject a client's marker below this feature level, because followers of an earlier release
-    // would not index an abort. Another broker may have seen the new level first, so it is exempt.
+    // Reject a client's marker until the feature level enables transactions, because followers on
+    // an older release would not index the aborted transaction. Markers from brokers are accepted,
+    // since the sender may have seen the new level first.
     if image.level() < TRANSACTIONS && context.caller.broker().is_none() {
         return response(&request, || ErrorCode::UnsupportedVersion);
     }
@@ -37,8 +38,8 @@ pub(super) async fn write_txn_markers(
     write_markers(&broker.replicas, &broker.groups, &image, request, requester).await
 }
 
-/// The latest time at which this broker became leader of any partition that gets a classic-protocol
-/// marker.
+/// The latest time at which this broker became leader of any partition that gets a marker of the
+/// classic (pre-KIP-890) transaction protocol.
 fn newest_leadership_ms(
     replicas: &Replicas,
     image: &ClusterImage,

@@ -16,12 +16,12 @@ pub struct Traffic {
     pub replication_bytes_in: Counter,
     /// Bytes sent to followers.
     pub replication_bytes_out: Counter,
-    /// Partitions in Produce requests.
+    /// Produce requests, counted once per partition.
     pub produce_requests: Counter,
     /// Partition reads for Fetch requests. A long poll may read a partition several times.
     pub fetch_requests: Counter,
-    /// Failed partitions, excluding errors that only mean that the request went to the wrong broker
-    /// or topic.
+    /// The number of partition-level failures, excluding errors that only mean that the request
+    /// went to the wrong broker or topic.
     pub failed_produce_requests: Counter,
     pub failed_fetch_requests: Counter,
 }

@@ -5,7 +5,7 @@ use telemetry::{Kind, Page};
 
 use crate::replica::Replicas;
 
-/// A directory for which `statvfs` fails has no sample.
+/// Writes the disk metrics of each log directory, skipping those for which `statvfs` fails.
 pub(super) fn write(page: &mut Page, replicas: &Replicas) {
     let disks: Vec<(String, StatVfs)> = replicas
         .directories()

@@ -176,7 +176,7 @@ impl Observer {
     /// Writes the states and committed offsets of the groups that this broker coordinates.
     fn write_groups(&self, page: &mut Page) {
         let groups = self.broker.groups.clone();
-        // This thread may block; the coordinators' threads may not.
+        // Wait on the scrape's own thread, because the coordinators' threads must not block.
         let fetching = timeout(GROUPS_TIMEOUT, fetch_groups(groups));
         let Ok(Coordinated { states, offsets, left_out }) =
             tokio::runtime::Handle::current().block_on(fetching)

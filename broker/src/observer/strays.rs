@@ -1,4 +1,5 @@
-//! Metrics of the records that this broker keeps but does not serve or replicate.
+//! Metrics of strays (logs that this broker keeps but does not serve), and of followers that
+//! stopped replicating because their leader lacks committed records.
 
 use telemetry::Page;
 

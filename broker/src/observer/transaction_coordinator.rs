@@ -9,10 +9,10 @@ use transaction_state::State;
 use crate::broker::Broker;
 use crate::transactions::{STATE_TOPIC, is_enabled};
 
-/// How long a scrape waits for the shards.
+/// How long a scrape waits for the coordinator's shards, one per `__transaction_state` partition.
 const SHARDS_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Blocks the calling thread.
+/// Writes the transaction coordinator's metrics to `page`. Blocks the calling thread.
 pub(super) fn write(page: &mut Page, broker: &Broker, image: &ClusterImage) {
     let transactions = &broker.transactions;
     let counters = &transactions.marker_sender.counters;

@@ -31,8 +31,8 @@ impl Applier {
                 }
             };
             let Some(update) = update else { return };
-            // Remove the clean shutdown markers only now: a startup that the controller rejects
-            // must not make the next one unclean.
+            // Remove the clean shutdown markers only now that the controller has accepted this
+            // broker. Otherwise a rejected startup would look like a crash to the next one.
             let directories = self.broker.replicas.directories();
             if first && let Err(error) = directories.iter().try_for_each(|it| it.begin()) {
                 return tracing::error!("cannot remove the clean shutdown marker: {error}");

@@ -11,12 +11,12 @@ use crate::replica::dynamic_settings;
 pub(super) struct ConfigWarnings {
     /// The warnings about the broker's own settings that currently apply.
     own: BTreeSet<String>,
-    /// The unused keys of topics and groups that were reported.
+    /// The topic and group config keys that have already been logged as having no effect.
     unused_keys: BTreeSet<&'static str>,
 }
 
 impl ConfigWarnings {
-    /// Returns the warnings that an update adds.
+    /// Returns the new warnings that a metadata update causes.
     pub(super) fn update(
         &mut self,
         settings: &Settings,

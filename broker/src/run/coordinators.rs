@@ -16,8 +16,8 @@ pub(super) async fn run(
     mut changes: mpsc::UnboundedReceiver<LeadershipChange>,
 ) {
     let mut images = broker.membership.images.changes();
-    // A loaded shard writes markers, so a state topic inherited from Kafka waits for the feature
-    // level.
+    // Defer loading `__transaction_state`, which may be inherited from Kafka, until the feature
+    // level enables transactions. Once loaded, the coordinator would write markers.
     let mut deferred = BTreeMap::new();
     loop {
         tokio::select! {

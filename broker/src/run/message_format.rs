@@ -7,7 +7,7 @@ use partition_log::{LegacySegment, PartitionDirectory, find_legacy_segment};
 use super::{RunError, configuration, failed};
 use crate::blocking;
 
-/// Logs that are checked in parallel.
+/// How many logs are checked in parallel.
 const THREADS: usize = 4;
 
 pub(super) fn check(log_dir: &Path) -> Result<(), RunError> {

@@ -138,8 +138,8 @@ async fn disk_failed(broker: &Broker, path: Option<&Path>, reason: String) -> Ru
     let containing = directories.iter().filter(|it| path.is_some_and(|p| p.starts_with(&it.path)));
     let directory = containing.map(|it| it.path.clone()).max().filter(|_| directories.len() > 1);
     let Some(directory) = directory else { return RunError::Failed(reason) };
-    // The ports reopen too soon for the controller to notice an exit, and it would reject the next
-    // registration until this session has expired.
+    // Get fenced before restarting. The restart is too quick for the controller to notice, so it
+    // would reject the new registration until the old broker session had expired.
     broker.replicas.disks().fail_at(&directory, &reason);
     let mut images = broker.membership.images.changes();
     let is_fenced = || broker.image().brokers.get(&broker.options.id).is_none_or(|it| it.fenced);

@@ -21,7 +21,7 @@ pub(super) async fn log_when_unfenced(broker: Arc<Broker>) {
             else => return,
         }
     }
-    // Kafka logs the first and the last line in KRaft mode, and the second one before 4.0.
+    // These lines mimic Kafka's: the first and last in KRaft mode, the second before Kafka 4.0.
     tracing::info!("broker {id} is unfenced. Transitioning from RECOVERY to RUNNING");
     tracing::info!("[KafkaServer id={id}] started");
     tracing::info!("Kafka Server started (Janus broker {id})");

@@ -1,5 +1,5 @@
-//! The broker's side of a metadata recovery: it sends its metadata when a controller asks, and its
-//! log end offsets while any partition awaits them.
+//! The broker's part in recovering lost cluster metadata. It sends its copy of the metadata when a
+//! controller asks, and its log end offsets while a partition needs them to elect a leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,16 +15,18 @@ use crate::blocking;
 use crate::broker::Broker;
 use crate::control::{MetadataCheckpoint, OfferRequest, Published};
 
-/// The timeout for sending one copy. An image of a million partitions takes seconds.
+/// The timeout for sending one copy of the metadata. An image of a million partitions takes
+/// seconds.
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
-/// A report is repeated even if the metadata does not change: it may have been lost, or an offline
-/// log may have opened.
+/// How often log end offsets are reported again without a metadata change. A report may have been
+/// lost, or an offline log may have opened.
 const REPORT_INTERVAL: Duration = Duration::from_secs(2);
-/// Bounds the rate of reports, and keeps the search for awaiting partitions off the path of a
-/// failover.
+/// The delay before scanning for partitions that need a report of log end offsets. It limits the
+/// rate of reports, and keeps the scan from slowing down a leader failover.
 const REPORT_DELAY: Duration = Duration::from_millis(100);
 
-/// Sends this broker's metadata when a controller requests it, once for each collection round.
+/// Sends this broker's metadata when a controller requests it, once for each round in which the
+/// controller collects the brokers' copies.
 pub(super) async fn offer_metadata(
     broker: Arc<Broker>,
     checkpoint: MetadataCheckpoint,
@@ -100,7 +102,8 @@ async fn read(
     checkpoint: &MetadataCheckpoint,
 ) -> Result<(LogReport, Option<Published>), Status> {
     let (broker_epoch, image) = (broker.membership.epoch(), broker.image());
-    // Writing the recovered image is what turns the old checkpoint into the superseded one.
+    // Flush first: writing the recovered metadata to disk sets the previous checkpoint aside as the
+    // "superseded" one, which is read below.
     checkpoint.flush(&broker.membership.images).await;
     let replicas = broker.replicas.clone();
     let read = blocking::run(move || {
@@ -117,8 +120,8 @@ async fn read(
     read.await.map_err(internal)?
 }
 
-/// A recovery from an older copy brings deleted topics back. Their new, empty logs must not count
-/// as complete, or the topic would assign its offsets a second time.
+/// Reports as offline the empty logs of deleted topics that a recovery from older metadata has
+/// brought back. If they counted as complete logs, the topic would reuse its offsets.
 fn mark_deleted_logs(image: &ClusterImage, superseded: &ClusterImage, report: &mut LogReport) {
     let deleted = deletion_proof::deleted_topics(superseded);
     for (id, partition) in image.awaiting_log_ends().filter(|(id, _)| deleted.contains(id)) {

@@ -54,7 +54,7 @@ impl Storage {
         Ok(Self { locks, directories, offline, cluster_id, previous_epoch })
     }
 
-    /// Returns when a directory is no longer the one that was opened.
+    /// Resolves when the path of a log directory no longer leads to the directory that was opened.
     pub(super) fn replaced(&self) -> impl Future<Output = DirectoryError> + use<> {
         let markers: Arc<[Marker]> = self.locks.iter().map(FormattedDirectory::marker).collect();
         async move {
@@ -70,7 +70,8 @@ impl Storage {
     }
 }
 
-/// Reads the metadata checkpoint, or else the log evidence that identifies the metadata store.
+/// Reads the metadata checkpoint, or without one the logs' topic ids. Either is used to check that
+/// the controllers' metadata belongs to this broker's data.
 pub(super) fn stored_metadata(directories: &[LogDirectory]) -> (MetadataCheckpoint, Received) {
     let paths: Vec<PathBuf> = directories.iter().map(|it| it.path.clone()).collect();
     let (checkpoint, stored) = MetadataCheckpoint::open(&paths);
@@ -78,9 +79,10 @@ pub(super) fn stored_metadata(directories: &[LogDirectory]) -> (MetadataCheckpoi
     (checkpoint, Received::resume(stored, logs))
 }
 
-/// Derives the store's mark from the topic ids of the logs, for directories without a checkpoint,
-/// such as those of an older release or of Apache Kafka. `None` if they have no logs. Unreadable
-/// logs are reported when they are opened.
+/// Derives the `Mark` (a summary of the metadata that this broker has seen) from the topic ids of
+/// the logs. This is for directories without a metadata checkpoint, such as those of an older
+/// release or of Apache Kafka. `None` if they have no logs. Unreadable logs are reported when they
+/// are opened.
 fn mark_of_logs(directories: &[LogDirectory]) -> Option<Mark> {
     let entries = directories.iter().flat_map(|it| fs::read_dir(&it.path)).flatten().flatten();
     let logs = entries.filter(|entry| {

@@ -61,7 +61,7 @@ pub(super) struct Connection {
     in_flight: VecDeque<PendingRequest>,
     unsent: VecDeque<Bytes>,
     unsent_bytes: usize,
-    /// No more requests are read, and the connection closes once all responses are sent.
+    /// If set, no more requests are read, and the connection closes once all responses are sent.
     closing: bool,
     max_idle: Duration,
     last_active: Instant,
@@ -243,7 +243,8 @@ impl Connection {
         self.unsent_bytes < self.broker.memory.unsent_bytes_max()
     }
 
-    /// A paused connection is not read, and is neither idle nor slow.
+    /// Whether the broker has paused reading this connection, for a deferred request or a throttle
+    /// time. The pause does not make the client count as idle or slow.
     fn is_paused(&self) -> bool {
         self.deferred.is_some() || self.muted_until.is_some()
     }
@@ -258,7 +259,7 @@ impl Connection {
     fn dispatch(&mut self, context: &mut Context<'_>) -> io::Result<bool> {
         let was_muted = self.muted_until.is_some();
         self.muted_until = self.caller.muted_until();
-        // The end of a throttle time counts as activity.
+        // The end of a throttle time counts as activity for the idle timeout.
         let mut dispatched = was_muted && self.muted_until.is_none();
         // Poll a waiting reservation even while no request can be accepted. It may have been
         // granted, and would then withhold memory from other connections unnoticed.

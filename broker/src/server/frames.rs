@@ -50,7 +50,8 @@ impl Frames {
         }
     }
 
-    /// Adapts the read size to the size of the last read: it grows while data keeps arriving.
+    /// Adapts the size of the next read to the last one, so that it grows while data keeps
+    /// arriving.
     pub(super) fn filled(&mut self, bytes: usize) {
         if bytes >= self.read_bytes {
             self.read_bytes = (self.read_bytes * 4).min(READ_BYTES_MAX);

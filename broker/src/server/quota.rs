@@ -16,7 +16,7 @@ use crate::network::NetworkConfig;
 /// A rate limit allows a burst of this duration's worth of connections. This is also the longest
 /// delay for an IP address.
 const WINDOW: Duration = Duration::from_secs(1);
-/// Keeps the arithmetic finite for a rate near zero.
+/// Caps the interval between connections (1 / rate), which would overflow for a rate near zero.
 const INTERVAL_SECONDS_MAX: f64 = 3600.0;
 
 /// The scope of a connection limit.
@@ -40,12 +40,13 @@ pub(super) struct ConnectionQuota {
 #[derive(Default)]
 struct State {
     counts: BTreeMap<Subject, usize>,
-    /// For each subject, the time from which its connections so far are within its rate limit.
+    /// For each rate limit, when its last connection would be paid off at the allowed rate. Each
+    /// connection moves this time forward by 1 / rate.
     schedules: BTreeMap<Subject, Instant>,
     prune_above: usize,
 }
 
-/// Counts a connection until it is dropped.
+/// Counts a connection toward the limits for as long as this value lives.
 pub(super) struct Permit {
     quota: Arc<ConnectionQuota>,
     subjects: [Subject; 4],

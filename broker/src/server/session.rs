@@ -31,7 +31,8 @@ use crate::metrics::Connections;
 use crate::network::ListenerConfig;
 use crate::peer::MECHANISM;
 
-/// Clients repeat ApiVersions with lower versions. Without a bound, unread responses would pile up.
+/// The limit on ApiVersions requests before login. Clients retry with lower versions, but without a
+/// limit unread responses could pile up.
 const API_VERSIONS_MAX: u8 = 8;
 
 pub(super) struct Session {
@@ -63,21 +64,21 @@ enum State {
 enum Login {
     Client(Arc<EnabledMechanism>, Exchange),
     Broker,
-    /// The next message gets this error.
+    /// The login has failed, and the client's next message gets this error.
     Failed(Failure),
 }
 
 struct Failure {
     /// The error message for the client.
     message: String,
-    /// The reason for the log. `None` if it was logged already.
+    /// The reason to write to the broker's log. `None` if it was logged already.
     reason: Option<String>,
 }
 
 /// What to do with a frame that is not for the request handlers.
 pub(super) enum Action {
     Respond(Chunks),
-    /// Close the connection after `connection.failed.authentication.delay.ms` and this response.
+    /// Wait for `connection.failed.authentication.delay.ms`, send this response if any, and close.
     Reject(Option<Chunks>),
     Close,
 }
@@ -234,7 +235,8 @@ impl Session {
         }
     }
 
-    /// Returns the server's token. The state stays `Closed` unless this succeeds.
+    /// Runs one step of the SASL exchange, and returns the server's token. The state stays `Closed`
+    /// unless this succeeds.
     fn step(&mut self, login: Login, token: &[u8], raw: bool) -> Result<Vec<u8>, Failure> {
         let (enabled, mut exchange) = match login {
             Login::Client(enabled, exchange) => (enabled, exchange),
@@ -336,7 +338,7 @@ impl Failure {
         Self { message: format!("Authentication failed: {reason}"), reason: Some(reason.into()) }
     }
 
-    /// Applications match on Kafka's messages for wrong credentials.
+    /// Uses Kafka's exact error messages for wrong credentials, because applications match on them.
     fn of(mechanism: Mechanism, error: &Error) -> Self {
         let message = match (mechanism, error) {
             (Mechanism::Plain, Error::InvalidCredentials) => {

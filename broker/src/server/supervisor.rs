@@ -34,8 +34,8 @@ struct Supervisor {
 /// Serves every listener once the first metadata has arrived and this broker is unfenced.
 ///
 /// Until then clients wait in the kernel's backlog, because librdkafka would trust a response
-/// without brokers or a controller. If the metadata store is rejected, listeners open anyway so
-/// that `janus status` can report it.
+/// without brokers or a controller. If this broker rejects the controllers' metadata, listeners
+/// open anyway so that `janus status` can report why.
 pub async fn serve(bound: Vec<Bound>, broker: Arc<Broker>) {
     bound.iter().for_each(|it| tracing::info!("listening on {} ({})", it.address, it.name));
     tokio::select! {
@@ -87,7 +87,7 @@ async fn apply(broker: Arc<Broker>, dynamic: Dynamic) -> Result<(), Box<dyn Erro
     Ok(())
 }
 
-/// Returns the listeners that must not start.
+/// Handles a dynamic configuration that fails at startup. Returns the listeners to keep closed.
 async fn fall_back(broker: Arc<Broker>, dynamic: Dynamic) -> BTreeSet<String> {
     let config = broker.network.config();
     let withheld = blocking::run(move || broker.network.fall_back(dynamic)).await;

@@ -139,7 +139,8 @@ impl Link {
             Some((opened_in, connection)) if opened_in == epoch => connection,
             _ => PeerConnection::connect(&self.peer, &self.images.load(), self.to).await?,
         };
-        // Drop cancelled items: one may have been retried elsewhere, and must not follow its retry.
+        // Drop items whose caller gave up. It may have retried elsewhere, and the original must not
+        // arrive after the retry.
         jobs.retain(|(_, reply)| !reply.is_closed());
         let (items, replies): (Vec<_>, Vec<_>) = jobs.into_iter().unzip();
         connection.send(&R::of(items), R::VERSION, RESPONSE_TIMEOUT).await?;

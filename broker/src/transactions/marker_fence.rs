@@ -1,10 +1,11 @@
-//! Keeps a delayed marker of the classic protocol from ending the producer's next transaction.
+//! Keeps a delayed transaction marker of the classic (pre-KIP-890) protocol from ending the
+//! producer's next transaction.
 //!
-//! Both transactions have the same epochs, so the log cannot tell their markers apart. But the next
-//! one starts only after a retry of the marker has succeeded, either here on a newer connection or
-//! at another leader. A broker sends markers on one connection, one request at a time. So a request
-//! cannot have been overtaken by its retry if the sender's previous request came on the same
-//! connection, when this broker already led the partition.
+//! Both transactions have the same producer and coordinator epochs, so the log cannot tell their
+//! markers apart. But the next one starts only after a retry of the marker has succeeded, either
+//! here on a newer connection or at another leader. A broker sends markers on one connection, one
+//! request at a time. So a request cannot have been overtaken by its retry if the sender's previous
+//! request came on the same connection, when this broker already led the partition.
 //!
 //! Other requests are rejected. That costs one retry after each new connection or leadership.
 
@@ -19,8 +20,9 @@ use metadata::BrokerId;
 pub struct MarkerFence(Mutex<BTreeMap<BrokerId, (SocketAddr, i64)>>);
 
 impl MarkerFence {
-    /// Records a request, and returns whether it is safe to append. `led_since_ms` is the start of
-    /// the newest leadership among its partitions with classic markers, if there are any.
+    /// Records a request, and returns whether it is safe to append. `led_since_ms` is the latest
+    /// time at which this broker became leader of a partition that gets a pre-KIP-890 marker, or
+    /// `None` if the request has no such marker.
     pub fn admit(
         &self,
         sender: BrokerId,

@@ -57,7 +57,7 @@ pub struct MarkerSender {
     pub counters: Counters,
 }
 
-/// Completed transactions by result, and markers that had to be repeated.
+/// Counts of completed transactions by result, and of markers that had to be repeated.
 #[derive(Default)]
 pub struct Counters {
     pub committed: Counter,
@@ -108,8 +108,8 @@ impl MarkerSender {
         Outcome::Markers(markers.transactional_id.clone())
     }
 
-    /// Leaves out unknown partitions. They existed in an earlier image, so their topics were
-    /// deleted.
+    /// Groups the partitions by leader. Leaves out those missing from the metadata: they existed
+    /// earlier, so their topics were deleted.
     fn by_leader(
         &self,
         partitions: Vec<TopicPartition>,
@@ -124,7 +124,7 @@ impl MarkerSender {
         by_leader
     }
 
-    /// Tries once, and backs off if any partition remains.
+    /// Sends the marker to one leader once, and backs off if any partition still needs it.
     async fn attempt(
         &self,
         markers: &Markers,

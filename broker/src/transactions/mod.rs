@@ -37,7 +37,8 @@ use crate::peer::PeerOptions;
 use crate::producer_ids::ProducerIds;
 use crate::replica::{Partition, Replicas};
 
-/// Shorter than the shard's request timeout, so that the client receives the specific error.
+/// How long to wait for a new producer id. It is below the coordinator's request timeout, so that
+/// the client receives the specific error.
 const PRODUCER_ID_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The other parts of the broker that transactions use.

@@ -35,7 +35,8 @@ impl Shards {
         Self { config, images, runtime }
     }
 
-    /// Loads or unloads the shard of a partition of the state topic.
+    /// Loads or unloads the state of one `__transaction_state` partition (a shard) when its
+    /// leadership changes.
     pub fn follow(&self, change: LeadershipChange) {
         self.runtime.follow(change);
     }
@@ -43,7 +44,7 @@ impl Shards {
     /// Runs a client's operation, and returns the id and epoch that the producer continues with.
     pub async fn run(&self, id: &str, operation: Operation) -> Result<Producer, ErrorCode> {
         if !is_enabled(&self.images.load()) {
-            // This is the only error that every client treats as fatal.
+            // Transactions are disabled. Return the only error that every client treats as fatal.
             return Err(ErrorCode::TransactionalIdAuthorizationFailed);
         }
         match self.call(id, Request::Run(id.into(), operation)).await? {
@@ -53,7 +54,7 @@ impl Shards {
     }
 
     /// Adds or verifies all partitions, or none. The results are in the order of the request.
-    /// Clients send this request in the classic protocol, and brokers in that of KIP-890.
+    /// Before KIP-890 clients send this request themselves; with it, brokers do.
     pub async fn add_partitions(
         &self,
         request: AddPartitionsToTxnTransaction,

@@ -23,8 +23,8 @@ pub fn state_partition<'a>(image: &'a ClusterImage, id: &str) -> Option<&'a Part
 
 /// The partition count, replication factor and configuration to create the topic with.
 pub fn state_topic(settings: &Settings) -> (i32, i16, BTreeMap<String, String>) {
-    // Cap the defaults, because a small cluster that was set up without transactions has lowered
-    // only the replication factor of the offsets topic.
+    // Cap the defaults at the offsets topic's replication factor. A small cluster that was set up
+    // without transactions will have lowered only that setting.
     let capped = |key, cap: i32| {
         if settings.is_set(key) { settings.i32(key) } else { settings.i32(key).min(cap) }
     };

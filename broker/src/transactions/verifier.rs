@@ -26,15 +26,16 @@ use crate::peer::PeerOptions;
 use crate::replica::{Partition, Replicas};
 
 const TIMEOUT: Duration = Duration::from_secs(6);
-/// The guard for a transaction that is already open in the log. It matches no real guard.
+/// The placeholder verification guard for a transaction that is already open in the log. It equals
+/// no real guard.
 const NO_GUARD: u64 = u64::MAX;
 
 impl Batched for AddPartitionsToTxnRequest {
     type Item = AddPartitionsToTxnTransaction;
     type Result = AddPartitionsToTxnResult;
     const VERSION: i16 = 5;
-    /// A request waits for the slowest of its transactions. The other connections keep serving
-    /// meanwhile.
+    /// Connections per coordinator. A batched request waits for its slowest transaction, so the
+    /// other connections keep serving meanwhile.
     const CONNECTIONS: usize = 3;
 
     fn of(transactions: Vec<AddPartitionsToTxnTransaction>) -> Self {
@@ -52,9 +53,9 @@ pub struct Verification {
     pub transactional_id: Str,
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// Add the partitions to the transaction (KIP-890), instead of only verifying them.
+    /// Whether to add the partitions to the transaction (KIP-890), instead of only verifying them.
     pub add: bool,
-    /// The client supports TRANSACTION_ABORTABLE.
+    /// Whether the client supports TRANSACTION_ABORTABLE.
     pub abortable: bool,
 }
 
@@ -64,7 +65,7 @@ pub struct Verifier {
     replicas: Arc<Replicas>,
     shards: Arc<Shards>,
     channel: Channel<AddPartitionsToTxnRequest>,
-    /// Partitions that failed verification.
+    /// The number of partitions that failed verification.
     pub failures: Counter,
 }
 
@@ -79,8 +80,8 @@ impl Verifier {
         Self { me, images, replicas, shards, channel, failures: Counter::default() }
     }
 
-    /// The result for each partition, in order. The caller takes the logs' verification guards
-    /// first.
+    /// Asks the coordinator whether each partition is in the transaction, and returns the results
+    /// in order. The caller must first obtain each log's verification guard (KIP-890).
     pub(super) async fn verify(
         &self,
         verification: &Verification,
@@ -170,8 +171,8 @@ impl Verifier {
                 .flatten()
                 .ok_or(ErrorCode::NetworkException)?
         };
-        // A replaced coordinator still confirms a transaction that its successor has ended, and in
-        // the classic protocol the log would accept the batch.
+        // Do not trust a coordinator that has been replaced. It may confirm a transaction that its
+        // successor has ended, and before KIP-890 the log would then accept the batch.
         let is_replaced = |id| {
             !verification.add
                 && self.marker_epoch(&image, id, verification.producer_id)

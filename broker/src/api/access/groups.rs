@@ -52,7 +52,8 @@ impl Access for FindCoordinatorRequest {
                 ..Default::default()
             }
         });
-        // Skip the handler if every key is denied, because it would create an internal topic.
+        // Skip the handler if every key is denied, because the handler would create an internal
+        // topic.
         if self.coordinator_keys.is_empty() {
             return Err(FindCoordinatorResponse { coordinators, ..Default::default() });
         }

@@ -24,7 +24,8 @@ use super::Context;
 use super::error::authorization_error;
 
 pub(super) trait Access: Request {
-    /// `Err` is the complete response, and the handler is not called.
+    /// Removes the denied parts of the request. `Err` holds the complete response to a denied
+    /// request, for which the handler is not called.
     fn authorize(&mut self, gate: &Gate) -> Verdict<Self::Response>;
 }
 
@@ -89,7 +90,7 @@ macro_rules! requires {
 }
 use requires;
 
-/// Authorizes the actions of one request against one image.
+/// Authorizes the actions of one request against the ACLs of one metadata image.
 pub(super) struct Gate {
     context: Context,
     image: Arc<ClusterImage>,
@@ -124,8 +125,8 @@ impl Gate {
         self.check(operation.on(ResourceType::Topic, name))
     }
 
-    /// Checks a topic given by name or id. An unknown id fails here, because the handler may see a
-    /// newer image that contains it.
+    /// Checks a topic given by name or id. An unknown id fails here. Otherwise the handler might
+    /// find it in a newer metadata image, and serve the topic unchecked.
     pub(super) fn topic_or_id(
         &self,
         operation: Operation,
@@ -139,8 +140,8 @@ impl Gate {
         if id.is_nil() { Some(name) } else { self.image.topic_names.get(&id).map(|it| &**it) }
     }
 
-    /// Checks a cluster permission that makes a narrower one unnecessary. Only the denial of the
-    /// narrower one is logged.
+    /// Whether the caller has `operation` on the cluster. A denial is not logged, because the check
+    /// then falls back to a permission on the individual resource.
     fn has_on_cluster(&self, operation: Operation) -> bool {
         self.context.is_granted(&self.image, operation.on_cluster())
     }

@@ -60,8 +60,8 @@ impl Access for MetadataRequest {
 }
 
 impl Access for DescribeTopicPartitionsRequest {
-    /// When it lists all topics, the handler itself skips the unauthorized ones, so that a cursor
-    /// never reveals one.
+    /// When it lists all topics, the handler itself skips the unauthorized ones, so that the
+    /// pagination cursor never names one.
     fn authorize(&mut self, gate: &Gate) -> Verdict<DescribeTopicPartitionsResponse> {
         let mut topics = remove_denied(
             &mut self.topics,

@@ -5,7 +5,7 @@ use kafka::Chunks;
 use kafka::messages::fetch::AbortedTransaction;
 use partition_log::{AbortLookup, Read, ReadError};
 
-/// After a read of this size, the fetch yields its network thread to other connections.
+/// After reading this many bytes, the fetch yields its network thread to other connections.
 const YIELD_BYTES: usize = 256 << 10;
 
 pub(super) struct Batches {
