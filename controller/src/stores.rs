@@ -1,5 +1,5 @@
-//! Opens this controller's metadata stores, and persists the hint that names them in
-//! `coordination.json`.
+//! Opens this controller's metadata stores, and persists the hint (a note of which store holds the
+//! metadata) in `coordination.json`.
 //!
 //! The configuration names the store of a new cluster. After a mode switch the file takes
 //! precedence, so a server with an old configuration starts in the cluster's current mode. Only the
@@ -57,7 +57,7 @@ pub struct ControllerStores {
 }
 
 impl ControllerStores {
-    /// Returns the persisted hint, or derives one from the configuration if there is none.
+    /// Returns which store holds the metadata, from `coordination.json` or else the configuration.
     pub fn hint(&self) -> Result<Hint, Failure> {
         let path = self.directory.path.join(FILE);
         match fs::read_to_string(&path) {
@@ -236,7 +236,8 @@ fn group_directories(directory: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Deletes the log of a previous quorum if a mode switch has copied it, and otherwise renames it.
 fn retire(group: &Path) -> io::Result<()> {
-    // Without this file, the raft store accepts that its directory is gone.
+    // Remove the checkpoint first, or the raft store would treat the missing directory as lost
+    // data.
     remove_if_present(&group.with_extension("checkpoint"))?;
     let proof = group.with_extension(COPIED_EXTENSION);
     if proof.try_exists()? {

@@ -84,8 +84,8 @@ pub fn allows_credentials(settings: &Settings) -> bool {
         || settings.bool("janus.zookeeper.allow.unprotected.credentials")
 }
 
-/// The kinds of Kafka metadata to adopt from ZooKeeper. The three are adopted together, so ignoring
-/// one or pinning a lower level rules out all.
+/// The kinds of Kafka metadata to adopt from ZooKeeper. ACLs, SCRAM credentials and quotas are
+/// adopted together, so ignoring one, or pinning a feature level that lacks them, rules out all.
 fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<&'static str> {
     let mut kinds = vec!["acls", "scram-credentials", "quotas"];
     let is_ignored =
@@ -102,8 +102,8 @@ fn adopted_metadata(settings: &Settings, directory: &FormattedDirectory) -> Vec<
 pub(crate) async fn remove_credentials(config: &ZooKeeperConfig) {
     const ATTEMPTS: u64 = 5;
     for attempt in 1..=ATTEMPTS {
-        // Wait before the first attempt too, so that brokers have newer metadata than this tree in
-        // case of a recovery.
+        // Wait before the first attempt too, so that brokers get newer metadata than the old
+        // ensemble holds. A recovery then does not choose the copy without credentials.
         tokio::time::sleep(Duration::from_secs(2 * attempt)).await;
         match metadata_zookeeper::remove_credentials(config).await {
             Ok(0) => return,

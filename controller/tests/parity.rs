@@ -35,7 +35,7 @@ const STEPS: usize = 150;
 /// The stores are compared after this many steps.
 const READ_EVERY: usize = 10;
 
-/// A store that this test leads.
+/// A store in which this test is the elected leader.
 struct LedStore {
     store: Arc<dyn MetadataStore>,
     epoch: ControllerEpoch,
@@ -92,7 +92,7 @@ impl LedStore {
         Self::lead(store.clone(), name, Opened::Raft(store)).await
     }
 
-    /// Opens the tree at `connect`, which keeps its contents between generations.
+    /// Opens the ZooKeeper store at `connect`, which keeps its contents between generations.
     async fn zookeeper(generation: u32, connect: &str) -> Self {
         let config = ZooKeeperConfig {
             connect: connect.into(),

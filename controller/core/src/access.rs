@@ -79,7 +79,8 @@ impl AccessControl {
         Self { options, defaults, audit, mutations, role_warnings, started: Instant::now() }
     }
 
-    /// Without a cluster secret, requests have no peer and roles are not checked.
+    /// Rejects a request from a server without the required role. Without a cluster secret,
+    /// requests have no authenticated sender, so roles are not checked.
     pub(crate) fn require_role<T>(
         &self,
         request: &Request<T>,
@@ -225,7 +226,8 @@ impl AccessControl {
     }
 }
 
-/// A server acts only as itself. Brokers also submit the administrative commands of their clients.
+/// Whether `peer` may submit `command`. A server acts only under its own id. Brokers also submit
+/// the administrative commands of their clients.
 fn may_submit(peer: Peer, command: &Command) -> bool {
     let is = |role, node_id| peer == Peer { role, node_id };
     match command {

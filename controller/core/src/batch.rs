@@ -200,7 +200,8 @@ impl Batch {
     }
 }
 
-/// Decides a command so that nothing above the finalized feature level reaches the store.
+/// Decides a command, ensuring that no record that needs a higher feature level than the finalized
+/// one reaches the store.
 fn within_level(
     image: &ClusterImage,
     command: &Command,
@@ -214,8 +215,8 @@ fn within_level(
     decided.unwrap_or_else(|error| (Vec::new(), Err(error)))
 }
 
-/// The remaining records of a single command that exceeds the store's batch limit. Every prefix of
-/// them is a valid state.
+/// The uncommitted records of a single command that exceeds the store's batch limit. The metadata
+/// is valid after any prefix of them, so they can be committed in parts.
 #[derive(Debug, Default)]
 pub struct RemainingRecords(std::vec::IntoIter<Record>);
 

@@ -35,8 +35,9 @@ impl BrokerPorts {
         Self { inter_broker_listener, mapped, ..Self::default() }
     }
 
-    /// Sets the brokers to connect to. One that has just been fenced must be reached again, so that
-    /// a new firewall rule misleads this controller only once.
+    /// Sets the brokers to connect to. A refusal from a broker that has just been fenced counts
+    /// only after a new successful connection, so a new firewall rule misleads this controller only
+    /// once.
     pub(crate) fn track(&self, image: &ClusterImage) {
         if *self.brokers.borrow() != image.brokers {
             let before = self.brokers.send_replace(image.brokers.clone());

@@ -1,5 +1,5 @@
-//! The response to `/can-stop`. It asks the other controllers, because a standby does not know
-//! their state.
+//! The response to `/can-stop`, which tells whether this controller can be stopped safely. The
+//! other controllers are queried, because a standby does not know their state.
 
 use std::time::Duration;
 

@@ -166,7 +166,8 @@ fn operations(request: &AlterConfigs) -> String {
     text
 }
 
-/// An unknown key counts as secret, because it may hold a password.
+/// Whether a configuration value must be hidden in the audit log. An unknown key counts as secret,
+/// because it may hold a password.
 fn is_secret(name: &str) -> bool {
     let of_others = || config::group_keys().chain(config::client_metrics_keys());
     let key = config::server_key(name).or_else(|| config::topic_key(name));

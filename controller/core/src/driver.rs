@@ -34,7 +34,8 @@ use crate::watch::{Connections, Publication, Snapshot};
 
 /// The backoff before reloading a store that was unavailable.
 const RELOAD_DELAY: Duration = Duration::from_millis(200);
-/// The initial backoff before reloading a rejected store, which may have been repaired.
+/// The initial backoff before reloading a store that failed the identity check (for example an
+/// outdated one), in case an operator has repaired it.
 const RECHECK_BACKOFF: Duration = Duration::from_millis(500);
 const RECHECK_BACKOFF_MAX: Duration = Duration::from_secs(4);
 
@@ -85,7 +86,7 @@ pub struct ForeignStore {
     expected: String,
 }
 
-/// The task that leads whenever this controller is elected.
+/// The task that runs the active controller whenever this process is elected.
 pub struct Driver {
     pub options: Options,
     pub bootstrap: Bootstrap,
@@ -169,8 +170,9 @@ impl Driver {
         }
     }
 
-    /// Leads in `epoch`. While the store is rejected, this controller keeps the leadership without
-    /// serving, so that a controller that is unaware of the conflict cannot take over.
+    /// Acts as the active controller in `epoch`. While the store fails the identity check, this
+    /// controller keeps the leadership without serving, so that a controller that is unaware of the
+    /// conflict cannot take over.
     async fn lead_when_admitted(
         &mut self,
         epoch: ControllerEpoch,
@@ -187,7 +189,8 @@ impl Driver {
             }
             self.publication.withdraw();
             let StepDown::Rejected(conflict) = &ended else { return ended };
-            // A deposed controller also sees a conflict, so report it only if it occurs again.
+            // A controller that has just lost its leadership also sees a conflict, so report one
+            // only if it occurs again.
             if backoff > RECHECK_BACKOFF {
                 self.store_guard.halt(conflict);
             }
@@ -288,13 +291,14 @@ impl Driver {
     }
 }
 
-/// The conflict for a store that should serve after a mode switch or a recovery, but has no
-/// metadata of that generation.
+/// The error for a store that should be in use after a mode switch or a recovery, but lacks the
+/// metadata of the new generation.
 fn lacks_generation(epoch: ControllerEpoch) -> Conflict {
     ConflictKind::Empty.because(format!("it has no metadata of generation {}", epoch.generation))
 }
 
-/// The controller's file sets `min.insync.replicas` only at the first start of a cluster.
+/// Warns if the cluster's `min.insync.replicas` differs from this controller's configuration file,
+/// whose value applies only at the first start of a cluster.
 fn warn_of_overridden_min_isr(defaults: &Defaults, image: &ClusterImage) {
     let (own, config) =
         (defaults.min_insync_replicas, image.configs.get(&metadata::ConfigResource::BrokerDefault));

@@ -1,5 +1,5 @@
-//! Tracks the build of each server, to finalize feature levels and to choose those of a new
-//! cluster.
+//! Tracks the build (release and supported feature levels) of each server, to finalize feature
+//! levels and to choose those of a new cluster.
 //!
 //! Builds travel in protobuf fields and stay in memory, because a record of them would itself need
 //! a new level. Every server registers again with each new active controller.

@@ -40,8 +40,8 @@ impl Handover {
         }
     }
 
-    /// Transfers leadership whenever this controller receives no heartbeats and brokers reach
-    /// another one. Never returns. Cancellation safe.
+    /// Transfers leadership whenever this controller receives no heartbeats and brokers can reach
+    /// another controller. Never returns. Cancellation safe.
     pub(crate) async fn follow(&self, heartbeats: &Heartbeats) -> ! {
         loop {
             heartbeats.all_silent().await;

@@ -50,10 +50,11 @@ pub struct Sessions {
     timeout_ms: u64,
     heartbeat_interval_ms: u64,
     sessions: BTreeMap<BrokerId, Session>,
-    /// The number of times that an expired session was renewed.
+    /// The number of times that an expired session was renewed. It gives each such renewal a
+    /// revival number.
     revivals: u64,
-    /// Whether the cluster has switched mode. Brokers may then still follow a controller that
-    /// required other leases.
+    /// Whether the cluster has switched mode. Brokers may then still follow the previous mode's
+    /// controller, which had other requirements for liveness.
     has_switched: bool,
 }
 
@@ -67,7 +68,8 @@ struct Session {
     /// Whether the session got its one extra heartbeat interval.
     extended: bool,
     alive: bool,
-    /// The number of the latest renewal after expiry, until a later batch has completed.
+    /// The revival number of the latest renewal after expiry. It is cleared once the decisions that
+    /// were pending then, which may fence the broker, are committed.
     revived: Option<u64>,
     /// The offset of an image that contains the registration. The broker is caught up once it has
     /// applied this offset.
@@ -242,9 +244,9 @@ impl Sessions {
     }
 }
 
-/// The controller fences a broker with a full disk, unless a partition has no other possible
-/// leader. It then keeps the broker in controlled shutdown, where it leads only such partitions,
-/// joins no ISR and gets no new replicas.
+/// Returns the action for a broker with a full disk. It is fenced, unless a partition has no other
+/// possible leader. In that case it stays in controlled shutdown, where it leads only such
+/// partitions, joins no ISR and gets no new replicas.
 fn read_only_action(broker: &Broker, image: &ClusterImage, is_ready: bool) -> HeartbeatAction {
     let id = broker.id;
     if broker.fenced {

@@ -52,8 +52,9 @@ impl Metrics {
     }
 }
 
-/// Only an unclean election sets `recovering`. The earlier ISR alone does not tell, because a
-/// reassignment can add a replica to the ISR and elect it in one commit.
+/// Whether the election of `leader` was unclean. Only an unclean election sets `recovering`. The
+/// earlier ISR alone does not tell, because a reassignment can add a replica to the ISR and elect
+/// it in one commit.
 fn is_unclean(old: &Partition, new: &Partition, leader: i32) -> bool {
     let was_eligible = old.isr.contains(&leader) || old.elr.contains(&leader);
     new.recovering && !(old.recovering && was_eligible)

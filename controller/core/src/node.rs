@@ -47,7 +47,8 @@ pub struct Node {
     pub tls: grpc::Tls,
     /// The endpoints for metrics and health checks (`janus.metrics.listener`).
     pub metrics_endpoints: Vec<telemetry::Endpoint>,
-    /// `None`: the identity of the store is kept in memory only.
+    /// The file that remembers the store's identity across restarts. `None` keeps it in memory
+    /// only.
     pub checkpoint: Option<CheckpointFile>,
 }
 

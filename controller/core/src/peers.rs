@@ -13,7 +13,8 @@ use tonic::{Code, Request};
 use crate::quorum::Quorum;
 
 const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
-/// Keeps callers that retry immediately from flooding the log while a name is stale.
+/// The delay after the wrong server responds at a controller's address. It keeps callers that retry
+/// immediately from flooding the log while a host name is stale.
 const WRONG_PEER_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Why there is no connection to another controller. A later attempt may succeed.

@@ -56,7 +56,8 @@ impl From<TargetError> for StoreError {
     }
 }
 
-/// Both kinds share one code: clients resend on UNAVAILABLE, and voter changes are not idempotent.
+/// Maps both errors to the same gRPC code, never UNAVAILABLE: clients resend on that code, and
+/// voter changes are not idempotent.
 impl From<StoreError> for Status {
     fn from(error: StoreError) -> Self {
         Self::failed_precondition(error.to_string())
@@ -86,7 +87,8 @@ pub trait Quorum: Send + Sync + 'static {
     /// Changes the voter set, and returns once the change is committed.
     async fn change(&self, change: QuorumChange) -> Result<(), StoreError>;
 
-    /// The latest mode record that this controller has seen, which names the serving store.
+    /// The latest mode record that this controller has seen. It names the store that holds the
+    /// metadata, and the target of any mode switch.
     fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         watch::channel(None).1
     }

@@ -53,7 +53,7 @@ enum Event {
     ConnectionsChanged,
     /// Every probed port of a broker refused the connection.
     Probed(Probe),
-    /// A server has reported metadata history that this term's image does not continue.
+    /// A server has reported seeing metadata that conflicts with the history of this term's image.
     Disputed,
     /// The next deadline has passed.
     Timer,
@@ -80,11 +80,11 @@ struct RunningProbe {
 /// Why a term ended.
 pub(crate) enum StepDown {
     Lost,
-    /// The commit record of a mode switch was committed, so the target store takes over.
+    /// A mode switch was committed, so the target store takes over.
     Left(ModeRecord),
     Store(CommitError),
     Foreign(ForeignStore),
-    /// The store does not continue the history of the cluster.
+    /// The store failed the identity check: it conflicts with metadata that servers have seen.
     Rejected(Conflict),
     Shutdown,
 }
@@ -275,7 +275,7 @@ impl<'a> Term<'a> {
         Ok(())
     }
 
-    /// Returns the commit record of the mode switch if it is time to write it.
+    /// Returns the record that commits the mode switch, if it is time to write it.
     fn successor(&mut self, switch: &mut watch::Receiver<State>) -> Option<ModeRecord> {
         let idle = self.in_flight.is_none();
         let state = switch.borrow_and_update();
@@ -309,7 +309,8 @@ impl<'a> Term<'a> {
         while let Ok(request) = self.driver.urgent.try_recv() {
             self.queue.push_front(request);
         }
-        // A heartbeat response renews the broker's lease, so fencing goes ahead of heartbeats too.
+        // Fence dead brokers before handling heartbeats, because a heartbeat response renews the
+        // broker's lease.
         if self.driver.live.has_changed().unwrap_or(false) {
             self.fence_absent();
         }
@@ -405,8 +406,8 @@ impl<'a> Term<'a> {
         let (committing, offset) = (decided_at.elapsed(), self.committed.offset);
         self.respond(finished);
         if before.level() < self.committed.image.level() {
-            // The feature level was raised. Queue a command so that the lineage record gets
-            // written.
+            // The feature level was raised. Queue a command so that the next batch writes the
+            // lineage record (the store's history of terms).
             self.queue.push_back(Request::internal(Command::Reconcile));
         }
         let metrics = &self.driver.metrics;
@@ -559,8 +560,8 @@ impl<'a> Term<'a> {
     }
 }
 
-/// Returns the lineage record that must precede all other changes of a term, unless the image
-/// already has it.
+/// Returns the record that adds this term to the store's history of terms (lineage), unless the
+/// image already has it. It must precede all other changes of the term.
 fn lineage_record(image: &ClusterImage, start: TermStart) -> Option<Record> {
     let lineage = image.lineage.as_deref();
     let is_due = image.level() >= DATA_SAFETY && lineage.is_none_or(|it| !it.ends_with(&start));

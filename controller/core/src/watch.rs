@@ -63,8 +63,8 @@ pub struct Change {
 pub struct Published {
     snapshot: Snapshot,
     change: Option<Change>,
-    /// The deletion proofs of this term that the feature level cannot store, by offset and
-    /// sequence.
+    /// This term's deletion proofs (evidence that lets a broker remove a log), by offset and
+    /// sequence. They are kept here while the feature level is too low to store them.
     deletion_proofs: OrdMap<(Offset, u64), DeletionProof>,
     full: OnceLock<Arc<[Bytes]>>,
     /// The encoded delta from the image with this [`Snapshot::state`].
@@ -80,7 +80,8 @@ impl Deref for Published {
 }
 
 impl Published {
-    /// Returns the unstored deletion proofs after `change` has turned this image into `next`.
+    /// Returns the deletion proofs to keep in memory after `change` has turned this image into
+    /// `next`.
     fn deletion_proofs_after(
         &self,
         change: &Change,
@@ -206,8 +207,8 @@ impl Publication {
     ) -> impl Stream<Item = Result<MetadataBatch, Status>> + Send + 'static {
         let mut current = self.subscribe();
         let epoch = current.borrow_and_update().as_ref().map(|it| it.epoch);
-        // A recovery skips a generation. Images from before it may be of a rejected store that used
-        // the same offsets.
+        // A recovery skips a generation. Send no delta from an image older than that: it may come
+        // from a rejected store that used the same offsets.
         let oldest = epoch.map_or(0, |it| it.generation.saturating_sub(1));
         let has = has.filter(|(epoch, _)| epoch.generation >= oldest);
         let sent = has.and_then(|(epoch, offset)| self.find(epoch.generation, offset));
@@ -235,7 +236,8 @@ struct Sending {
     current: watch::Receiver<Option<Arc<Published>>>,
     epoch: Option<ControllerEpoch>,
     sent: Option<Snapshot>,
-    /// The deletion proofs before this offset were already sent on this stream.
+    /// The deletion proofs (evidence that lets a broker remove a log) before this offset were
+    /// already sent on this stream.
     deletion_proofs_from: Offset,
     queue: VecDeque<MetadataBatch>,
     /// Returns the leases that a broker must hold for an image.
@@ -304,7 +306,7 @@ impl Connections {
         self.0.subscribe()
     }
 
-    /// Open streams of a registration; `None` when it never had one.
+    /// The number of open streams of a broker registration, or `None` if it never had one.
     pub fn streams(&self, id: BrokerId, broker_epoch: i64) -> Option<usize> {
         let connections = self.0.borrow();
         let connection = connections.get(&id).filter(|it| it.broker_epoch == broker_epoch)?;

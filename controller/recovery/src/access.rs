@@ -1,5 +1,5 @@
-//! Users, ACLs and quotas that differ in a copy that was not chosen. A recovery undoes such
-//! changes, revocations too.
+//! Finds users, ACLs and quotas that differ in a copy of the metadata that was not chosen for the
+//! recovery. The recovery undoes such changes, including revocations.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,8 @@ pub struct OmittedAccess {
 
 pub(crate) fn omitted(survey: &Survey, source: &ImageCopy) -> Vec<OmittedAccess> {
     let (mut omitted, mut listed) = (Vec::new(), BTreeSet::new());
-    // A store that was bootstrapped empty has revoked nothing.
+    // Skip copies of another store: one that was bootstrapped empty lacks all users and ACLs
+    // without having revoked any.
     for copy in survey.possibly_newer(source).filter(|it| is_same_store(&it.image, &source.image)) {
         for subject in differences(&source.image, &copy.image) {
             if listed.insert(subject.clone()) {

@@ -69,8 +69,8 @@ impl Quorum {
         members.filter(|it| it.voter).map(|it| it.id).collect()
     }
 
-    /// Whether a controller has stopped serving because its store does not continue what servers
-    /// have seen.
+    /// Whether a controller has stopped serving because its store conflicts with metadata that
+    /// servers have seen.
     pub(crate) fn is_halted(&self) -> bool {
         self.0.values().any(|(view, _)| view.store_conflict.as_ref().is_some_and(|it| it.halted))
     }
@@ -126,8 +126,8 @@ impl Cluster {
         Err(Error::NoActiveController)
     }
 
-    /// The copies in the stores and the memory of a controller, and the newest one that a broker
-    /// sends it within `collect_ms`.
+    /// Returns the copies of the metadata in a controller's stores and memory, and the newest one
+    /// that a broker sends it within `collect_ms`.
     pub async fn read_copies(
         &self,
         id: ControllerId,
@@ -143,7 +143,8 @@ impl Cluster {
         .await
     }
 
-    /// Returns `None` if the controller is of an earlier release that lacks this request.
+    /// Returns the copies of the metadata that a controller has collected, or `None` if it is of an
+    /// earlier release that lacks this request.
     pub(crate) async fn collect_copies(
         &self,
         id: ControllerId,

@@ -18,7 +18,8 @@ use metadata_copy::{ImageCopy, Origin};
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     pub export: Option<Export>,
-    /// The name of the copy to recover, instead of the best one. Replaces even an intact store.
+    /// The name of the metadata copy to recover from, instead of the best one. If it is set, even
+    /// an intact store is replaced.
     pub copy: Option<String>,
     /// Elect leaders without waiting for replicas that do not respond or are offline.
     pub accept_data_loss: bool,
@@ -48,7 +49,7 @@ pub struct Plan {
     pub waiting: Vec<Waiting>,
     #[serde(skip)]
     pub(crate) source: ImageCopy,
-    /// The source with the restored topics.
+    /// The metadata of the chosen copy, with the restored topics added.
     #[serde(skip)]
     pub(crate) image: ClusterImage,
 }
@@ -61,8 +62,8 @@ pub struct CopySummary {
     pub offset: u64,
     pub topics: usize,
     pub partitions: usize,
-    /// `chosen`, or how it relates to that copy: `same`, `superseded`, `older`, `newer`, `diverged`
-    /// or `another store`.
+    /// `chosen`, or how this copy relates to the chosen one: `same`, `superseded`, `older`,
+    /// `newer`, `diverged` or `another store`.
     pub status: &'static str,
 }
 
@@ -131,8 +132,9 @@ impl Plan {
         })
     }
 
-    /// Whether the operator saw that this partition lacks the logs of these brokers. A broker that
-    /// had not opened its logs finds a missing one only after the recovery.
+    /// Whether this plan told the operator that the partition lacks the logs of these brokers. A
+    /// broker that had not reported counts too: it finds that a log is missing only after the
+    /// recovery.
     pub(crate) fn shows_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
         let key = (&partition.id.topic, partition.id.partition);
         self.waiting.binary_search_by_key(&key, |it| (&it.topic, it.partition)).is_ok_and(|index| {
@@ -142,7 +144,7 @@ impl Plan {
         })
     }
 
-    /// Whether the confirmation of `confirmed` also holds for this plan.
+    /// Whether the operator's approval of the plan `confirmed` also covers this plan.
     pub(crate) fn is_covered_by(&self, confirmed: &Self) -> bool {
         self.replaces_store == confirmed.replaces_store
             && self.image.topics == confirmed.image.topics
@@ -153,9 +155,9 @@ impl Plan {
     }
 }
 
-/// Positions of different histories cannot be compared: an empty or restored store may have the
-/// highest. So the best copy is the one that continues what most brokers have, because they have
-/// the data.
+/// Chooses the copy of the metadata to recover from. Positions of different histories cannot be
+/// compared: an empty or restored store may have the highest. So the best copy is the one that
+/// continues the metadata of most brokers, because they have the data.
 fn choose<'a>(survey: &'a Survey, name: Option<&str>) -> Result<&'a ImageCopy, Error> {
     if let Some(name) = name {
         if survey.copies.contains_key(&(Origin::Logs, -1)) && survey.reports().is_empty() {
@@ -194,7 +196,7 @@ fn is_intact(survey: &Survey, served: &ImageCopy, best: &ImageCopy) -> bool {
     !is_edited && served.continues(best) && exports.all(|it| served.continues(it))
 }
 
-/// Partitions may have moved to a broker that joined after the source was made.
+/// Adds the brokers that joined after the chosen copy was made: partitions may have moved to them.
 fn add_brokers(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
     let newer = survey
         .images()
@@ -208,7 +210,8 @@ fn add_brokers(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
 
 /// Clears the ISRs, and marks the assignments that may be outdated. A new replica fetches from a
 /// leader that knows of it, so an assignment is complete if none of its brokers has newer metadata
-/// than the source. Otherwise the partition loses its last known leader, and waits for all brokers.
+/// than the chosen copy. Otherwise the partition loses its last known leader, and its election
+/// waits for all brokers.
 fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &ImageCopy) {
     let is_covered = |it: &&ImageCopy| {
         it.position.epoch.generation == source.position.epoch.generation && source.continues(it)
@@ -231,8 +234,8 @@ fn distrust_partitions(image: &mut ClusterImage, survey: &Survey, source: &Image
     }
 }
 
-/// Producer ids and broker epochs that any copy has assigned are never reused, and feature levels
-/// never go back.
+/// Raises the counters to the highest in any copy of the metadata, so that producer ids and broker
+/// epochs are never reused, and feature levels never go back.
 fn raise_counters(image: &mut ClusterImage, survey: &Survey) {
     let images = || survey.images().map(|it| &*it.image);
     if let Some(ids) = images().filter_map(|it| it.producer_ids.as_deref()).max_by_key(|it| it.next)

@@ -18,7 +18,8 @@ use crate::survey::{Survey, settled_quorum};
 use crate::topics::{OmittedConfig, OmittedTopic, RestoredTopic};
 use metadata_copy::{ImageCopy, Origin};
 
-/// The surviving servers may have missed one mode switch, and another one may have begun since.
+/// How many generations a recovery skips to get an unused one. The surviving servers may have
+/// missed one mode switch, and another may have begun since.
 const GENERATIONS_SKIPPED: u32 = 2;
 /// How long to wait for running brokers to open and report their logs. The controller still elects
 /// leaders after this timeout.
@@ -30,7 +31,8 @@ pub trait Operator {
     /// Called with every new plan, also one that changes nothing.
     fn show(&mut self, _plan: &Plan) {}
 
-    /// Called before the first change, and again if a late copy changes the plan.
+    /// Asks whether to carry out the plan. Called before the first change, and again if a copy of
+    /// the metadata that arrives late changes the plan.
     fn confirm(&mut self, plan: &Plan) -> bool;
 
     fn progress(&mut self, _step: &str) {}
@@ -52,7 +54,7 @@ pub struct Report {
     pub mode: Mode,
     pub generation: u32,
     pub store_replaced: bool,
-    /// Where the recovered copy was found, and its offset.
+    /// Where the recovered copy of the metadata was found, and its offset.
     pub from: String,
     pub offset: u64,
     pub topics: usize,
@@ -72,8 +74,8 @@ pub struct Report {
     pub waiting: Vec<Waiting>,
 }
 
-/// Replaces a store that is lost or does not continue the brokers' metadata, and brings partitions
-/// back online.
+/// Replaces a metadata store that is lost or conflicts with the brokers' metadata, and brings
+/// partitions back online.
 pub async fn recover(
     cluster: &Cluster,
     options: &Options,
@@ -139,7 +141,8 @@ impl<O: Operator> Recovery<'_, O> {
         let was_active = self.survey.quorum.active().is_some();
         self.survey.collect(self.cluster, silent).await?;
         if was_active && self.survey.quorum.active().is_none() {
-            // An ordinary failover is not the loss of the store.
+            // Wait for any controller election, so that a failover is not mistaken for a lost
+            // store.
             self.survey.quorum = settled_quorum(self.cluster).await?;
             self.survey.collect(self.cluster, silent).await?;
         }
@@ -148,7 +151,7 @@ impl<O: Operator> Recovery<'_, O> {
         Plan::new(&self.survey, &controllers, self.options.copy.as_deref())
     }
 
-    /// Collects the copies again, and asks for a new confirmation if that changes the plan.
+    /// Collects the copies of the metadata again, and asks the operator again if the plan changes.
     async fn refresh(&mut self, confirmed: &Plan) -> Result<Plan, Error> {
         let plan = self.plan(&confirmed.silent_brokers).await?;
         if !plan.is_covered_by(confirmed) {
@@ -169,8 +172,8 @@ impl<O: Operator> Recovery<'_, O> {
             return Err(Error::OldControllers);
         }
         let used = self.survey.quorum.generation();
-        // After this the old store commits nothing, even if it comes back, so the next collection
-        // is final.
+        // After this the old store commits nothing, even if it comes back, so the metadata that is
+        // collected next is final.
         cluster.abandon_stores(&running, next_generation(&self.survey, used)).await?;
         self.survey.quorum.0.values_mut().for_each(|(_, mode)| mode.active = false);
         let plan = self.refresh(&confirmed).await?;
@@ -257,7 +260,8 @@ impl<O: Operator> Recovery<'_, O> {
                         partition.replicas.clone()
                     }
                     Verdict::Pending(brokers) => {
-                        // An unclean election also waits until the silent brokers are fenced.
+                        // An unclean election also waits until the brokers that did not report are
+                        // fenced.
                         is_pending |= accept || brokers.iter().any(|id| reports.contains_key(id));
                         brokers
                     }

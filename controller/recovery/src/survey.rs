@@ -14,25 +14,27 @@ use crate::Error;
 use crate::cluster::{Cluster, POLL_INTERVAL, Quorum};
 use metadata_copy::{ImageCopy, Origin};
 
-/// An intact store has an active controller within this time, and the controller of a lost one has
-/// resigned.
+/// How long to wait for the quorum to settle. By then an intact store has an active controller, and
+/// the controller of a lost one has resigned.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 /// A broker counts as silent if it has not responded this long after the previous broker's
 /// response.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(5);
-/// The collection time for controllers of an earlier release, which collect for a fixed time.
+/// How long controllers of an earlier release, which need a fixed time, collect the brokers'
+/// metadata.
 const COLLECT_MS: u32 = 2000;
 
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) quorum: Quorum,
-    /// The latest copy from each origin and node.
+    /// The latest copy of the metadata from each origin and node.
     pub(crate) copies: BTreeMap<(Origin, i32), ImageCopy>,
-    /// A controller has found that its store does not continue what servers have seen.
+    /// Whether a controller has found that its store conflicts with metadata that servers have
+    /// seen.
     pub(crate) store_rejected: bool,
     /// Controllers whose copies have been read.
     read: BTreeSet<ControllerId>,
-    /// Controllers of a release that does not elect from log ends.
+    /// Controllers of a release that cannot elect partition leaders by the replicas' log ends.
     pub(crate) old_controllers: BTreeSet<ControllerId>,
 }
 
@@ -84,7 +86,8 @@ impl Survey {
         self.copies.get(&(Origin::Memory, self.quorum.active()?.answered_by))
     }
 
-    /// Requests the copies of all brokers, and waits for those that are not known to be `silent`.
+    /// Requests every broker's copy of the metadata, and waits for all but the `silent` brokers,
+    /// which did not respond before.
     pub(crate) async fn collect(
         &mut self,
         cluster: &Cluster,

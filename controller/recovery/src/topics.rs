@@ -1,5 +1,5 @@
-//! Topics and partitions that the chosen copy lacks: which of them are restored, and with what
-//! assignment.
+//! Topics and partitions that exist on brokers but not in the metadata copy chosen for a recovery:
+//! which of them are restored, and with what assignment.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,8 @@ const PARTITIONS_MAX: i32 = 100_000;
 pub struct RestoredTopic {
     pub topic: Arc<str>,
     pub partitions: usize,
-    /// The copy that has its configuration. `None`: it gets unlimited retention.
+    /// The metadata copy that supplies the topic's configuration. With `None`, the topic gets
+    /// unlimited retention.
     pub configuration_from: Option<String>,
     #[serde(skip)]
     pub(crate) request: RestoreTopic,
@@ -34,7 +35,8 @@ pub struct OmittedTopic {
     pub reason: String,
 }
 
-/// The configuration of a topic in a copy that was not chosen, and may be newer.
+/// A topic configuration that may be newer than the recovered one, in a metadata copy that was not
+/// chosen.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct OmittedConfig {
     pub topic: Arc<str>,
@@ -47,7 +49,7 @@ pub struct OmittedConfig {
 struct Logs {
     name: Arc<str>,
     holders: BTreeMap<i32, Vec<BrokerId>>,
-    /// Whether at least one of the logs is not a stray.
+    /// Whether a broker serves at least one of the logs, rather than only keeping it as a stray.
     in_use: bool,
 }
 
@@ -72,8 +74,8 @@ pub(crate) fn missing(
             || survey.images().filter(|it| it.image.topic_names.contains_key(id));
         let definition = copies_with_topic()
             .max_by_key(|it| (it.image.topic_by_id(id).map(|it| it.partitions), it.position));
-        // Before feature level 2 a deletion leaves no deletion proof, and a broker that was down
-        // keeps its logs.
+        // Infer whether the topic was deleted: below feature level 2 the metadata keeps no record
+        // of a deletion, and a broker that was down keeps the topic's logs.
         let seems_deleted = match definition {
             _ if known.is_some() => false,
             Some(_) => copies_with_topic().all(|it| {
@@ -166,7 +168,7 @@ pub(crate) fn omitted_configs(survey: &Survey, source: &ImageCopy) -> Vec<Omitte
     omitted
 }
 
-/// Topic names must differ in more than `.` and `_`.
+/// Whether two topic names collide. As in Kafka, `.` and `_` count as the same character.
 fn collide(one: &str, other: &str) -> bool {
     let unify = |byte| if byte == b'.' { b'_' } else { byte };
     one.bytes().map(unify).eq(other.bytes().map(unify))

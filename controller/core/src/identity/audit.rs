@@ -12,7 +12,8 @@ use crate::quorum::Quorum;
 use crate::watch::Publication;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Keeps the share of time spent reading a large tree small.
+/// The wait between audits grows by this much per partition, so that reading all znodes of a large
+/// cluster takes a small share of the time.
 const INTERVAL_PER_PARTITION: Duration = Duration::from_millis(10);
 
 pub(crate) async fn audit(quorum: &dyn Quorum, publication: &Publication, guard: &StoreGuard) -> ! {

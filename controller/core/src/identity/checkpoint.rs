@@ -16,13 +16,15 @@ const FILE: &str = "janus-store-checkpoint";
 /// The contents of the file.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Checkpoint {
-    /// `None` until this controller has seen a broker accept the store.
+    /// A summary of the newest metadata that this controller has seen. `None` until it has seen a
+    /// broker accept the store.
     pub(super) mark: Option<Mark>,
     pub(super) rejected: Option<RejectedState>,
 }
 
-/// A state of the store that another server proved wrong. Without a lineage, the commits made
-/// before that proof arrived would hide the conflict from the next term.
+/// A state of the store that conflicts with metadata another server has seen. It is remembered
+/// because, in a store that keeps no history of its terms (lineage), commits made before the
+/// conflict was reported would hide it from the next active controller.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct RejectedState {
     pub(super) generation: u32,
@@ -47,7 +49,8 @@ impl RejectedState {
 pub struct CheckpointFile {
     directory: PathBuf,
     inline: bool,
-    /// A write outlives its cancelled future, and must not overlap the next one.
+    /// Serializes writes: one keeps running after its future is cancelled, and must not overlap the
+    /// next.
     writing: Arc<Mutex<()>>,
 }
 

@@ -14,7 +14,7 @@ use super::checkpoint::{Checkpoint, RejectedState};
 const REPORT_LIFETIME: Duration = Duration::from_secs(5);
 const REPORTS_MAX: usize = 1024;
 
-/// The mark that another server sent.
+/// Another server's report of the newest metadata that it has seen (its mark).
 #[derive(Debug)]
 pub(super) struct Report {
     pub(super) mark: Mark,
@@ -49,7 +49,8 @@ impl Evidence {
         self.reports.retain(|_, it| now.duration_since(it.received) < REPORT_LIFETIME);
     }
 
-    /// Checks a store that was just loaded.
+    /// Checks a store that was just loaded against this controller's checkpoint and the other
+    /// servers' reports.
     pub(super) fn admit(&mut self, store: StoreState<'_>) -> Result<(), Conflict> {
         if let Some(mark) = &self.checkpoint.mark {
             if let Some(rejected) = self.checkpoint.rejected.as_ref().filter(|it| it.matches(store))
@@ -74,7 +75,8 @@ impl Evidence {
         !store.image.topics.is_empty() && accepting * 2 > store.image.brokers.len()
     }
 
-    /// Checks a store against the reports. `connected` is the number of brokers that follow it.
+    /// Checks a store against the other servers' reports. `connected` is the number of brokers with
+    /// a metadata stream to this controller.
     ///
     /// One server that shares the store's history and has seen newer metadata is enough to reject
     /// the store, even after that server stops. A server with an unrelated history may have the
@@ -111,7 +113,8 @@ impl Evidence {
     }
 }
 
-/// Whether a mark may have failed only because this controller was deposed and its epoch is stale.
+/// Whether the store may in fact contain the metadata in `mark`, and the check failed only because
+/// this controller has lost its leadership and compared with a stale epoch.
 fn may_be_contained(mark: &Mark, store: StoreState<'_>) -> bool {
     let was_loaded = store.start.is_some_and(|start| mark.position.offset < start.offset);
     mark.position.epoch > store.position.epoch && (was_loaded || mark.digest == digest(store.image))

@@ -18,7 +18,7 @@ use crate::watch::{Connections, Publication, Snapshot};
 const EDITED: &str = "metadata store was edited by another ZooKeeper client and will be rejected at the next \
     controller election; `janus metadata verify` shows the changes to undo";
 
-/// Decides whether this controller may serve its store.
+/// Decides whether this controller may serve metadata from its store.
 #[derive(Debug)]
 pub struct StoreGuard {
     publication: Arc<Publication>,
@@ -33,7 +33,7 @@ struct State {
     /// The start of this controller's latest term.
     start: Option<TermStart>,
     conflict: Option<StoreConflict>,
-    /// The store was edited during the latest term.
+    /// Whether another ZooKeeper client has edited the store during the latest term.
     edited: bool,
 }
 
@@ -52,7 +52,8 @@ impl StoreGuard {
         Ok(())
     }
 
-    /// Returns when a server reports a mark that conflicts with the published metadata.
+    /// Returns when a server reports having seen metadata that conflicts with what this controller
+    /// has published.
     pub(crate) async fn disputed(&self) {
         self.disputed.notified().await;
     }
@@ -66,7 +67,7 @@ impl StoreGuard {
         state.evidence.review(store_state(committed, start), self.connections.count(), check)
     }
 
-    /// Advances this controller's mark to the published metadata.
+    /// Records the published metadata as the newest that this controller has seen (its mark).
     ///
     /// A controller binds itself only to a store that a broker has accepted. Otherwise a first
     /// start with a wrong chroot would make it reject the right one.
@@ -79,7 +80,7 @@ impl StoreGuard {
         }
     }
 
-    /// Reports to operators and other servers that the store does not serve.
+    /// Reports to operators and other servers that this controller refuses to use the store.
     pub(crate) fn halt(&self, conflict: &Conflict) {
         self.set_conflict(Some(StoreConflict { message: conflict.to_string(), halted: true }));
     }
@@ -95,8 +96,9 @@ impl StoreGuard {
             .or_else(|| edited.then(|| EDITED.into()))
     }
 
-    /// Records the mark in a request and adds the result of its check to the response. A server
-    /// whose mark conflicts is told that no controller is active, so it does not register.
+    /// Records the newest metadata that the sender has seen (its mark), checks it against the
+    /// store, and adds the result to the response. On a conflict the sender is told that no
+    /// controller is active, so it does not register.
     pub(crate) fn respond(&self, request: &DescribeQuorumRequest, reply: &mut DescribeQuorumReply) {
         let is_standby = request.report.is_some() && !request.seeks_active;
         if is_standby {
@@ -131,8 +133,8 @@ impl StoreGuard {
         if let Some(conflict) = reports.get(&sent.node_id).and_then(conflict) {
             self.disputed.notify_one();
             reply.active_id = -1;
-            // Any other conflict may only mean that this controller was deposed. The driver checks
-            // that.
+            // Report only a conflict with an unrelated history. Any other may just mean that this
+            // controller has lost its leadership, which the driver checks.
             if conflict.kind.is_unrelated() {
                 let message = conflict.to_string();
                 reply.store_conflict = Some(StoreConflict { message, halted: false });

@@ -1,5 +1,5 @@
-//! Background work of the guard: persists its checkpoint and, on a standby, exchanges marks with
-//! the leader.
+//! Background work of the store identity check: persists its checkpoint and, on a standby,
+//! exchanges marks (summaries of the newest metadata seen) with the leader.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl Monitor {
         Self { guard, multiplexer, file, written: Mutex::new(Some(checkpoint)) }
     }
 
-    /// Runs on a timer, so that no commit waits for the checkpoint.
+    /// Updates and persists the checkpoint on a timer, so that no commit waits for that write.
     pub(crate) async fn maintain(&self) -> ! {
         let leadership = self.multiplexer.leadership();
         let mut generation = self.multiplexer.hint().generation;
@@ -52,14 +52,14 @@ impl Monitor {
             if std::mem::replace(&mut generation, hint.generation) != hint.generation {
                 self.guard.set_conflict(None);
             }
-            // The operator has abandoned the mark's generation, and may have recovered from any
-            // copy.
+            // Forget the checkpoint if a recovery has abandoned the store that it describes: the
+            // operator may have recovered from an older copy of the metadata.
             let mark = self.guard.checkpoint().mark;
             if mark.is_some_and(|it| it.position.epoch.generation < hint.lost_before) {
                 self.guard.set_checkpoint(Checkpoint::default());
             }
-            // A store that cannot be opened elects no leader, so report its conflict here. Only the
-            // leader reports edits.
+            // A store that cannot be opened elects no leader, so report its conflict here. Manual
+            // edits of the store are left for the leader to report.
             let unopened = self.multiplexer.conflict().filter(|it| it.kind != ConflictKind::Edited);
             if let Some(conflict) = unopened.filter(|_| leadership.borrow().leader.is_none()) {
                 self.guard.halt(&conflict);

@@ -10,7 +10,7 @@ use metadata::{BrokerId, ControllerEpoch};
 use metadata_copy::{ImageCopy, Origin};
 use tokio::time::Instant;
 
-/// Allows two copies for each broker of a very large cluster.
+/// The limit on copies of the metadata in one round: two for each broker of a very large cluster.
 const COPIES_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ struct Reports {
     since: BTreeMap<BrokerId, Instant>,
 }
 
-/// One request for the copies of all brokers.
+/// One request to all brokers to send their copies of the metadata.
 #[derive(Debug)]
 struct Round {
     id: u64,
@@ -42,19 +42,20 @@ impl Collection {
         Self { timeout, ..Self::default() }
     }
 
-    /// Starts or extends a round.
+    /// Starts a round of collecting the brokers' copies of the metadata, or extends the open one.
     pub(super) fn open(&self, id: u64, duration: Duration) {
         let mut round = self.round();
         let copies = round.take().filter(|it| it.id == id).map(|it| it.copies).unwrap_or_default();
         *round = Some(Round { id, until: Instant::now() + duration, copies });
     }
 
-    /// The round that brokers should respond to.
+    /// The id of the open collection round, for which brokers should send their metadata.
     pub(super) fn id(&self) -> Option<u64> {
         self.round().as_ref().map(|it| it.id)
     }
 
-    /// Adds a copy. Returns false if no round is open or the round is full.
+    /// Adds a broker's copy of the metadata. Returns false if no round is open or the round is
+    /// full.
     pub(super) fn add(&self, mut copy: ImageCopy) -> bool {
         let mut round = self.round();
         let Some(round) = round.as_mut().filter(|it| it.copies.len() < COPIES_MAX) else {
@@ -69,7 +70,8 @@ impl Collection {
         self.round().iter().flat_map(|it| it.copies.values().cloned()).collect()
     }
 
-    /// Records a report, and returns all that were made in this controller epoch.
+    /// Records a broker's log report, and returns each broker's latest one in this controller
+    /// epoch.
     pub(super) fn report(
         &self,
         epoch: ControllerEpoch,
@@ -87,8 +89,8 @@ impl Collection {
         reports.latest.clone()
     }
 
-    /// Whether the unverified replicas of a broker have waited long enough for brokers that are
-    /// down.
+    /// Whether the unclean recovery timeout has passed since this broker first reported its logs.
+    /// Elections that involve its unverified replicas then stop waiting for brokers that are down.
     pub(super) fn has_timed_out(&self, broker: BrokerId) -> bool {
         self.reports().since.get(&broker).is_some_and(|it| it.elapsed() >= self.timeout)
     }

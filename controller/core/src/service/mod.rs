@@ -48,7 +48,8 @@ use crate::watch::{Connections, Publication};
 pub struct ControllerService {
     pub id: ControllerId,
     pub cluster_id: Arc<str>,
-    /// The lease settings without the znodes, which depend on the open stores.
+    /// The lease settings for brokers, without the znodes that they must hold: those depend on
+    /// which stores are open.
     pub leases: Leases,
     pub requests: mpsc::Sender<Queued>,
     /// The priority queue for the requests of heartbeat handlers.
@@ -120,7 +121,7 @@ impl ControllerService {
         enqueue(queue, request, response).await
     }
 
-    /// Rejects a new voter that could not apply the log.
+    /// Rejects a new voter whose build could not apply the records in the metadata log.
     async fn check_voter(&self, id: ControllerId, endpoint: &str) -> Result<(), Status> {
         let build = self.builds.of_controller(id, endpoint).await;
         let finalized = self.publication.current().map(|it| it.image.level());
@@ -231,10 +232,10 @@ impl grpc::controller_server::Controller for ControllerService {
         let publication = self.publication.clone();
         let is_broker = request.broker_id >= 0;
         let end = stream::once(async move {
-            // Brokers look for the next controller at once. The leader of a switch's target waits
-            // for the commit record.
+            // End a broker's stream at once, so that it looks for the next controller. The leader
+            // of a mode switch's target store instead waits to learn whether the switch committed.
             let left = if is_broker { None } else { multiplexer.progress().left().await };
-            // The target's leader compares its copy with the last published image.
+            // Send the last image's fingerprint, so that the target's leader can verify its copy.
             let last = left.as_ref().and_then(|_| publication.newest());
             let fingerprint = last.map(|last| last.image.fingerprint.value());
             let left = left.map(|mode| serde_json::to_string(&mode).expect("a record is JSON"));

@@ -62,8 +62,8 @@ impl ControllerService {
         }
     }
 
-    /// The target elects no leader if it is unreachable, has lost its majority, or has lost its
-    /// data.
+    /// Describes the problem if the target store of a switch has no leader: it is unreachable, has
+    /// lost its majority, or has lost its data.
     fn leaderless_target(&self) -> Option<String> {
         let leader = self.multiplexer.target()?.quorum.store().leadership().borrow().leader;
         leader.is_none().then(|| {
@@ -114,7 +114,7 @@ impl ControllerService {
         Ok(ChangeModeReply { not_active: None, preconditions })
     }
 
-    /// The stored mode record, or the implied one if the cluster has never switched.
+    /// The record of the cluster's mode: the stored one, or a default if it has never switched.
     fn current_mode(&self, image: &ClusterImage) -> ModeRecord {
         image.mode.as_deref().cloned().unwrap_or_else(|| ModeRecord {
             generation: FIRST_GENERATION,

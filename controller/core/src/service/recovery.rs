@@ -1,5 +1,6 @@
-//! The controller's side of a recovery: it collects copies, abandons the old store, bootstraps a
-//! new quorum, and elects leaders from log ends. The crate `recovery` drives these steps.
+//! The controller's side of a recovery: it collects copies of the metadata, abandons the old store,
+//! bootstraps a new quorum, and elects leaders by the replicas' log ends. The crate `recovery`
+//! drives these steps.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,11 +31,11 @@ use crate::watch::Snapshot;
 
 /// The timeout for reading a store, since a lost ensemble never responds.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest collection that ReadMetadata waits for.
+/// The longest time that a ReadMetadata request waits for brokers to send their metadata.
 const COLLECT_MAX: Duration = Duration::from_secs(30);
-/// A collection ends this long after the tool last asked for its results.
+/// Collecting the brokers' metadata ends this long after the recovery tool last asked for results.
 const COLLECTION_LEASE: Duration = Duration::from_secs(10);
-/// The timeout for writing the hint to disk.
+/// The timeout for persisting the hint, the file that names the store holding the metadata.
 const HINT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a new quorum to elect its only controller and commit the recovered records.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -67,7 +68,7 @@ impl ControllerService {
         self.send(copies)
     }
 
-    /// Encodes one copy at a time.
+    /// Streams copies of the metadata as a response, encoding one at a time.
     fn send(&self, copies: Vec<ImageCopy>) -> Copies {
         let cluster_id = self.cluster_id.clone();
         stream::iter(copies)
@@ -82,7 +83,8 @@ impl ControllerService {
         Some(ImageCopy::new(Origin::Memory, self.id, published.position(), published.image))
     }
 
-    /// Collects the brokers' copies and returns the newest one, for tools of earlier releases.
+    /// Collects the brokers' copies of the metadata and returns the newest, for tools of earlier
+    /// releases.
     async fn newest_broker_copy(&self, duration: Duration) -> Option<ImageCopy> {
         if duration.is_zero() {
             return None;
@@ -158,7 +160,7 @@ impl ControllerService {
         Ok(())
     }
 
-    /// The elections that a report of `sender` may complete.
+    /// The leader elections that the log report from `sender` may make possible.
     fn elections(
         &self,
         image: &ClusterImage,
@@ -168,7 +170,7 @@ impl ControllerService {
         let elect = |partitions, reports| {
             Command::Recover(Step::Elect { partitions, reports, accept_data_loss: false })
         };
-        // An empty report makes an election wait for its broker.
+        // Add an empty report for each broker that has sent none, so that elections wait for it.
         for id in image.brokers.keys() {
             reports.entry(*id).or_default();
         }
@@ -179,7 +181,8 @@ impl ControllerService {
             let partitions = if is_overdue { &mut overdue } else { &mut waiting };
             partitions.insert((topic_id, partition.id.partition));
         }
-        // A connected broker may still be recovering its logs, and will report.
+        // After the timeout, wait only for connected brokers: they may still be recovering their
+        // logs, and will report.
         let mut connected = reports.clone();
         connected.retain(|id, _| {
             image.brokers.get(id).is_some_and(|it| self.connections.is_connected(*id, it.epoch))

@@ -1,5 +1,6 @@
-//! The leader of the target store in a mode switch. It replicates the active controller's metadata,
-//! and makes the target serve once the source has the commit record.
+//! The task that the leader of the target store runs in a mode switch. It replicates the active
+//! controller's metadata, and activates the target once the source store has the record that
+//! commits the switch (the commit record).
 //!
 //! It reads the active controller's metadata stream, as brokers do, compares the fingerprints of
 //! the copy and the source, and confirms the copy to the active controller. A confirmation may be
@@ -52,9 +53,9 @@ pub(super) struct Copy {
     pub(super) target: Arc<Opened>,
     pub(super) epoch: ControllerEpoch,
     pub(super) source: Arc<Opened>,
-    /// Stores of older generations were declared lost.
+    /// A recovery has declared the stores of all generations below this one lost.
     pub(super) lost_before: u32,
-    /// The leadership of the source.
+    /// The leader and epoch of the source store.
     pub(super) active: watch::Receiver<Leadership>,
     pub(super) peers: Peers,
     pub(super) publication: Arc<Publication>,
@@ -65,9 +66,9 @@ pub(super) struct Copy {
 #[derive(Clone, Copy, PartialEq)]
 enum Verified {
     Nothing,
-    /// The target's previous contents may be overwritten.
+    /// The target was checked to hold nothing that the switch must not overwrite.
     Ownership,
-    /// A complete copy was read back.
+    /// The complete copied metadata was read back from the target and matched.
     Copy,
 }
 
@@ -82,8 +83,8 @@ struct Received {
 enum Stopped {
     /// The stream failed or ended. The task must reconnect to the active controller.
     Ended(String),
-    /// The source has the commit record, as reported by the active controller or by the source
-    /// itself. Only the active controller also sends the fingerprint of the final image.
+    /// The switch is committed in the source store, as reported by the active controller or by that
+    /// store. Only the active controller also sends the fingerprint of the final image.
     Left(ModeRecord, Option<u64>),
     /// A store operation failed, so the target must be reloaded.
     Store(CommitError),
@@ -291,8 +292,8 @@ impl Copy {
         if copy.fingerprint != sent.image.fingerprint {
             let reason = "the target store contains metadata that the source does not; cancel with `janus mode abort`";
             self.progress.report_problem(reason.into());
-            // Do not confirm, or the active controller would repeatedly pause changes for a switch
-            // that cannot complete.
+            // Do not confirm the copy, or the active controller would repeatedly pause changes for
+            // a switch that cannot complete.
             return Ok(());
         }
         if *verified != Verified::Copy {
@@ -315,8 +316,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Writes the received image to the target, unless it is older than the copy or names another
-    /// target.
+    /// Writes the received image to the target, unless it is older than what the target holds or
+    /// belongs to a switch to another store.
     async fn write(&self, copy: &mut ClusterImage, sent: &SourceImage) -> Result<(), CommitError> {
         let Some(mode) = sent.image.mode.as_deref() else { return Ok(()) };
         let copied = copy.copied.unwrap_or_default();
@@ -324,7 +325,8 @@ impl Copy {
             return Ok(());
         }
         self.write_delta(copy, &sent.image, sent.position).await?;
-        // If this controller takes over, it sends only a delta to brokers that have this image.
+        // Cache the image, so that if this controller becomes active, brokers that have it need
+        // only a delta.
         let Position { epoch, offset } = sent.position;
         self.publication.remember(Snapshot { epoch, offset, image: Arc::new(sent.image.clone()) });
         Ok(())
@@ -366,8 +368,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Compares the copy with the source, whose commit record is `last`, and rewrites the copy if
-    /// they differ.
+    /// Compares the target's copy of the metadata with the source store, and rewrites the copy if
+    /// they differ. `last` is the record that committed the switch.
     async fn complete_from_source(
         &self,
         copy: &mut ClusterImage,
@@ -387,8 +389,8 @@ impl Copy {
         if finished.fingerprint == source.fingerprint {
             return Ok(());
         }
-        // Znodes can be edited and a raft log cannot. If the copy has every commit but the last
-        // record, the difference is an edit of the source.
+        // Znodes can be edited by hand and a raft log cannot. If the copy lacks only the source's
+        // last commit, any other difference comes from such an edit of the source.
         let is_complete = copy.copied.is_some_and(|copied| copied.offset + 1 == position.offset);
         if is_complete && matches!(self.target.store, Store::Raft { .. }) {
             warn!("Ignoring changes that another client made to the source store");
@@ -412,8 +414,9 @@ impl Copy {
         self.read_back(&source).await
     }
 
-    /// Checks that the target never served: otherwise the source lacks the changes made in that
-    /// time. All controllers must confirm this, because any of them may be the only one that knows.
+    /// Checks that the target was never the active store, or the source would lack the changes made
+    /// there. All controllers must confirm this, because any of them may be the only one that
+    /// knows.
     async fn check_never_served(&self, source: &ClusterImage) -> Result<(), CommitError> {
         for controller in source.controllers.values() {
             if controller.id == self.peers.me {
@@ -502,7 +505,8 @@ impl Copying {
     }
 }
 
-/// Fetches a controller's id and hint. Returns `None` if there is no valid response.
+/// Fetches a controller's id and its hint (which store it believes holds the metadata). Returns
+/// `None` if there is no valid response.
 pub(crate) async fn fetch_hint(peers: &Peers, endpoint: &str) -> Option<(ControllerId, Hint)> {
     let mut client = peers.connect_to(endpoint).await.ok()?;
     let cluster_id = peers.cluster_id.to_string();

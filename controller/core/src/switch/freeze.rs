@@ -15,8 +15,8 @@ const FREEZE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum backoff after a freeze times out. The backoff doubles up to this limit, so that an
 /// unavailable target delays few commands.
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// The maximum lag of the copy, in commits, at which a freeze begins. The copy catches up on them
-/// in one write. A busy source makes this many commits during one write to a slow ensemble.
+/// How many commits the target store may lag behind when a freeze begins. It catches up on them in
+/// one write. A busy source makes this many commits during one write to a slow ensemble.
 const LAG_COMMITS_MAX: u64 = 100;
 
 /// Tracks whether metadata changes are paused for a mode switch.
@@ -46,8 +46,8 @@ impl Freeze {
         self.began.map(|began| began.at + FREEZE_TIMEOUT).or(self.not_before)
     }
 
-    /// Starts or ends the freeze. Returns the commit record of the switch once the copy holds
-    /// everything in `committed`. `idle` means that no other commit is in flight.
+    /// Starts or ends the freeze. Returns the record that commits the switch once the target store
+    /// holds everything in `committed`. `idle` means that no other commit is in flight.
     pub(crate) fn next(
         &mut self,
         committed: &Snapshot,
@@ -100,7 +100,7 @@ pub(crate) fn unprepared(image: &ClusterImage, prepared: &Prepared) -> Option<Ve
     }
 }
 
-/// Whether the copy has nearly caught up, and every broker is ready for the target store.
+/// Whether the target store has nearly caught up, and every broker is ready for it.
 fn is_close(
     confirmed: Option<&Confirmation>,
     position: Position,

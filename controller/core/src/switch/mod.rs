@@ -34,7 +34,8 @@ use crate::quorum::{Quorum, StoreError};
 pub use multiplexer::StoreMultiplexer;
 pub use progress::Progress;
 
-/// Opens metadata stores, and persists the hint that names the stores that a controller needs.
+/// Opens metadata stores, and persists the hint: a controller's note of which store holds the
+/// metadata, and of any switch target.
 #[async_trait]
 pub trait Stores: Send + Sync + 'static {
     /// Opens a store that will serve in `generation`. An error gives the cause and the remedy.
@@ -55,7 +56,7 @@ pub trait Stores: Send + Sync + 'static {
     /// Removes the credentials from the previous store, once the store of `generation` serves.
     async fn remove_credentials(&self, _left: &Store, _generation: u32) {}
 
-    /// Persists the hint for the next start. It is on disk before this returns.
+    /// Persists which stores to open at the next start. They are on disk before this returns.
     async fn remember(&self, hint: &Hint) -> Result<(), StoreError>;
 
     /// The ephemeral znodes that brokers must hold while this store serves.

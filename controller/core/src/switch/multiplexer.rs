@@ -34,12 +34,13 @@ use crate::watch::Publication;
 
 /// The backoff before retrying a failed step.
 const RETRY_BACKOFF: Duration = Duration::from_millis(500);
-/// How often a controller asks its peers for their hints while no active controller is known.
+/// How often a controller asks its peers which store holds the metadata, while no active controller
+/// is known.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a controller asks its peers for their hints while an active controller is known. If
-/// all peers have switched to another store, it would not find out otherwise.
+/// How often a controller asks its peers which store holds the metadata, while an active controller
+/// is known. If all peers have switched to another store, it would not find out otherwise.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a starting controller waits for its peers' hints before it serves.
+/// How long a starting controller waits for its peers to say which store holds the metadata.
 const PEER_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Presents all stores that this controller has open as one. Clones share the stores.
@@ -51,16 +52,17 @@ struct Inner {
     /// `None` if the process uses a single store for its whole lifetime.
     stores: Option<Arc<dyn Stores>>,
     hint: watch::Sender<Hint>,
-    /// Whether the current hint is on disk, so that the store is found after a restart.
+    /// Whether the current hint (which store holds the metadata) is on disk, so that the store is
+    /// found after a restart.
     hint_persisted: AtomicBool,
     home: watch::Sender<Arc<Opened>>,
     target: watch::Sender<Option<Arc<Opened>>>,
     leadership: watch::Sender<Leadership>,
     lease_holders: watch::Sender<Option<BTreeSet<BrokerId>>>,
     progress: Arc<Progress>,
-    /// Whether the peers have been asked for their hints since this process started.
+    /// Whether the peers have been asked which store holds the metadata since this process started.
     peers_queried: watch::Sender<bool>,
-    /// The hint that an operator last requested, as part of a recovery.
+    /// The store that an operator last told this controller to move to, as part of a recovery.
     requested_hint: watch::Sender<Option<Hint>>,
 }
 
@@ -102,8 +104,8 @@ impl StoreMultiplexer {
         Self::start(me, None, hint, quorum)
     }
 
-    /// Creates a multiplexer that follows mode switches. `home` is the already open store that the
-    /// hint names.
+    /// Creates a multiplexer that follows mode switches. `home` is the already open store that
+    /// holds the metadata.
     pub fn new(
         me: ControllerId,
         stores: Arc<dyn Stores>,
@@ -202,8 +204,8 @@ impl StoreMultiplexer {
             loop {
                 let mut now = *leadership.borrow_and_update();
                 if home.generation < hints.borrow_and_update().lost_before {
-                    // An abandoned store has come back, and its leader does not know that it was
-                    // abandoned.
+                    // The store was abandoned in a recovery but has come back. Hide its leader,
+                    // which does not know that.
                     now.leader = None;
                 }
                 // Publish the brokers first, because a newly elected controller acts on them.
@@ -257,8 +259,9 @@ impl StoreMultiplexer {
         let Some(stores) = &self.0.stores else { forever().await };
         let mut copying = Copying::default();
         let (mut peer_hint, mut requested_hint) = (None, self.0.requested_hint.subscribe());
-        // The search outlives the loop's iterations. Otherwise frequent events in a store that the
-        // peers have left would keep restarting it.
+        // Keep one poll of the peers running across iterations. Otherwise frequent events in an
+        // obsolete store would keep restarting it, and this controller would never learn of the new
+        // one.
         let mut search = pin!(self.search(peers, publication, Duration::ZERO));
         loop {
             let (home, target) = (self.home(), self.target());
@@ -271,7 +274,8 @@ impl StoreMultiplexer {
             hint = seen.map_or(hint.clone(), |mode| hint.learn(Seen::Home(&mode)));
             let seen = target_mode.as_mut().and_then(|mode| mode.borrow_and_update().clone());
             hint = seen.map_or(hint.clone(), |mode| hint.learn(Seen::Target(&mode)));
-            // Keep the peer's hint, so that it is applied again if writing it to disk fails.
+            // Keep what the peer said about the stores, so that it is applied again if writing it
+            // to disk fails.
             hint = peer_hint.as_ref().map_or(hint.clone(), |peer| hint.learn(Seen::Peer(peer)));
             let requested = requested_hint.borrow_and_update().clone();
             hint = requested.map_or(hint.clone(), |requested| hint.learn(Seen::Peer(&requested)));
@@ -323,7 +327,7 @@ impl StoreMultiplexer {
         }
     }
 
-    /// Opens and closes stores to match the hint. Returns whether anything changed.
+    /// Opens the stores that `hint` names and closes the others. Returns whether anything changed.
     async fn reconcile_stores(
         &self,
         stores: &dyn Stores,
@@ -348,8 +352,8 @@ impl StoreMultiplexer {
             return Ok(false);
         }
 
-        // The target now serves. It is already open, so switch to it before writing the hint to
-        // disk.
+        // The target now holds the metadata. It is already open, so switch to it before recording
+        // that on disk.
         if let Some(opened) = target.clone().filter(|it| it.is(&hint.home, hint.generation)) {
             copying.finish().await;
             info!(
@@ -371,7 +375,7 @@ impl StoreMultiplexer {
             return Ok(true);
         }
 
-        // Persist the hint before opening a store, so that the store is found after a crash.
+        // Record the store on disk before opening it, so that it is found after a crash.
         self.remember(stores, hint).await?;
         self.0.hint.send_replace(hint.clone());
         if let Some(opened) = target.filter(|it| !wanted(it)) {
@@ -406,8 +410,8 @@ impl StoreMultiplexer {
         Ok(true)
     }
 
-    /// Checks that a target belongs to no other cluster. Opening it joins its election, and it may
-    /// have changed since the switch was planned.
+    /// Checks that a target store belongs to no other cluster. It may have changed since the switch
+    /// was planned, and opening it makes this controller a candidate in its leader election.
     async fn check_target(&self, stores: &dyn Stores, target: &Store) -> Result<(), StoreError> {
         let found = stores.inspect(target).await?.image;
         if !is_empty(&found) {
@@ -417,7 +421,7 @@ impl StoreMultiplexer {
         Ok(())
     }
 
-    /// Writes the hint to disk. If that fails, [`Self::reconcile_stores`] retries.
+    /// Persists which stores to open. If that fails, [`Self::reconcile_stores`] retries.
     async fn remember(&self, stores: &dyn Stores, hint: &Hint) -> Result<(), StoreError> {
         self.0.hint_persisted.store(false, Ordering::Relaxed);
         stores.remember(hint).await?;
@@ -425,9 +429,9 @@ impl StoreMultiplexer {
         Ok(())
     }
 
-    /// Polls the other controllers for their hints until one reports a newer generation or a lost
-    /// store. The leader of a store polls too: an ensemble that all other controllers have left
-    /// elects whichever controller returns to it.
+    /// Asks the other controllers which store holds the metadata, until one reports a newer
+    /// generation or a lost store. The leader of a store asks too: an ensemble that the cluster no
+    /// longer uses elects whichever controller returns to it.
     ///
     /// Waits for `delay` first, because a hint that could not be applied would be found again
     /// immediately.
@@ -502,8 +506,8 @@ impl MetadataStore for StoreMultiplexer {
 
     async fn load(&self) -> Result<(Offset, ClusterImage), CommitError> {
         if self.0.stores.is_some() {
-            // Wait for the peers' hints: an abandoned quorum may be back without knowing that it
-            // was replaced.
+            // Wait until the peers have been asked which store holds the metadata: an abandoned
+            // quorum may be back without knowing that it was replaced.
             let mut peers_queried = self.0.peers_queried.subscribe();
             timeout(PEER_QUERY_TIMEOUT, peers_queried.wait_for(|peers_queried| *peers_queried))
                 .await

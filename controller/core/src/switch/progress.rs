@@ -45,7 +45,8 @@ pub struct Progress {
 /// The part of the progress that the active controller acts on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct State {
-    /// The latest confirmation from the leader of the target store.
+    /// The latest confirmation from the target store's leader of how far it has copied the
+    /// metadata.
     pub(crate) confirmed: Option<Confirmation>,
     pub(crate) prepared: Prepared,
     pub(crate) leaving: Leaving,
@@ -63,7 +64,7 @@ pub(crate) enum Prepared {
     Only(BTreeSet<BrokerId>),
 }
 
-/// Whether this controller has written the commit record of a switch to the source store.
+/// Whether this controller has written the record that commits a mode switch to the source store.
 #[derive(Clone, Debug, Default)]
 pub(crate) enum Leaving {
     #[default]
@@ -79,10 +80,11 @@ pub(crate) enum Leaving {
 pub(crate) struct Report {
     pub(crate) records_copied: u64,
     pub(crate) problem: String,
-    /// The generation that this controller has taken over, until it responds to its first command.
+    /// The generation of the store that this controller has just activated. It is cleared at the
+    /// first response to a command.
     taken_over: Option<u32>,
-    /// The generation of the last switch and the length of its pause in milliseconds, if this
-    /// controller took over.
+    /// The generation of the last switch and how long it paused metadata changes, in milliseconds,
+    /// if this controller activated the target store.
     pub(crate) freeze: Option<(u32, i64)>,
     /// The number of requests that were queued when this controller committed the switch.
     pub(crate) queued: usize,
@@ -107,8 +109,8 @@ impl Progress {
         self.state.send_modify(|state| state.leaving = leaving);
     }
 
-    /// Waits for the outcome of an in-flight commit record, and returns the record if this
-    /// controller committed one.
+    /// Returns the record that commits the switch if this controller wrote one, first waiting for
+    /// the outcome if that write is in flight.
     pub(crate) async fn left(&self) -> Option<ModeRecord> {
         let mut state = self.subscribe();
         let known = state.wait_for(|state| !matches!(state.leaving, Leaving::Unknown)).await;
@@ -122,13 +124,14 @@ impl Progress {
         self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Records that this controller has made the target serve. Its next response ends the measured
-    /// pause.
+    /// Records that this controller has activated the target store. Its next response ends the
+    /// measured pause in metadata changes.
     pub(crate) fn take_over(&self, generation: u32) {
         self.report().taken_over = Some(generation);
     }
 
-    /// Records a response to a command. The first one after a takeover ends the measured pause.
+    /// Records a response to a command. The first one after a switch ends the measured pause in
+    /// metadata changes.
     pub(crate) fn record_response(&self, mode: Option<&ModeRecord>, unix_ms: i64) {
         let mut report = self.report();
         if let Some(mode) = mode.filter(|mode| report.taken_over == Some(mode.generation)) {

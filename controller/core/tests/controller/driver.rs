@@ -130,7 +130,7 @@ async fn the_first_controller_forms_the_cluster() {
     assert_eq!(formed.epoch, epoch);
     assert_eq!(formed.image.cluster_id.as_deref(), Some(CLUSTER));
 
-    // The next term writes only its entry in the lineage.
+    // The next term writes only the record that adds it to the store's history of terms.
     running.store.depose();
     running.publication.subscribe().wait_for(Option::is_none).await.unwrap();
     let again = running.elect();

@@ -54,7 +54,8 @@ fn a_heartbeat_after_session_expiry_waits_for_pending_decisions() {
     sessions.expire(9000);
     let first = sessions.beat(&beat(1, 10, 100), 100, 9100).expect("it had run out");
     assert_eq!(sessions.beat(&beat(1, 10, 100), 100, 9101), Some(first));
-    // The session expires again. Completing the first revival does not complete the second.
+    // The session expires and is renewed again. Completing the first renewal's pending decisions
+    // must not complete the second's.
     sessions.beat(&beat(2, 11, 100), 100, 18_000);
     sessions.expire(18_200);
     let second = sessions.beat(&beat(1, 10, 100), 100, 18_300).expect("it had run out");

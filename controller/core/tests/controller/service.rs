@@ -391,7 +391,8 @@ async fn a_probe_that_is_cancelled_does_not_hide_the_result_of_another() {
         // Wait until this broker's probe is running.
         broker.reached_by(1).await;
     }
-    // This cancels one probe. The end of the other is the only event that follows.
+    // Reconnecting cancels this broker's probe. The only later event is the result of the other
+    // broker's probe, which must still be handled.
     returning.watch().await;
     drop(dying);
     returning.until(|image| image.brokers[&1].fenced).await;
@@ -482,7 +483,7 @@ async fn a_cluster_secret_rejects_unauthenticated_callers() {
     let client = active.client(TestBroker::credentials(&secret, 1)).await;
     let mut broker = TestBroker::new(client.clone(), 1).await;
     broker.serve().await;
-    // Controllers know the secret too.
+    // Controllers also authenticate with the cluster secret, so the standby can register.
     broker.until(|image| image.controllers.contains_key(&102)).await;
     let mut other = TestBroker::new(client, 2).await;
     other.epoch = 1;

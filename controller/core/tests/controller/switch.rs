@@ -39,9 +39,9 @@ struct World {
     opened: watch::Sender<usize>,
     /// How many times a controller has looked up its peers.
     peer_lookups: watch::Sender<usize>,
-    /// The hints that controllers have persisted.
+    /// Each controller's persisted note of which store holds the metadata.
     hints: Mutex<BTreeMap<ControllerId, Hint>>,
-    /// Whether persisting a hint fails.
+    /// Whether controllers fail to persist which store holds the metadata.
     disks_are_full: AtomicBool,
     /// The controller that cannot reach the target store.
     partitioned: Mutex<Option<ControllerId>>,
@@ -55,7 +55,8 @@ fn initial_store() -> Store {
 }
 
 impl World {
-    /// Makes the controllers of `others` reachable, after a first peer search has missed them.
+    /// Makes the controllers of `others` reachable, after a first query of the peers has missed
+    /// them.
     async fn reach(&self, others: &Self) {
         self.peer_lookups.subscribe().wait_for(|peer_lookups| *peer_lookups > 0).await.unwrap();
         let others = others.endpoints.lock().unwrap().clone();
@@ -395,7 +396,7 @@ async fn an_unknown_outcome_is_looked_up() {
         until(&mut only, |reply, _| reply.active).await;
         change(&mut only, "zookeeper").await;
         let target = world.newest(1).await;
-        // The source's next commit is the commit record of the switch.
+        // Interrupt the source store's next commit, which is the one that commits the switch.
         home.interrupt_next_commit(interruption);
         target.elect(101);
         until(&mut only, |reply, hint| reply.active && hint.generation == 2).await;
@@ -412,7 +413,7 @@ async fn a_controller_that_was_left_behind_finds_the_others() {
     world.newest(1).await.elect(101);
     until(&mut first, |reply, hint| reply.active && hint.generation == 2).await;
 
-    // Controller 102 is active in a store that all other controllers have left.
+    // Controller 102 is active in an old store that no other controller uses any more.
     let left = Arc::new(World::default());
     left.store(&initial_store(), FIRST_GENERATION).elect(102);
     let mut alone = left.start(102, &mut running).await;
@@ -420,7 +421,7 @@ async fn a_controller_that_was_left_behind_finds_the_others() {
     left.reach(&world).await;
     until(&mut alone, |_, hint| hint.generation == 2).await;
 
-    // Controller 103 has opened the target of an aborted switch, which holds constant elections.
+    // Controller 103 has opened the target store of an aborted switch, where elections never stop.
     let left = Arc::new(World::default());
     let home = left.store(&initial_store(), FIRST_GENERATION);
     let next = Some(Store::ZooKeeper { connect: "gone:2181".into() });
@@ -455,7 +456,8 @@ async fn an_abandoned_store_does_not_serve_when_it_comes_back() {
     running.shutdown().await;
     let mut again = world.start(101, &mut running).await;
     lost.elect(101);
-    // A controller that missed the request learns of it from its peers before it serves.
+    // A controller that missed the request to abandon the store learns of it from its peers before
+    // it serves.
     let mut late = world.start(102, &mut running).await;
     until(&mut late, |_, hint| hint.lost_before == 3).await;
     let epoch = lost.elect(102);
@@ -565,7 +567,8 @@ async fn a_complete_raft_copy_outweighs_an_edited_source() {
     let offset = source.commit(epoch, &records).await.unwrap();
     records.push(Record::Copied(Position { epoch, offset }));
     target.commit(target.elect(101), &records).await.unwrap();
-    // An edit has no offset of its own.
+    // Simulate a manual edit of the source, which has no offset of its own, by removing the topic
+    // in the commit that completes the switch.
     let left = ModeRecord { generation: 2, serves: raft.clone(), next: None, left_at_ms: 1 };
     source
         .commit(epoch, &[Record::TopicRemoved("orders".into()), Record::Mode(left)])
