@@ -27,7 +27,7 @@ impl Redundancy {
         Self { members: voters, remaining, required: voters / 2 + 1 }
     }
 
-    /// One controller is enough in ZooKeeper mode.
+    /// The redundancy of the controllers in ZooKeeper mode, where one running controller is enough.
     pub fn of_standbys(controllers: usize, remaining: usize) -> Self {
         Self { members: controllers, remaining, required: 1 }
     }
@@ -38,8 +38,8 @@ impl Redundancy {
         self.members <= self.required
     }
 
-    /// Returns a blocker if too few members would remain. With `allow_downtime`, a subject without
-    /// redundancy only needs all its other members.
+    /// Returns a blocker if too few members would remain. With `allow_downtime`, a partition or
+    /// quorum that is too small to spare a member passes if all its other members are in sync.
     pub fn check(self, allow_downtime: bool, subject: impl fmt::Display) -> Option<Blocker> {
         let required = match allow_downtime {
             true => self.required.min(self.members.saturating_sub(1)),

@@ -17,8 +17,8 @@ use crate::{Command, Outcome, Record};
 /// The newest format that this build reads.
 pub const FORMAT_VERSION: u8 = LATEST as u8;
 
-/// The first byte of every hashed value. It never changes, because different builds compare
-/// fingerprints.
+/// The format version byte of values that are encoded for hashing. It never changes, because
+/// different builds compare the hashes.
 const HASHED_FORMAT: u8 = 1;
 
 /// The maximum encoded size of a batch. tonic accepts messages of 4 MiB, and ZooKeeper (jute) of 1
@@ -124,7 +124,8 @@ pub(crate) fn with_encoded<T: Serialize + ?Sized, R>(
     }
 }
 
-/// Length fields are not trusted: serde preallocates only a bounded amount of memory for them.
+/// Decodes a value. A corrupt length field cannot exhaust memory, because serde limits what it
+/// preallocates.
 pub(crate) fn decode<T: DeserializeOwned>(
     bytes: &[u8],
     what: &'static str,

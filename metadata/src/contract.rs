@@ -226,8 +226,8 @@ impl Run {
         leader
     }
 
-    /// A store accepts no commit after the record that names its successor, even from later
-    /// leaders.
+    /// Once a mode switch has committed the record that names the next store, the old store accepts
+    /// no commit, even from later leaders.
     async fn a_store_with_a_successor_rejects_commits(
         &mut self,
         contenders: &mut dyn Contenders,

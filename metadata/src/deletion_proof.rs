@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use crate::{ClusterImage, DeletionCause, DeletionProof, Partition, Record, Uuid};
 
 /// The number of deletion proofs that the metadata retains. A broker that misses more keeps the
-/// affected logs as strays.
+/// affected logs as strays: on disk, but not served.
 pub const DELETION_PROOFS_MAX: usize = 10_000;
 
 /// Whether the records may have removed replicas. `Unchanged` saves a lookup per partition in a
@@ -29,15 +29,16 @@ impl Assignments {
     }
 }
 
-/// The ids of the topics whose deletion an image proves.
+/// The ids of the topics for which the image has a deletion proof.
 pub fn deleted_topics(image: &ClusterImage) -> BTreeSet<Uuid> {
     let deletions =
         image.deletion_proofs.values().filter(|it| it.cause == DeletionCause::TopicDeleted);
     deletions.map(|it| it.topic_id).collect()
 }
 
-/// The deletion proofs for `records`, which one active controller must have decided starting from
-/// `before`. The delta between two arbitrary images proves nothing.
+/// The deletion proofs for `records`, which one active controller must have produced starting from
+/// `before`. A delta between arbitrary images is not enough: a topic missing from the second may
+/// have been lost, not deleted.
 pub fn derive(
     before: &ClusterImage,
     records: &[Record],

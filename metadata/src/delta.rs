@@ -167,9 +167,9 @@ impl ClusterImage {
         acls.chain(credentials).chain(quotas).collect()
     }
 
-    /// A hash of everything but the lineage and the mode switch records, as 64 hexadecimal digits.
-    /// Images with the same contents have the same hash, regardless of their history and their
-    /// store.
+    /// A hash of the metadata as 64 hexadecimal digits, excluding the store's identity (lineage)
+    /// and the mode switch records. Images with the same contents have the same hash, regardless of
+    /// their history and their store.
     pub fn hash(&self) -> String {
         let mut hash = Sha256::new();
         for record in self.records() {

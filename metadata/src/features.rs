@@ -39,7 +39,7 @@ pub const SECURITY: Level = 3;
 /// The highest `janus.version` that this build supports.
 pub const LATEST: Level = SECURITY;
 
-/// Every level above the lowest of each feature.
+/// All feature levels, except the lowest level of each feature.
 pub const TABLE: Table = Table(&[
     Row { feature: JANUS_VERSION, level: DATA_SAFETY, requires: DATA_SAFETY },
     Row { feature: JANUS_VERSION, level: TRANSACTIONS, requires: TRANSACTIONS },
@@ -116,8 +116,8 @@ impl Table {
         supported.map(|(feature, range)| (feature.to_owned(), *range.end())).collect()
     }
 
-    /// The levels of a new cluster whose controllers support `janus_version`: the highest that
-    /// `pinned` allows.
+    /// The levels of a new cluster whose controllers support `janus_version`: the highest of each
+    /// feature, capped by its entry in `pinned`.
     pub fn bootstrap(self, janus_version: Level, pinned: &Levels) -> Levels {
         let capped =
             |feature: &str, level: Level| pinned.get(feature).map_or(level, |pin| level.min(*pin));
@@ -186,8 +186,8 @@ impl Table {
 /// The finalized levels of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureLevels {
-    /// Incremented by every change. Clients keep the levels with the highest epoch, and store
-    /// offsets are not ordered across a mode switch.
+    /// Incremented by every change; clients keep the levels with the highest epoch. The store's
+    /// offset cannot serve as this epoch, because offsets are not ordered across a mode switch.
     pub epoch: i64,
     pub levels: Levels,
 }

@@ -37,7 +37,7 @@ pub struct ClusterImage {
     pub configs: OrdMap<ConfigResource, Arc<BTreeMap<String, String>>>,
     pub producer_ids: Option<Arc<ProducerIds>>,
     pub features: OrdMap<String, Arc<Feature>>,
-    /// `None`: the cluster is at the initial level.
+    /// The finalized feature levels; `None` if the cluster is at the initial level.
     pub feature_levels: Option<Arc<FeatureLevels>>,
     pub lineage: Option<Arc<Lineage>>,
     /// The deletion proofs by sequence number.
@@ -45,7 +45,7 @@ pub struct ClusterImage {
     pub acls: Acls,
     pub credentials: OrdMap<(Arc<str>, ScramMechanism), Arc<ScramCredential>>,
     pub quotas: Quotas,
-    /// `None` if the cluster has never switched modes.
+    /// Which store serves the metadata; `None` if the cluster has never switched modes.
     pub mode: Option<Arc<ModeRecord>>,
     /// The position up to which this store has copied its source, if it is or was the target of a
     /// mode switch.
@@ -57,7 +57,8 @@ pub struct ClusterImage {
     pub leaderless: OrdSet<TopicPartition>,
     /// How many partitions have fewer in-sync replicas than replicas.
     pub under_replicated: usize,
-    /// Covers all records except `copied`. Images that are otherwise equal have equal fingerprints.
+    /// A hash of all records except `copied`. Images that are otherwise equal have equal
+    /// fingerprints.
     pub fingerprint: Fingerprint,
 }
 

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::{ControllerEpoch, Offset};
 
-/// The maximum number of terms that a lineage retains.
+/// The maximum number of controller terms that a store's history retains.
 const TERMS_MAX: usize = 64;
 
 /// The origin and recent terms of a store. Mode switches and recoveries preserve it.
@@ -16,7 +16,7 @@ const TERMS_MAX: usize = 64;
 pub struct Lineage {
     /// Random, and constant for the life of the cluster.
     pub bootstrap_id: Uuid,
-    /// The generation that the latest recovery created; 0 if there was none.
+    /// The store generation that the latest metadata recovery created; 0 if there was none.
     pub recovered_generation: u32,
     /// How many terms preceded `terms`.
     pub dropped_terms: u64,
@@ -28,7 +28,7 @@ pub struct Lineage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TermStart {
     pub epoch: ControllerEpoch,
-    /// Random for each load.
+    /// A random id, generated each time a controller loads the metadata.
     pub nonce: Uuid,
     /// The offset of the loaded metadata.
     pub offset: Offset,

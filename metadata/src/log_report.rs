@@ -51,7 +51,7 @@ pub struct OpenLog {
     pub leader_epoch: i32,
     pub start_offset: i64,
     pub end: LogEnd,
-    /// The first offset of the epoch of `end`.
+    /// The first offset of the log's last leader epoch.
     pub epoch_start_offset: i64,
     /// The high watermark.
     pub committed: LogEnd,
@@ -93,7 +93,8 @@ impl Retention {
 }
 
 impl OpenLog {
-    /// Whether this log ends, or continues in a later epoch, before `committed`.
+    /// Whether this log lacks records below the high watermark `committed`: it ends before that
+    /// offset, or a later leader epoch starts before it.
     fn lacks(&self, committed: LogEnd) -> bool {
         let is_later = committed.epoch.is_some() && self.end.epoch > committed.epoch;
         (if is_later { self.epoch_start_offset } else { self.end.offset }) < committed.offset
@@ -108,7 +109,7 @@ pub struct LogEnd {
     pub offset: i64,
 }
 
-/// The next step for a partition that awaits log ends.
+/// The next step for a partition whose election waits for the replicas to report their log ends.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Verdict {
     Change(Partition),
@@ -120,7 +121,8 @@ pub enum Verdict {
 }
 
 impl Partition {
-    /// Whether no replica is known to have all committed records.
+    /// Whether the election waits for the replicas to report their log ends, because none is known
+    /// to have all committed records.
     pub fn awaits_log_ends(&self) -> bool {
         self.leader.is_none() && self.isr.is_empty() && self.elr.is_empty()
     }
@@ -137,7 +139,8 @@ impl Partition {
         self.awaits_log_ends() || self.unverified_replica().is_some()
     }
 
-    /// The same partition, awaiting log ends. The caller raises the epochs.
+    /// The same partition without leader, ISR and ELR, so that its election waits for log reports.
+    /// The caller raises the leader and partition epochs.
     pub fn without_isr(&self) -> Self {
         Self {
             last_known_leader: self.leader.or(self.last_known_leader).or(self.unverified_replica()),
@@ -171,7 +174,7 @@ impl LogReport {
 }
 
 impl ClusterImage {
-    /// The partitions that await log ends, with their topic ids.
+    /// The partitions whose election waits for the replicas' log ends, with their topic ids.
     pub fn awaiting_log_ends(&self) -> impl Iterator<Item = (Uuid, &Arc<Partition>)> {
         self.needing_log_reports().filter(|(_, it)| it.awaits_log_ends())
     }
@@ -214,7 +217,8 @@ pub fn elect(
             continue;
         };
         match report.logs.get(&(topic_id, partition.id.partition)).map(|log| log.state) {
-            // The replica ignores an epoch below its own, and may still be writing.
+            // The replica ignores a leader epoch below its own, and may still be writing. Raise the
+            // partition's epoch above the replica's.
             Some(LogState::Open(log)) if log.leader_epoch > partition.leader_epoch => {
                 return Verdict::Change(partition.after_epoch(log.leader_epoch));
             }
@@ -247,14 +251,15 @@ pub fn elect(
         candidates.iter().map(|(id, log)| (*id, log.start_offset)).collect();
     let best = most_complete(candidates);
     if !best.is_empty() && best.iter().all(|id| !partition.replicas.contains(id)) {
-        // The partition was reassigned after the copy was made. Add the brokers with the stray logs
-        // as replicas; they then report their logs again.
+        // The partition was reassigned after the recovered metadata was saved, so the best logs are
+        // on brokers that are not replicas. Add them as replicas; they then report again.
         after.replicas.extend(best);
         return Verdict::Change(after);
     }
     let may_lead = |id: &BrokerId| image.is_active(*id) && (best.is_empty() || best.contains(id));
     after.isr = partition.replicas.iter().copied().filter(may_lead).collect();
-    // A replica that missed a DeleteRecords request would serve the deleted records again.
+    // Prefer the highest log start offset: a replica that missed a DeleteRecords request would
+    // serve the deleted records again.
     after.isr.sort_by_key(|id| Reverse(starts.get(id)));
     let Some(&leader) = after.isr.first() else {
         return if best.is_empty() { Verdict::Blocked(blocked) } else { Verdict::Pending(best) };
@@ -271,13 +276,14 @@ pub fn elect(
 }
 
 pub(crate) fn most_complete(mut logs: Vec<(BrokerId, OpenLog)>) -> BrokerIds {
-    // A restored store may have let a stale replica lead in a later epoch before it was rejected.
+    // Ignore logs that lack committed records, even if their epoch is later: a store restored from
+    // a backup may have elected a stale replica before servers rejected that store.
     let committed = logs.iter().map(|(_, log)| log.committed).max().unwrap_or_default();
     logs.retain(|(_, log)| log.committed == committed || !log.lacks(committed));
     let ends = || logs.iter().map(|(_, log)| log.end);
     let latest = ends().max().unwrap_or_default();
-    // A log that retention or DeleteRecords has emptied has no epoch, but its offsets have been
-    // used.
+    // A log emptied by retention or DeleteRecords has no epoch. It still wins if no other log ends
+    // later, so that its offsets are not reused.
     let emptied = ends().filter(|end| end.epoch.is_none()).max();
     let end = emptied.filter(|it| it.offset >= latest.offset).unwrap_or(latest);
     logs.retain(|(_, log)| log.end == end);

@@ -26,7 +26,7 @@ pub type BrokerId = i32;
 /// A controller's `node.id`. Brokers and controllers share one number space, as in Kafka.
 pub type ControllerId = i32;
 
-/// A change to one entity: its whole new value, or its removal.
+/// A change to one metadata entity, such as a broker or topic: its whole new value, or its removal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Record {
     /// The cluster id. The first controller writes it once.
@@ -42,13 +42,13 @@ pub enum Record {
     TopicRemoved(Arc<str>),
     /// The `Arc` is shared with the images that contain the partition.
     Partition(Arc<Partition>),
-    /// The whole dynamic configuration of one resource. Empty values are not kept: an empty map
-    /// removes the entity.
+    /// The whole dynamic configuration of one resource. An empty map removes the configuration.
     Config(Config),
     ProducerIds(ProducerIds),
     /// An entry of Kafka's `/feature` znode. It is preserved and has no effect.
     Feature(Feature),
-    /// Names the store that serves. Releases without mode switching never wrote this record.
+    /// Names the store (ZooKeeper or raft) that serves the metadata. Releases without mode
+    /// switching never wrote this record.
     Mode(ModeRecord),
     /// The highest broker epoch assigned so far. It is written when a broker is unregistered, so
     /// that its epoch is never reused. A recovery raises it.
@@ -187,7 +187,8 @@ pub struct Feature {
     pub level: i16,
 }
 
-/// Proof of a decision that allows brokers to remove records.
+/// Evidence of a topic deletion, reassignment or unclean election, which allows brokers to remove
+/// log data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeletionProof {
     /// Increases with each deletion proof; the oldest are dropped first.
@@ -212,14 +213,14 @@ pub enum DeletionCause {
     },
 }
 
-/// All ACLs of one resource pattern. An empty list removes the entity.
+/// All ACLs of one resource pattern. An empty list removes them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ResourceAcls {
     pub pattern: ResourcePattern,
     pub entries: Vec<AclEntry>,
 }
 
-/// The SCRAM credential of a user for one mechanism. `None` removes the entity.
+/// The SCRAM credential of a user for one mechanism. `None` removes the credential.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct UserCredential {
     pub user: Arc<str>,
@@ -227,7 +228,7 @@ pub struct UserCredential {
     pub credential: Option<Arc<ScramCredential>>,
 }
 
-/// All quotas of one entity. An empty map removes the entity.
+/// All quotas of one quota entity, such as a user or client id. An empty map removes them.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ClientQuota {
     pub entity: QuotaEntity,

@@ -24,9 +24,11 @@ use crate::{
 pub const EPOCHS_SKIPPED: i32 = 100_000;
 /// How far a recovery advances producer ids: 100,000 blocks.
 const PRODUCER_IDS_SKIPPED: i64 = 100_000_000;
-/// Where the floor of leader epochs starts: 2026-01-01 in Unix time.
+/// The time from which the minimum leader epoch of a recovery grows by one per second: 2026-01-01
+/// in Unix time.
 const CLOCK_ORIGIN: Duration = Duration::from_secs(1_767_225_600);
-/// Caps the floor, so that a clock that is far ahead uses at most half of the leader epochs.
+/// Caps the minimum leader epoch of a recovery, so that a clock that is far ahead uses at most half
+/// of the leader epochs.
 const CLOCK_EPOCHS_MAX: u64 = 1 << 30;
 /// Keeps producer ids below 2^53, so that JSON tools do not round them in an export.
 const CLOCK_MS_MAX: u128 = 8_000_000_000_000;
@@ -40,7 +42,8 @@ pub enum Step {
         reports: LogReports,
         accept_data_loss: bool,
     },
-    /// Makes a partition await log ends, because its eligible replicas are lost.
+    /// Clears the ISR of a partition whose eligible replicas are lost, so that the leader is
+    /// elected by comparing the replicas' log ends.
     ClearIsr {
         topic_id: Uuid,
         partition: i32,
@@ -49,7 +52,8 @@ pub enum Step {
     Restore(RestoreTopic),
 }
 
-/// A topic, or further partitions of one, that brokers have logs of but the metadata lacks.
+/// A topic, or additional partitions of one, found in the brokers' logs but missing from the
+/// metadata.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RestoreTopic {
     pub name: Arc<str>,
@@ -63,7 +67,8 @@ pub struct RestoreTopic {
 }
 
 impl RestoreTopic {
-    /// Replaces any other topic of that name. The new partitions await log ends.
+    /// The records that restore the topic, replacing any other topic of that name. The new
+    /// partitions have no leader until their replicas report their log ends.
     pub fn records(&self, image: &ClusterImage) -> Vec<Record> {
         let name = &self.name;
         let existing = image.topic_by_id(&self.id).map(|topic| topic.partitions);
@@ -143,7 +148,7 @@ pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) ->
     // A copy without producer ids may predate the first allocation, so skip ahead in that case too.
     let none = ProducerIds { next: 0, broker: -1, broker_epoch: -1 };
     let ids = copy.producer_ids.as_deref().cloned().unwrap_or(none);
-    // The floor advances by one block per millisecond.
+    // The minimum producer id grows with the clock, by one block of 1000 per millisecond.
     let next = skip(ids.next, PRODUCER_IDS_SKIPPED, now_ms * 1000);
     let floor = first_epoch(generation, now);
     let mut records: Vec<Record> =
@@ -157,7 +162,7 @@ pub fn recovered_records(copy: &ClusterImage, generation: u32, now: Duration) ->
     records
 }
 
-/// Converts a record of the copy for the new store. `None` drops it.
+/// Converts a record of the surviving metadata copy for the new store. `None` drops it.
 fn recovered_record(record: Record, floor: i32) -> Option<Record> {
     let skip = |epoch: i32| epoch.saturating_add(EPOCHS_SKIPPED).max(floor);
     Some(match record {
@@ -173,7 +178,8 @@ fn recovered_record(record: Record, floor: i32) -> Option<Record> {
                 ..it
             })
         }
-        // The replica may have been reassigned back to this broker since the copy was made.
+        // Drop proofs of reassignment: the replica may have moved back to its broker since the
+        // metadata was copied, and its log must then not be deleted.
         Record::DeletionProof(it) if matches!(it.cause, DeletionCause::Reassigned { .. }) => {
             return None;
         }

@@ -36,8 +36,8 @@ pub trait MetadataStore: Send + Sync {
         Vec::new()
     }
 
-    /// A conflict that the store itself detected when it was last opened or loaded, and that
-    /// forbids it to serve.
+    /// Why the store must not serve, if it found, when last opened or loaded, that its contents
+    /// conflict with earlier metadata.
     fn conflict(&self) -> Option<Conflict> {
         None
     }

@@ -132,11 +132,11 @@ pub struct Hint<S = Store> {
 /// An observation from which a controller learns which store has the metadata.
 #[derive(Clone, Copy, Debug)]
 pub enum Seen<'a, S = Store> {
-    /// The mode record of the controller's home store.
+    /// The mode record of the home store: the one that the controller believes has the metadata.
     Home(&'a ModeRecord<S>),
     /// The mode record of the target store that the controller has open.
     Target(&'a ModeRecord<S>),
-    /// The hint of another controller.
+    /// Another controller's note of which store has the metadata.
     Peer(&'a Hint<S>),
 }
 
@@ -155,8 +155,8 @@ impl Hint {
 }
 
 impl<S: StoreId> Hint<S> {
-    /// Returns the hint updated with an observation. A controller whose generation changes loses
-    /// any leadership, even if the same store serves again.
+    /// Returns this note of the metadata's location, updated with an observation. A controller
+    /// whose generation changes loses any leadership, even if the same store serves again.
     pub fn learn(&self, seen: Seen<'_, S>) -> Self {
         let at = |generation, home: &S, target: Option<&S>| {
             let target = target.filter(|target| !target.is(home)).cloned();
@@ -253,7 +253,8 @@ pub fn follows<S: StoreId, P: PartialOrd>(
     is_for_target && position >= copied && stored.is_none_or(|it| sent.generation >= it.generation)
 }
 
-/// A report from the leader of a target store: which store it is, and what it contains.
+/// A report from the leader of a mode switch's target store: which store it is, and what it has
+/// copied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Confirmation<S = Store, P = (Position, u64)> {
     pub target: S,

@@ -48,7 +48,8 @@ pub fn check_origin(source: &ClusterImage, found: &ClusterImage) -> Result<(), T
         return Ok(());
     }
     let ours: BTreeSet<Uuid> = random_ids(source).collect();
-    // The same servers may have bootstrapped a second store, for example under a mistyped chroot.
+    // Shared ids are not enough: the same servers may have bootstrapped a second store, for example
+    // under a mistyped chroot.
     let bootstrapped_apart =
         bootstrap_id(source).zip(bootstrap_id(found)).is_some_and(|(a, b)| a != b);
     if random_ids(found).any(|id| ours.contains(&id))
@@ -59,9 +60,9 @@ pub fn check_origin(source: &ClusterImage, found: &ClusterImage) -> Result<(), T
     Err(TargetError::OtherCluster { topics: found.topics.len(), brokers: found.brokers.len() })
 }
 
-/// Accepts the image `found` in `target` if it is empty, or if the cluster of `source` switched
-/// away from it, was copying to it, or declared it lost. Stores of generations below `lost_before`
-/// were declared lost.
+/// Checks that `target`, which contains `found`, may be overwritten: it is empty, or the cluster of
+/// `source` switched away from it, was copying to it, or declared it lost. Stores of generations
+/// below `lost_before` were declared lost.
 pub fn check_overwrite(
     source: &ClusterImage,
     target: &Store,
@@ -74,8 +75,8 @@ pub fn check_overwrite(
     if theirs > ours || (serves && theirs == ours) {
         return Err(TargetError::Diverged(theirs));
     }
-    // A target with an unknown topic is either an old backup, or the original of which this cluster
-    // is a clone.
+    // A target with a topic that this cluster lacks is either an old backup, or the store of a
+    // cluster that this one was cloned from. Do not overwrite it.
     if serves
         && theirs >= lost_before
         && let Some(topic) = found.topics.values().find(|it| source.topic_by_id(&it.id).is_none())
@@ -85,8 +86,8 @@ pub fn check_overwrite(
     Ok(())
 }
 
-/// Accepts `found` if only servers of `source` have a session there. Their sessions outlive a
-/// switch or a crash by up to the session timeout.
+/// Checks that only servers of the `source` cluster have a session with the target store. Their
+/// sessions outlive a switch or a crash by up to the session timeout.
 pub fn check_unused(source: &ClusterImage, found: &Contents) -> Result<(), TargetError> {
     for (id, endpoint) in &found.live_controllers {
         if source.controllers.get(id).is_none_or(|ours| ours.endpoint != *endpoint) {

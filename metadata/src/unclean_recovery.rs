@@ -10,7 +10,8 @@ use crate::features::Level;
 use crate::log_report::{LogReports, LogState, OpenLog, most_complete};
 use crate::{BrokerId, BrokerIds, ClusterImage, DeletionCause, Partition};
 
-/// Brokers of earlier levels do not report the logs of an unverified partition.
+/// The `janus.version` that this election needs. At lower levels, brokers do not report the log
+/// ends that it compares.
 pub const LEVEL: Level = 3;
 
 /// Elects the unverified replica, unless another one has a more complete log. `None`: the partition
@@ -59,14 +60,16 @@ fn candidates(
     // of that log.
     let Some(&(_, own)) = logs.iter().find(|(id, _)| *id == last) else { return only_last };
     if own.end.epoch.is_none() {
-        // An empty log has no epoch that would expose a diverged tail of another one.
+        // The last replica's log is empty, so it has no epoch by which to detect that another log
+        // diverged. Consider only logs that are longer, and committed up to its end offset.
         let end = own.end.offset;
         logs.retain(|(id, log)| *id == last || log.committed.offset >= end && log.end.offset > end);
     }
     if most_complete(logs.clone()).contains(&last) {
         return only_last;
     }
-    // Records that an unclean election discarded must not reappear.
+    // Ignore logs that end before the epoch of the last unclean election: records that it discarded
+    // must not reappear.
     let unclean_epoch = unclean_epoch();
     logs.retain(|(id, log)| *id == last || log.end.epoch >= unclean_epoch);
     Some(most_complete(logs)).filter(|best| !best.contains(&last)).unwrap_or(only_last)

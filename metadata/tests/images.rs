@@ -9,7 +9,8 @@ use proptest::prelude::*;
 
 use crate::support::record;
 
-/// Whether a later record can remove this record's entity. The other entities are never removed.
+/// Whether a later record can remove what this record wrote. Some values, such as the cluster id,
+/// are never removed.
 fn is_removable(record: &Record) -> bool {
     !matches!(
         record,

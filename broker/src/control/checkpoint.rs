@@ -21,9 +21,10 @@ use super::{Images, Published};
 use crate::blocking;
 
 const FILE: &str = "janus-metadata-checkpoint";
-/// The last image from before the latest recovery, which may have topics that the recovery missed.
+/// Holds the last image from before the latest metadata recovery. It may have topics that the
+/// recovery missed.
 const PREVIOUS_FILE: &str = "janus-metadata-checkpoint.previous";
-/// Lets a failover finish first, and merges bursts of updates.
+/// The delay before a write. It lets a failover finish first, and merges bursts of updates.
 const WRITE_DELAY: Duration = Duration::from_millis(20);
 const SYNC_DELAY: Duration = Duration::from_secs(1);
 /// The file is not rewritten before the deltas reach this size, however small the snapshot is.
@@ -54,7 +55,7 @@ impl MetadataCheckpoint {
         (Self(Arc::new(Mutex::new(journals))), found.into_iter().max_by_key(Published::position))
     }
 
-    /// The last image from before the latest recovery. Reads the disk.
+    /// Reads from disk the last image from before the latest metadata recovery.
     pub fn superseded<'a>(directories: impl Iterator<Item = &'a Path>) -> Option<Published> {
         directories.filter_map(|it| read(&it.join(PREVIOUS_FILE))).max_by_key(Published::position)
     }
@@ -107,7 +108,7 @@ impl MetadataCheckpoint {
 #[derive(Default)]
 struct Journal {
     directory: PathBuf,
-    /// The generation of the image in the file.
+    /// The store generation of the image in the file. A mode switch or a recovery raises it.
     generation: Option<u32>,
     /// The last image written. `None` if the file's tail may be torn, so the next write replaces
     /// the file.

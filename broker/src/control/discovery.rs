@@ -19,8 +19,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 const CALL_TIMEOUT: Duration = Duration::from_millis(2_000);
 const BACKOFF: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
-/// The search reconnects after this many requests, because the address may resolve to another
-/// server by then.
+/// While looking for the active controller, the broker reconnects after this many requests, because
+/// the address may resolve to another server by then.
 const REQUESTS_PER_CONNECTION: u32 = 8;
 /// The maximum number of controllers that are remembered from DescribeQuorum responses.
 const DISCOVERED_MAX: usize = 64;
@@ -57,8 +57,9 @@ impl Controllers {
         }
     }
 
-    /// The controller that `endpoint` belongs to, if `found` responded there but is known to have
-    /// another endpoint. A bootstrap address that no controller advertises may lead to any of them.
+    /// If controller `found` responded at `endpoint` but is known to have another endpoint, returns
+    /// the controller that should have responded. A bootstrap address that no controller advertises
+    /// may lead to any controller.
     fn expected_instead(
         &self,
         image: &ClusterImage,

@@ -112,7 +112,7 @@ impl Images {
         self.deaths.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until the effects of a commit at this position are visible here.
+    /// Waits until the published image includes the commit at this epoch and offset.
     pub async fn wait_for(&self, epoch: ControllerEpoch, offset: Offset) {
         let mut changed = self.changed.subscribe();
         // `self` holds the sender, so the wait cannot fail.

@@ -27,7 +27,8 @@ pub enum LeaseSource {
 #[derive(Clone, Copy, Debug)]
 struct Grant {
     until_ms: i64,
-    /// False if the source is held in preparation for a mode switch, and does not count yet.
+    /// Whether the lease depends on this grant. False for a source that is only renewed in
+    /// preparation for a mode switch.
     counts: bool,
 }
 
@@ -122,7 +123,8 @@ impl Lease {
         self.suspended.load(Ordering::Relaxed)
     }
 
-    /// Whether every source that counts has a valid grant. False before the first renewal.
+    /// Whether every source that the lease depends on has an unexpired grant. False before the
+    /// first renewal.
     pub fn is_valid(&self, now_ms: i64) -> bool {
         now_ms <= self.valid_until_ms()
     }
@@ -174,7 +176,8 @@ mod tests {
         assert!(!lease.is_valid(120));
         assert_eq!(lease.valid_until_ms(), 119, "until then it was valid");
 
-        // A broker that has just started needs a response from every source, but need not catch up.
+        // A broker that has just started needs a response from every lease source, but its lease is
+        // valid without a call to `caught_up`.
         let lease = Lease::default();
         lease.require(counting(&[&controller, &ensemble]), 100);
         lease.renew(&controller, 100, 50, 100);

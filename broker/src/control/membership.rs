@@ -38,7 +38,8 @@ impl Membership {
     }
 
     /// Returns the membership, the session that the caller must run, and a receiver of all metadata
-    /// updates in order. `lease_addresses` overrides the ZooKeeper server addresses in a lease.
+    /// updates in order. `lease_addresses` overrides the addresses of the ZooKeeper servers on
+    /// which the broker holds its ephemeral znode.
     pub fn new(
         options: SessionOptions,
         controllers: Controllers,

@@ -8,17 +8,19 @@ use tokio::sync::watch;
 
 use super::{Published, epoch};
 
-/// A controller is collecting copies for a recovery.
+/// A controller's request for this broker's copy of the metadata, to recover a lost store.
 #[derive(Clone)]
 pub struct OfferRequest {
-    /// `None` from a controller of an earlier release.
+    /// Identifies the controller's round of collecting copies. `None` if the controller sent no id,
+    /// as earlier releases do.
     pub collection: Option<u64>,
     pub client: ControllerClient,
     /// The newest metadata of this broker, whether applied or only read from disk.
     pub known: Arc<Published>,
 }
 
-/// Holds only the latest request: controllers repeat theirs with every response.
+/// The latest request for this broker's metadata. Older ones are dropped, because controllers
+/// repeat theirs in every response.
 #[derive(Clone, Default)]
 pub struct Offers(watch::Sender<Option<OfferRequest>>);
 
@@ -40,7 +42,7 @@ impl Offers {
         }));
     }
 
-    /// Passes on the request in a response, if there is one.
+    /// Passes on the request for this broker's metadata, if the DescribeQuorum response has one.
     pub(super) fn handle_reply(
         &self,
         reply: &grpc::DescribeQuorumReply,

@@ -20,11 +20,11 @@ use super::{Published, epoch};
 pub struct Update {
     pub published: Published,
     pub records: Vec<Record>,
-    /// Whether it follows an update of the same stream, so that `records` are that controller's
-    /// changes in between.
+    /// Whether this update is a delta from the previous one on the same stream. If so, `records`
+    /// are the changes that one controller made between the two.
     pub incremental: bool,
-    /// The deletion proofs that the controller sent with the update. They are not stored in the
-    /// image.
+    /// The controller's evidence of deletions, reassignments and unclean elections, without which
+    /// the broker removes no log. Sent with the update, and not stored in the image.
     pub deletion_proofs: Vec<DeletionProof>,
 }
 
@@ -48,7 +48,8 @@ pub struct Received {
     newest: Published,
     /// The checkpoint that the log directories held at startup. Dropped with the first update.
     stored: Option<Published>,
-    /// The history mark that the first update of the current stream must continue.
+    /// A summary of the metadata that this broker has already seen. The first update of the current
+    /// stream must continue that history. `None` once it has been checked.
     unchecked: Option<Mark>,
     fingerprint_check: FingerprintCheck,
     /// Whether the newest update came from the current stream.
@@ -77,7 +78,8 @@ struct Chunks {
 }
 
 impl Received {
-    /// Starts from the broker's metadata checkpoint, or else from the history mark of its logs.
+    /// Starts from the broker's metadata checkpoint, or else from `logs`: a summary of the
+    /// directory ids and topic ids on its disks.
     pub fn resume(stored: Option<Published>, logs: Option<Mark>) -> Self {
         Self { unchecked: stored.as_ref().map(Published::mark).or(logs), stored, ..Self::default() }
     }
@@ -92,7 +94,8 @@ impl Received {
         &self.newest.image
     }
 
-    /// The history mark that the metadata store must continue. `None` for a new broker.
+    /// A summary of the metadata that this broker has seen, which the store must not have lost.
+    /// `None` for a new broker.
     pub fn mark(&self) -> Option<Mark> {
         let has_image = self.newest.image.cluster_id.is_some();
         has_image.then(|| self.newest.mark()).or_else(|| self.unchecked.clone())
@@ -149,7 +152,8 @@ impl Received {
             None if !full => {}
             Some(_) | None => self.fingerprint_check = FingerprintCheck::Same,
         }
-        // Controllers check this before a broker registers, unless they run an older release.
+        // Verify that the store has not lost metadata that this broker has seen. Controllers check
+        // this before a broker registers, unless they run an older release.
         if let Some(mark) = &self.unchecked {
             identity::check(mark, StoreState::new(Position { epoch, offset }, &image))?;
         }

@@ -1,4 +1,5 @@
-//! Whether this broker rejects the metadata store, for health checks and `janus status`.
+//! Whether this broker rejects the metadata store because it conflicts with metadata seen earlier.
+//! Used by health checks and `janus status`.
 
 use grpc::{DescribeQuorumReply, StoreConflict};
 use metadata::identity::Conflict;
@@ -55,7 +56,8 @@ impl StoreRejection {
     }
 }
 
-/// A standby knows only its own fetch time, which would make all other voters look unreachable.
+/// Clears the fetch times in a standby controller's response. A standby knows only its own, which
+/// would make all other voters look unreachable.
 fn without_standby_contacts(mut reply: DescribeQuorumReply) -> DescribeQuorumReply {
     if reply.members.iter().filter(|it| it.last_fetch_timestamp_ms >= 0).count() == 1 {
         reply.members.iter_mut().for_each(|it| it.last_fetch_timestamp_ms = -1);

@@ -344,7 +344,7 @@ impl Session {
         }
     }
 
-    /// Acquires these leases and releases all others.
+    /// Makes the broker hold exactly these leases (heartbeats or znodes), releasing all others.
     fn hold(&self, leases: &grpc::Leases) {
         let heartbeats = leases.heartbeats_count.then_some((LeaseSource::Controller, true));
         let znodes = leases

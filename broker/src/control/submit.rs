@@ -28,7 +28,8 @@ pub struct Requester {
     pub principal: String,
     /// The client's id and address; empty if the command does not come from a client.
     pub client: String,
-    /// The client that the controller authorizes. `None` is the broker itself.
+    /// The Kafka client whose permissions the controller checks. `None` for the broker's own
+    /// commands.
     pub forwarded: Option<grpc::ForwardedClient>,
     /// Receives the throttle time of the controller mutation quota.
     pub throttle: Throttle,

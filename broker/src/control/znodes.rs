@@ -18,7 +18,8 @@ use crate::clock::monotonic_ms;
 /// How long the release of an obsolete lease waits for its replacements to be acquired.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Every znode lease of this broker. They outlive the connection to a controller.
+/// The ephemeral znodes that serve as this broker's leases. They outlive the connection to a
+/// controller.
 pub struct Znodes {
     /// Overrides of the ZooKeeper server addresses in a connect string.
     addresses: BTreeMap<String, String>,

@@ -11,10 +11,12 @@ use tonic::Status;
 
 /// The maximum size of a received copy. A million partitions take a tenth of this.
 const BYTES_MAX: usize = 1 << 30;
-/// With the longest topic names, a message with this many logs takes 1.5 MB.
+/// The maximum number of partition logs reported in one message: 1.5 MB with the longest topic
+/// names.
 const LOGS_PER_MESSAGE: usize = 5000;
 
-/// Where a copy was found. Among equal copies, a recovery uses the last in this order.
+/// Where a copy of the metadata was found. Among equal copies, a recovery prefers the later
+/// variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Origin {
     /// A placeholder with only the cluster id: all topics are restored from the brokers' logs. It
@@ -23,7 +25,7 @@ pub enum Origin {
     /// The metadata that a broker had before the latest recovery.
     Superseded,
     Export,
-    /// The target of a mode switch.
+    /// The store to which a mode switch was copying the metadata.
     NextStore,
     Store,
     /// The image that a controller published last.
@@ -55,14 +57,15 @@ impl Origin {
 #[derive(Clone, Debug)]
 pub struct ImageCopy {
     pub origin: Origin,
-    /// The broker or controller that has it; -1 for an export.
+    /// The id of the broker or controller that has this copy; -1 for an exported file.
     pub node: i32,
     pub position: Position,
-    /// The fingerprint of the whole image, even in a summary.
+    /// The hash of the whole image. It is set even in a summary, which omits the image.
     pub fingerprint: u64,
-    /// Empty in a summary, and from a broker that has no metadata.
+    /// The metadata. Empty if only a summary was sent, or if the broker has no metadata.
     pub image: Arc<ClusterImage>,
-    /// `None` unless it is from a broker whose release reports its logs.
+    /// The state of the sender's partition logs. `None` unless the sender is a broker whose release
+    /// reports them.
     pub logs: Option<Arc<LogReport>>,
 }
 
@@ -77,7 +80,7 @@ impl ImageCopy {
         Self::new(Origin::Logs, -1, Position::default(), Arc::new(image))
     }
 
-    /// The name by which an operator selects it.
+    /// The name by which an operator selects this copy, such as `broker-1`.
     pub fn name(&self) -> String {
         let node = self.node;
         match self.origin {
@@ -117,7 +120,8 @@ impl ImageCopy {
         }
     }
 
-    /// Shares the image of an equal copy: most brokers have the same one.
+    /// Saves memory by sharing the image of an equal copy in `others`. Most brokers have the same
+    /// image.
     pub fn deduplicate<'a>(&mut self, mut others: impl Iterator<Item = &'a Self>) {
         if let Some(equal) = others.find(|it| it.fingerprint == self.fingerprint) {
             self.image = equal.image.clone();
@@ -154,7 +158,8 @@ impl ImageCopy {
         messages
     }
 
-    /// Reads the next copy of a stream, and verifies its fingerprint unless it is a summary.
+    /// Reads the next copy from a stream. Verifies its fingerprint, unless it is a summary without
+    /// the image.
     pub async fn receive(
         messages: &mut (impl Stream<Item = Result<MetadataCopy, Status>> + Unpin),
         cluster_id: &str,

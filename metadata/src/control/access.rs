@@ -9,19 +9,20 @@ use serde::{Deserialize, Serialize};
 use super::{ControlError, Outcome};
 use crate::{ClientQuota, ClusterImage, Record, ResourceAcls, UserCredential};
 
-/// The ACLs of a pattern share a znode. The limit applies in both modes, so that a switch is always
-/// possible.
+/// The maximum size of the ACLs of one resource pattern, which share a znode. The limit applies in
+/// both modes, so that a mode switch is always possible.
 const PATTERN_BYTES_MAX: usize = 900_000;
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct AlterClientQuota {
     pub entity: QuotaEntity,
-    /// `None` removes the key.
+    /// The new value of each quota; `None` removes the quota.
     pub changes: BTreeMap<QuotaKey, Option<Rate>>,
     pub validate_only: bool,
 }
 
-/// Denials come first, so that no prefix of the records allows what the whole request denies.
+/// Adds ACLs. Deny entries come first, so that a partial commit never allows what the whole request
+/// denies.
 pub(super) fn create_acls(image: &ClusterImage, acls: &[AclBinding]) -> Outcome {
     acls.iter().try_for_each(AclBinding::validate).map_err(invalid)?;
     let order = [Permission::Deny, Permission::Allow];
@@ -38,13 +39,14 @@ pub(super) fn create_acls(image: &ClusterImage, acls: &[AclBinding]) -> Outcome 
     Ok(changed.into_iter().map(Record::Acls).collect())
 }
 
-/// Denials are removed last.
+/// Removes ACLs. Deny entries go last, so that a partial commit never grants extra access.
 pub(super) fn delete_acls(image: &ClusterImage, acls: &[AclBinding]) -> Vec<Record> {
     let order = [Permission::Allow, Permission::Deny];
     change_acls(image, acls, order, BTreeSet::remove).into_iter().map(Record::Acls).collect()
 }
 
-/// `change` returns whether it changed the entries.
+/// Applies `change` to each ACL, in the given order of permissions. `change` returns whether it
+/// modified the pattern's entries.
 fn change_acls(
     image: &ClusterImage,
     acls: &[AclBinding],

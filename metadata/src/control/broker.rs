@@ -15,7 +15,7 @@ use crate::{
 /// The maximum encoded size of a registration. Brokers have few listeners and log directories.
 const REGISTRATION_BYTES_MAX: usize = 64 * 1024;
 
-/// The epoch in the clean shutdown marker of Apache Kafka in ZooKeeper mode.
+/// The broker epoch that Apache Kafka in ZooKeeper mode writes to its clean shutdown file.
 const KAFKA_EPOCH: i64 = -1;
 
 /// Registers a broker as fenced. The caller reads the result from the [`Record::Broker`] among the

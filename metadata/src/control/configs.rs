@@ -63,8 +63,8 @@ pub(super) fn check_topic(
     check_size(values)
 }
 
-/// The partitions that a resource's configuration applies to. Only the cluster-wide broker default
-/// covers all partitions; operators change it, but failovers do not.
+/// The partitions that a resource's configuration applies to. The cluster-wide broker default needs
+/// a scan of all partitions, which is acceptable because no failover changes it.
 fn partitions_of<'a>(
     state: State<'a>,
     resource: &'a ConfigResource,

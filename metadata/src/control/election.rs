@@ -122,8 +122,8 @@ pub(super) fn change(
         (Some(_), _) => None,
         (None, _) if unverified.is_some() || rules.must_verify_last_replica(&after) => None,
         (None, Some(lost)) => Some(lost),
-        // Kafka's znodes have no last known leader. Set one, so that the ELR member is not mistaken
-        // for an unverified replica.
+        // Kafka's znodes have no last known leader. Set one, because an ELR member without it would
+        // look like a replica that shut down uncleanly and awaits a log comparison.
         (None, None) => before.last_known_leader.or(after.elr.first().copied()),
     };
     if after == *before {

@@ -14,7 +14,7 @@ use crate::features::{
 };
 use crate::{BrokerId, ClusterImage, ConfigResource, ControllerId, Record};
 
-/// The maximum number of obstacles that one error message lists.
+/// The maximum number of reasons that the error message of a rejected upgrade lists.
 const OBSTACLES_MAX: usize = 20;
 
 /// Changes finalized levels atomically.
@@ -22,8 +22,8 @@ const OBSTACLES_MAX: usize = 20;
 pub struct UpdateFeatures {
     pub updates: Vec<FeatureUpdate>,
     pub validate_only: bool,
-    /// Attached by the active controller, never by the sender. `None` is a quorum member that did
-    /// not respond.
+    /// The level that each server supports; `None` for a quorum member that did not respond. Filled
+    /// in by the active controller, never by the sender.
     #[serde(skip)]
     pub reports: BTreeMap<Server, Option<Report>>,
 }
@@ -109,8 +109,8 @@ pub(super) fn update(image: &ClusterImage, request: &UpdateFeatures) -> Outcome 
     }
     let next = FeatureLevels { epoch: current.epoch.saturating_add(1), levels };
     let target = next.level(JANUS_VERSION);
-    // Every server that could register supports the current level, and so all features that require
-    // it.
+    // Only a higher `janus.version` needs these checks: every registered server supports the
+    // current one, and so all features that it enables.
     if target > image.level() {
         let mut obstacles = unready_servers(image, request, target);
         obstacles.extend(misconfigured_topics(image));
@@ -151,8 +151,8 @@ fn unready_servers(image: &ClusterImage, request: &UpdateFeatures, target: Level
     reports.into_iter().filter_map(obstacle).collect()
 }
 
-/// Reserved topics that were created as ordinary ones. A coordinator always sets its topic's
-/// cleanup policy.
+/// Describes each topic that has a reserved internal name but was created as an ordinary topic.
+/// Such a topic has no `cleanup.policy`, which a coordinator always sets.
 fn misconfigured_topics(image: &ClusterImage) -> impl Iterator<Item = String> {
     let is_ordinary = |name: &&str| {
         let config = image.configs.get(&ConfigResource::Topic((*name).into()));
@@ -175,15 +175,15 @@ pub fn admit(image: &ClusterImage, command: &Command, sender: Level) -> Result<(
         )));
     }
     match command {
-        // These only need an active controller that can decode them; `confine` checks what they
-        // write.
+        // These commands are allowed at any level: only the active controller has to decode them,
+        // and `confine` checks the records that they produce.
         Command::UpdateFeatures(_) | Command::Recover(_) | Command::ElectReplica { .. } => Ok(()),
         _ => require(finalized, command.level()),
     }
 }
 
-/// Rejects a decision with a record that some server may be unable to read, and replaces an error
-/// that the sender cannot decode.
+/// Rejects an outcome that has a record above the finalized level, which some server may be unable
+/// to read. Replaces an error that is too new for the sender to decode.
 pub fn confine(image: &ClusterImage, outcome: Outcome, sender: Level) -> Outcome {
     let mut records = outcome.map_err(|error| match error.level() > sender {
         true => ControlError::InvalidRequest(error.to_string()),

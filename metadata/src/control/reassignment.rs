@@ -41,7 +41,8 @@ pub(super) fn elect_replica(
     if !state.image.is_active(broker) || !before.replicas.contains(&broker) {
         return Err(ControlError::EligibleLeadersNotAvailable);
     }
-    // The epoch of a batch is not covered by its CRC. Leave room for later elections.
+    // `log_epoch` comes from a record batch, whose CRC does not cover it, so it may be corrupt.
+    // Reject a value that leaves too few leader epochs for later elections.
     if log_epoch > before.leader_epoch.max(i32::MAX - 1_000_000) {
         return Err(ControlError::InvalidRequest(format!("invalid leader epoch {log_epoch}")));
     }

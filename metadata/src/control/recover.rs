@@ -1,4 +1,4 @@
-//! The steps of a recovery that the active controller decides.
+//! The active controller's part of a metadata recovery, which rebuilds a lost store.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The encoding of marks and checkpoints: version (1 byte), length (8), checksum (8), then
-//! postcard.
+//! The encoding of metadata summaries (`Mark`) and broker checkpoints: version (1 byte), length
+//! (8), checksum (8), then postcard.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;

@@ -17,7 +17,7 @@ const LOGS_MAX: usize = 1024;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
     pub position: Position,
-    /// See [`digest`].
+    /// The shortened hash of the image that the server saw; see [`digest`].
     pub digest: u64,
     pub(super) term: Option<SeenTerm>,
     pub(super) broker_epoch: i64,
@@ -27,7 +27,7 @@ pub struct Mark {
     pub(super) topics: Vec<Uuid>,
 }
 
-/// The latest term of a lineage.
+/// The latest controller term in the store's history, as the server saw it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct SeenTerm {
     pub(super) bootstrap_id: Uuid,
@@ -72,15 +72,16 @@ impl Mark {
         Self { directories, topics: topics.into_iter().take(LOGS_MAX).collect(), ..Self::default() }
     }
 
-    /// Topic ids and directory ids are random, so a store that was bootstrapped separately has none
-    /// of them.
+    /// Whether `image` has any of this summary's topic ids or directory ids. They are random, so a
+    /// store that was bootstrapped separately has none of them.
     pub(super) fn shares_ids_with(&self, image: &ClusterImage) -> bool {
         self.topics.iter().any(|id| image.topic_names.contains_key(id))
             || directories(image).any(|id| self.directories.contains(&id))
     }
 
-    /// A broker may move from a store without topics to one that has some, and registers its
-    /// directories there. Only a common registration shows that such a mark belongs to `image`.
+    /// Whether this summary may come from another store that never had topics. Shared directory ids
+    /// do not rule that out, because a broker that moves from such a store registers the same
+    /// directories again. Only a shared broker incarnation does.
     pub(super) fn may_be_from_unused_store(&self, image: &ClusterImage) -> bool {
         let is_registered = |seen: &SeenBroker| {
             image.brokers.get(&seen.id).is_some_and(|it| it.incarnation == seen.incarnation)

@@ -27,7 +27,8 @@ pub struct StoreState<'a> {
     /// The state that the active controller loaded at the start of its term. Only that controller
     /// knows it.
     pub start: Option<TermStart>,
-    /// The [`digest`] that the current term had at the offset of the mark, if known.
+    /// The image's [`digest`] at the offset that the server last saw, in the current controller
+    /// term, if known.
     pub digest_at_mark: Option<u64>,
 }
 
@@ -90,7 +91,8 @@ pub fn check(mark: &Mark, store: StoreState<'_>) -> Result<(), Conflict> {
     check_counters(mark, image)
 }
 
-/// A recovery skips generations and broker epochs.
+/// Whether the store went through a metadata recovery after `mark` was taken. A recovery shows as a
+/// jump in the generation or in the broker epochs.
 fn was_recovered_since(mark: &Mark, store: StoreState<'_>) -> bool {
     let skipped =
         store.image.last_broker_epoch.as_deref().is_some_and(|it| *it > mark.broker_epoch);
@@ -151,11 +153,13 @@ fn check_lineage(
     check_term_end(mark, terms.next().copied().or(uncommitted))
 }
 
-/// The term after the mark must have loaded everything up to the mark.
+/// Checks that `next`, the controller term after the one in `mark`, started with all the metadata
+/// that the server had seen.
 fn check_term_end(mark: &Mark, next: Option<TermStart>) -> Result<(), Conflict> {
     match next.filter(|it| it.epoch.generation == mark.position.epoch.generation) {
         Some(next) => check_reached(mark, next.offset, next.fingerprint),
-        // Each generation counts its own offsets.
+        // No later term in the same generation. Offsets of different generations are not
+        // comparable.
         None => Ok(()),
     }
 }

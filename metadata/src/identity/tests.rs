@@ -1,4 +1,5 @@
-//! Histories of stores, with and without a lineage.
+//! Tests of the check that a store continues the history that a server has seen, with and without a
+//! `Lineage`.
 
 use super::ConflictKind::{Edited, Empty, Foreign, Forked, Older};
 use super::*;
@@ -192,7 +193,8 @@ fn a_frame_detects_truncation_and_corruption_of_any_byte() {
     }
 }
 
-/// Controllers store marks and conflicts, and servers of different releases exchange them.
+/// The encoding must not change: controllers store these values, and servers of different releases
+/// exchange them.
 #[test]
 fn marks_and_conflicts_have_the_bytes_of_the_golden_file() {
     let line = |name: &str, bytes: Vec<u8>| {
