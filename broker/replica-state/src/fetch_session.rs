@@ -33,7 +33,7 @@ pub struct Entry<K, T> {
     /// The high watermark, last stable offset and log start offset of the last response.
     sent_offsets: Option<[i64; 3]>,
     is_suspended: bool,
-    /// The last round in which this partition was a candidate.
+    /// The value of `Session::round` when this partition was last selected for checking.
     round: u64,
 }
 
@@ -49,7 +49,7 @@ impl<K, T> Entry<K, T> {
     }
 
     /// Skips this partition until a request names it again. A follower that has received records
-    /// reports its new position only after a sync that is due, and must not receive them again
+    /// may have to sync them before it reports its new position, and must not receive them again
     /// meanwhile.
     pub fn suspend(&mut self) {
         self.is_suspended = true;
@@ -61,7 +61,7 @@ impl<K, T> Entry<K, T> {
 pub enum ReadOutcome {
     /// The reader has caught up. The partition is checked again when one of its offsets changes.
     Complete,
-    /// Records were sent. They may not have arrived until the reader advances its fetch offset.
+    /// Records were sent. Only a higher fetch offset from the reader confirms that they arrived.
     Served,
     /// Records are available, but did not fit into this response.
     LeftOut,
@@ -76,7 +76,7 @@ pub struct Session<K, T> {
     /// Counts the calls of [`Session::candidates`].
     round: u64,
     left_out: VecDeque<u32>,
-    /// The partitions that were served, or that the request names.
+    /// The partitions that returned records in the last fetch, or that the current request names.
     hot: VecDeque<u32>,
 }
 

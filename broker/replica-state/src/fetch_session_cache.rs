@@ -18,7 +18,8 @@ pub struct SessionCache<S> {
 #[derive(Debug)]
 struct Slot<S> {
     session: S,
-    /// A follower's session is not evicted for a client's.
+    /// Whether the session belongs to a follower. If so, it is never evicted for a client's
+    /// session.
     follower: bool,
     last_used_ms: i64,
 }

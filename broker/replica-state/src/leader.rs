@@ -61,11 +61,13 @@ pub struct Peers<'a> {
     pub now_ms: i64,
     /// `replica.lag.time.max.ms`
     pub lag_max_ms: i64,
-    /// A broker that has not fetched for longer than this and is still active is alive, because a
-    /// dead one would have been fenced by now.
+    /// How long a broker can go without fetching before it would be fenced if it were dead. One
+    /// that is silent for longer and still unfenced is therefore alive, but cannot reach this
+    /// broker.
     pub silence_max_ms: i64,
-    /// The broker session timeout. It is at least one long poll shorter than `silence_max_ms`, so a
-    /// broker that fetched within it did not lose its connection together with a silent one.
+    /// The broker session timeout. A follower that fetched within this time counts as connected. It
+    /// is at least one long poll shorter than `silence_max_ms`, so that followers that were cut off
+    /// together never look like one silent and one connected follower.
     pub session_ms: i64,
     /// Whether a broker is active and registered with the given broker epoch (-1 matches any).
     pub is_active: &'a dyn Fn(BrokerId, i64) -> bool,
@@ -89,7 +91,8 @@ impl Peers<'_> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IsrChange {
     Nothing,
-    /// A follower has caught up and may join once it is active under the epoch of its fetch.
+    /// A follower has caught up, but can join the ISR only once the metadata shows its broker as
+    /// active, with the broker epoch that its Fetch request carried.
     Waits,
     Propose(BTreeSet<BrokerId>),
 }
@@ -286,9 +289,9 @@ impl Leader {
         if may_leave { silent } else { Vec::new() }
     }
 
-    /// The active ISR without this leader, to propose when no active follower reaches the leader
-    /// any more. `None` if the fault may be a follower's, or if the remaining ISR would be too
-    /// small (`docs/internals/decisions/015-isolated-leaders.md`).
+    /// The new ISR with which an isolated leader gives up its leadership: the active members other
+    /// than itself. `None` unless all active followers, and at least two, have stopped fetching, or
+    /// if that ISR would be too small (`docs/internals/decisions/015-isolated-leaders.md`).
     pub(crate) fn handover(&self, min_isr: usize, peers: &Peers<'_>) -> Option<BTreeSet<BrokerId>> {
         let is_silent = |id: BrokerId| peers.is_silent(id, self.since_ms);
         if self.active(peers).count() < SILENT_FOLLOWERS_MIN || !self.active(peers).all(is_silent) {
@@ -331,8 +334,8 @@ impl Leader {
 }
 
 impl Follower {
-    /// Records below the leader's log start are deleted, and may have diverged: a follower that
-    /// still has them must not become eligible to lead.
+    /// Whether the follower may join the ISR. It must also have deleted its records below the
+    /// leader's log start offset: they may have diverged, and it would serve them if elected.
     fn has_caught_up(&self, high_watermark: i64, epoch_start_offset: i64) -> bool {
         self.has_log_start && self.log_end_offset >= high_watermark.max(epoch_start_offset)
     }

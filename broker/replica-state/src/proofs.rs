@@ -14,7 +14,7 @@ pub struct UnassignedLog {
     pub partition: i32,
     /// The leader epoch of its last record.
     pub last_epoch: Option<i32>,
-    /// A leader was found to lack some of its committed records.
+    /// Whether the log may be the last copy of committed records, because a leader lacked them.
     pub is_held: bool,
 }
 
@@ -22,11 +22,12 @@ pub struct UnassignedLog {
 pub enum Disposal {
     TopicDeleted,
     Reassigned,
-    /// Keep it as a stray.
+    /// Keep the log on disk without serving it (as a "stray").
     Keep,
 }
 
-/// An index of the tombstones that concern one broker.
+/// An index of the controller's deletion proofs for one broker: records of topic deletions,
+/// reassignments and unclean elections, which determine whether a log may be deleted.
 #[derive(Debug, Default)]
 pub struct Proofs {
     deleted: BTreeSet<Uuid>,
@@ -43,7 +44,7 @@ impl Proofs {
         proofs
     }
 
-    /// Whether the index has outgrown the metadata, and should be rebuilt.
+    /// Whether the index has far more entries than the metadata retains, and should be rebuilt.
     pub fn is_full(&self) -> bool {
         self.deleted.len() + self.reassigned.len() + self.unclean.len() > 10 * DELETION_PROOFS_MAX
     }

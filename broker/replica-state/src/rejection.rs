@@ -1,4 +1,5 @@
-//! The reasons for which a replica rejects a request, one for each reaction of the sender.
+//! The reasons for which a replica rejects a request. Each requires a different reaction from the
+//! sender.
 
 /// An error that follows from the replica's role, leader epoch or ISR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

@@ -70,9 +70,9 @@ pub struct IsrProposal {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposed {
     Nothing,
-    /// A follower has caught up, but the metadata does not yet show its broker as active in the
-    /// broker epoch of its fetch. Further fetches change nothing, so check again when the metadata
-    /// changes.
+    /// A follower has caught up, but the metadata does not yet show its broker as active with the
+    /// broker epoch that its Fetch request carried. Further fetches change nothing, so check again
+    /// when the metadata changes.
     Waits,
     Change(IsrProposal),
 }
@@ -206,8 +206,8 @@ impl<P, R> Replica<P, R> {
                 leader.update(partition, now_ms);
             }
             _ => {
-                // A re-elected leader keeps the offset: those acks=1 records may still be
-                // unreplicated.
+                // A re-elected leader keeps `leader_only_ack_offset`: the records that it
+                // acknowledged with acks=1 may still be unreplicated.
                 if !matches!(self.role, Role::Leader(_)) {
                     self.leader_only_ack_offset = 0;
                 }
@@ -422,7 +422,7 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// Sets the removal bound that this follower has received from its leader.
+    /// Stores how far the other replicas have compacted their logs, as reported by the leader.
     pub fn set_removal_bound(&mut self, offset: i64) {
         self.removal_bound = offset;
     }
@@ -520,7 +520,8 @@ impl<P, R> Replica<P, R> {
         }
     }
 
-    /// `index` is the reader's own number for this partition. Returns the key of the subscription.
+    /// Subscribes `reader` to offset changes, and returns the key of the subscription. `index` is
+    /// the reader's own number for this partition.
     pub fn subscribe(&mut self, reader: R, index: u32, moves: Moves) -> usize {
         self.readers.subscribe(reader, index, moves)
     }

@@ -1,8 +1,8 @@
 //! Decides whether a follower may truncate the records that its leader lacks.
 //!
 //! If it may not, the follower halts: it fetches nothing more in this leader epoch. After an
-//! unclean election, or with an operator's consent, the broker then copies the records to a stray,
-//! truncates, and resumes.
+//! unclean election, or with an operator's consent, the broker then copies the records to a
+//! separate log that is not served (a "stray"), truncates, and resumes.
 
 use mutants::Mutant;
 
@@ -14,32 +14,34 @@ pub struct FollowerLog {
     pub high_watermark: i64,
     /// The leader epoch of the last record.
     pub last_epoch: Option<i32>,
-    /// An earlier leader lacked the committed records from this offset on.
+    /// The offset from which this log may be the last copy of committed records, because an earlier
+    /// leader lacked them.
     pub hold: Option<i64>,
     pub is_compacted: bool,
 }
 
 impl FollowerLog {
-    /// A leader that replicated a compacted log has not seen the epochs whose records were all
-    /// superseded, and reports a divergence although it lacks nothing. The last common epoch ends
-    /// at `leader_end_offset` in its log.
+    /// Whether compaction may explain a reported divergence. If compaction removed all records of
+    /// an epoch before the leader replicated them, the leader does not know that epoch, although it
+    /// lacks no data. `leader_end_offset` is where the last common epoch ends in the leader's log.
     pub fn may_differ_by_compaction(&self, leader_end_offset: i64) -> bool {
         self.is_compacted && self.hold.is_none() && leader_end_offset >= self.high_watermark
     }
 }
 
-/// The leader of `leader_epoch` lacks this follower's records from `offset` on.
+/// Why a follower has stopped fetching: the leader of `leader_epoch` lacks its possibly committed
+/// records from `offset` on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Halt {
     pub leader_epoch: i32,
     pub offset: i64,
-    /// See [`FollowerLog::may_differ_by_compaction`]. The follower keeps a stray and resumes by
-    /// itself.
+    /// Whether compaction may explain the divergence ([`FollowerLog::may_differ_by_compaction`]).
+    /// The follower then saves a copy of the records, truncates, and resumes without an operator.
     pub by_compaction: bool,
 }
 
-/// Checks Fetch responses. The methods named after a response return the offset at which to halt,
-/// or `None` if the follower may proceed.
+/// Checks whether acting on a Fetch response could delete committed records. `diverged`,
+/// `out_of_range` and `accepted` return the offset at which to halt, or `None` to proceed.
 #[derive(Debug, Default)]
 pub struct TruncationGuard {
     unclean_epoch: Option<i32>,

@@ -36,7 +36,8 @@ impl CheckpointOffsets {
     const LOST: Self =
         Self { high_watermark: 0, recovery_point: -1, log_start_offset: 0, cleaned_offset: None };
 
-    /// For a log without checkpoints. Recovery must not mistake the gaps of compaction for lost
+    /// The offsets to assume for a log without checkpoint entries. The recovery point is the start
+    /// of the active segment, so that log recovery does not mistake gaps from compaction for lost
     /// data.
     pub(super) fn unknown(summary: &Summary) -> Self {
         Self { recovery_point: summary.active_base_offset, ..Self::default() }
@@ -71,8 +72,8 @@ pub struct LogDirectory {
     /// The broker epoch of the clean shutdown marker, or -1 if Apache Kafka wrote none into it.
     /// With a marker, no log needs recovery.
     pub clean_epoch: Option<i64>,
-    /// Whether no broker has used this directory yet. It may replace a lost disk, whose replicas
-    /// are then unknown.
+    /// Whether no broker has used this directory yet. If so, it may be the replacement for a failed
+    /// disk, and there is no record of which replicas that disk held.
     pub(super) is_new: bool,
     /// The ids of all of `log.dirs` when the broker last ran with this directory.
     pub(super) last_log_dirs: Option<Vec<Uuid>>,
@@ -84,8 +85,9 @@ struct Contents {
     checkpointed: BTreeMap<Name, CheckpointOffsets>,
     /// Which of [`FILES`] have to be rewritten.
     stale: [bool; FILES.len()],
-    /// Whether writes are deferred. A checkpoint file would imply that the directory is not new,
-    /// and that it never held the replicas that the file omits.
+    /// Whether writing the checkpoint files is postponed until [`LogDirectory::release`]. If a new
+    /// directory got them earlier, the next start would take lost replicas for ones that never
+    /// existed.
     defers_writes: bool,
 }
 
@@ -148,8 +150,9 @@ impl LogDirectory {
         self.high_watermarks.lock().expect("no panic under this lock")
     }
 
-    /// Records `log.dirs`. That erases the evidence of a missing directory, so the entries of lost
-    /// replicas are made durable first.
+    /// Stores the ids of the current `log.dirs` in this directory. The old list is the only
+    /// evidence of a missing directory, so the checkpoint entries of lost replicas are synced
+    /// first.
     pub(super) fn record_log_dirs(&self, ids: &[Uuid]) -> Result<(), StorageError> {
         if self.last_log_dirs.as_deref() == Some(ids) {
             return Ok(());

@@ -19,8 +19,8 @@ struct Contact {
     previous_burst_ms: Option<i64>,
 }
 
-/// Fetch requests within this window are one burst. A leader that resumes from a pause reads its
-/// backlog in one.
+/// Fetch requests within this window count as one burst. A leader that resumes from a pause reads
+/// all its queued requests in a single burst.
 const BURST_MS: i64 = 100;
 
 impl Contacts {
@@ -34,8 +34,8 @@ impl Contacts {
         }
     }
 
-    /// Whether the follower sent two bursts of Fetch requests since `since_ms`. One may be stale,
-    /// from a socket buffer.
+    /// Whether the follower sent two bursts of Fetch requests since `since_ms`. A single burst
+    /// proves nothing, because it may consist of old requests from a socket buffer.
     pub fn keeps_fetching(&self, broker: BrokerId, since_ms: i64) -> bool {
         let previous = self.lock().get(&broker).and_then(|it| it.previous_burst_ms);
         previous.is_some_and(|at_ms| at_ms >= since_ms)

@@ -1,4 +1,5 @@
-//! Logs that leave service. They are deleted if [`Proofs`] allows it, and otherwise become strays.
+//! Disposes of logs that this broker no longer serves. A log is deleted if [`Proofs`] shows that
+//! this is safe. Otherwise it becomes a stray: a log that stays on disk but is not served.
 
 use std::collections::BTreeSet;
 
@@ -13,16 +14,17 @@ use super::Replicas;
 use super::checkpoints::{CheckpointOffsets, Name};
 use super::stray_store::{names_in, remove_files};
 
-/// The evidence of deletions in a metadata update, beyond the tombstones in its image.
+/// What a metadata update reveals about deleted topics and removed replicas, in addition to the
+/// deletion proofs that are stored in its image.
 pub struct Evidence<'a> {
-    /// The previous image, if it came from the same stream. The update then consists of that
-    /// controller's decisions.
+    /// The previous image, if it came over the same metadata stream. Any difference from it is then
+    /// a decision of that controller, and so proves a deletion.
     pub continues: Option<&'a ClusterImage>,
-    /// The deletion proofs that the active controller created in its term but could not store.
+    /// The records of deletions that the active controller made in its term but could not store.
     pub deletion_proofs: &'a [DeletionProof],
 }
 
-/// The directory of a closed log that must be deleted or renamed to a stray.
+/// The directory of a closed log that must be deleted, or renamed and kept unserved (a stray).
 pub(super) struct Departure {
     /// Index into `log.dirs`.
     pub(super) directory: usize,
@@ -35,11 +37,13 @@ pub(super) struct Departure {
 }
 
 impl Replicas {
-    /// Collects the proofs of an update. Call it before [`Replicas::apply`].
+    /// Collects the evidence in a metadata update that allows logs to be deleted. Call it before
+    /// [`Replicas::apply`].
     pub fn learn(&self, image: &ClusterImage, records: &[Record], evidence: &Evidence<'_>) {
         let me = self.options.me;
         let mut proofs = self.proofs();
-        // The decisions of another controller may have been lost in a metadata recovery.
+        // Rebuild from the image on a new metadata stream: a metadata recovery may have undone the
+        // deletions that the previous controller reported.
         if evidence.continues.is_none() || proofs.is_full() {
             *proofs = Proofs::of(image, me);
         }
@@ -56,7 +60,7 @@ impl Replicas {
         }
     }
 
-    /// Describes the departure of a log that was not open.
+    /// Builds the [`Departure`] for a log that was not open.
     pub(super) fn departure(&self, directory: usize, name: Name, reason: Reason) -> Departure {
         let checkpointed = self.directories()[directory].checkpointed(&name);
         Departure { directory, name, reason, checkpointed, summary: None }
@@ -98,7 +102,8 @@ impl Replicas {
             Some(id) if self.proofs().is_deleted(image, id) => {
                 return delete(partition_log::Reason::TopicDeleted);
             }
-            // An empty log of a lost topic is kept: it shows that the partition existed.
+            // Delete an empty log, unless its topic may only be missing from the metadata: then the
+            // log shows that the partition existed.
             None if stray::is_blank(&path) => return delete(partition_log::Reason::Empty),
             _ => {}
         }
@@ -140,7 +145,7 @@ impl Replicas {
         }
     }
 
-    /// Deletes the strays whose proof has arrived since they were set aside.
+    /// Deletes the strays (logs kept but not served) that the metadata now proves safe to delete.
     pub(super) fn delete_proven_strays(&self, image: &ClusterImage) {
         let proven = self.stray_store.filter_map(|entry| {
             let stray = &entry.stray;

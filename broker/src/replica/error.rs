@@ -12,8 +12,8 @@ pub enum ReplicaError {
     NotLeader,
     #[error("no such partition on this broker")]
     UnknownTopicOrPartition,
-    /// Only a coordinator may write to an internal topic. It would miss a client's records, and the
-    /// next coordinator would load them as valid state.
+    /// Only a coordinator may write to an internal topic. The current coordinator would not see a
+    /// client's records, and the next one would load them as valid state.
     #[error("cannot append to an internal topic")]
     InternalTopic,
     #[error("unknown topic id")]
@@ -41,10 +41,11 @@ pub enum ReplicaError {
     /// The transaction coordinator does not allow the batch.
     #[error("{}", .0.message())]
     Transaction(ErrorCode),
-    /// Reported as `NOT_ENOUGH_REPLICAS`, which every client retries.
+    /// The transaction could not be verified with its coordinator. Reported as
+    /// `NOT_ENOUGH_REPLICAS`, which every client retries.
     #[error("cannot verify that the partition is part of the transaction: {}", .0.name())]
     Unverifiable(ErrorCode),
-    /// Only fetchers see this.
+    /// The follower has stopped replicating. Only replica fetchers get this error, never clients.
     #[error("the follower is halted because its leader lacks committed records")]
     Halted,
     #[error("storage: {0}")]

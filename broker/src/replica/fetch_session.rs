@@ -39,8 +39,8 @@ pub struct FetchSession {
     moves: Moves,
     pub signal: Arc<Signal>,
     partitions: Session<SessionKey, Hosted>,
-    /// Whether the partitions are subscribed to. That takes every partition's lock, so a request
-    /// without a session subscribes only when it has to wait.
+    /// Whether the session subscribes to offset changes of its partitions. That takes every
+    /// partition's lock, so a request without a session subscribes only when it has to wait.
     subscribes: bool,
     /// The ACLs at the previous fetch.
     acls: Option<Acls>,
@@ -85,8 +85,8 @@ impl FetchSession {
         }
     }
 
-    /// Subscribes a request without a session to its partitions before it waits. Returns false if
-    /// they were subscribed to already.
+    /// Subscribes to offset changes of all partitions, before a request without a session waits.
+    /// Returns false if the subscriptions already exist.
     pub fn subscribe_all(&mut self) -> bool {
         let first = !self.subscribes;
         if first {

@@ -1,14 +1,14 @@
 //! A replica fetcher: one task that replicates partitions from one leader broker, over one
 //! connection and one incremental fetch session.
 //!
-//! A fetch offset acknowledges all records below it. So a partition that needs a sync is named
+//! A fetch offset acknowledges all records below it. So a partition that needs a sync is requested
 //! again only after the sync, while the others continue. When partitions are added during a long
-//! poll, the next request is sent at once. The leader then responds to the waiting one, so that a
-//! new topic does not wait for the poll to end.
+//! poll, the next request is sent at once. That makes the leader answer the pending poll, so that a
+//! new topic does not wait for it to time out.
 //!
-//! For compacted topics, two tagged fields that Kafka uses only in its metadata quorum carry the
-//! progress of compaction: `HighWatermark` in the request is the follower's, and
-//! `SnapshotId.EndOffset` in the response that of all other replicas.
+//! For compacted topics, two tagged fields that Kafka uses only in its metadata quorum are reused:
+//! `HighWatermark` in the request says how far the follower has compacted its log, and
+//! `SnapshotId.EndOffset` in the response says how far all other replicas have.
 
 mod manager;
 mod throttling;
@@ -48,7 +48,8 @@ const WRONG_PEER_LOG_INTERVAL: Duration = Duration::from_secs(30);
 const STORAGE_ERROR_BACKOFF: Duration = Duration::from_secs(2);
 /// The timeout of a Fetch request, in addition to its `max_wait_ms`.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the fetcher checks whether a halted replica has resumed.
+/// How often the fetcher checks whether a halted replica (one that refused to truncate committed
+/// records) has resumed.
 const HALT_POLL: Duration = Duration::from_millis(100);
 const REQUESTS_IN_FLIGHT: usize = 2;
 const UNKNOWN_OFFSET: i64 = -1;
@@ -85,11 +86,12 @@ struct Following {
     /// The log start offset that was last sent to the leader. The leader completes DeleteRecords
     /// only when its followers have deleted the records too.
     sent_log_start_offset: i64,
-    /// The leader's fetch session includes this partition.
+    /// Whether the leader's fetch session includes this partition.
     in_session: bool,
-    /// The leader has sent records, and skips this partition until a request names it.
+    /// Whether the leader has sent records, and so skips this partition until a request names it.
     is_suspended: bool,
-    /// Responses are ignored until a request reports the position after the sync.
+    /// Whether the log is waiting for a sync. Responses for this partition are ignored until a
+    /// request reports the position after the sync.
     awaits_flush: bool,
     fork_check: ForkCheck,
     retry: Duration,
@@ -123,7 +125,8 @@ struct Fetcher {
     in_flight: VecDeque<u64>,
 }
 
-/// The comparison of a follower's last batch with the leader's (`partition/fork.rs`).
+/// The progress of checking that the follower's last batch equals the leader's, which is needed
+/// after a metadata recovery (`partition/fork.rs`).
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ForkCheck {
     Due,
@@ -133,7 +136,8 @@ enum ForkCheck {
 }
 
 impl Following {
-    /// The offset and epoch to fetch in place of the log end, if any.
+    /// If the last batch must be compared with the leader's, returns the offset and leader epoch of
+    /// the last record, to fetch instead of the log end.
     fn begin_fork_check(&mut self) -> Option<(i64, i32)> {
         if self.fork_check == ForkCheck::Done {
             return None;
@@ -158,8 +162,8 @@ impl Following {
         }
         let truncated = self.partition.truncate_fork(self.leader_epoch, &fetched)?;
         self.fork_check = if truncated { ForkCheck::Due } else { ForkCheck::Done };
-        // A session sends the high watermark and the log start offset only once, so the partition
-        // joins it again.
+        // Remove the partition from the session and add it again: a session sends an unchanged high
+        // watermark and log start offset only once, and this response was not applied.
         Ok(PartitionOutcome::Delayed { backoff: Duration::ZERO })
     }
 }
@@ -400,7 +404,8 @@ impl Fetcher {
             };
             if position.awaits_flush {
                 following.awaits_flush = true;
-                // Otherwise the leader would keep serving the previous position.
+                // Remove the partition from the session during the sync, or the leader would keep
+                // serving the previous fetch offset.
                 if !following.is_suspended && std::mem::take(&mut following.in_session) {
                     self.forgotten.insert(key);
                 }
@@ -434,7 +439,8 @@ impl Fetcher {
             });
         }
         let is_held_back = self.throttled_until.is_some() || !self.flushes.is_empty();
-        // Without a session, the leader would respond at once.
+        // Skip a request without partitions if there is no session, since the leader would respond
+        // at once, or if one is in flight and there is nothing to remove from the session.
         let is_useless = self.session_epoch == 0 && is_held_back
             || !self.in_flight.is_empty() && self.forgotten.is_empty();
         if topics.is_empty() && is_useless {
@@ -499,7 +505,8 @@ impl Fetcher {
                     continue;
                 }
                 if request < following.positioned_by {
-                    // The leader's high watermark does not apply to a log that may still diverge.
+                    // This response is for an outdated fetch offset, so use only its offsets, and
+                    // not even those if this log may still diverge from the leader's.
                     if data.error_code != ErrorCode::None.code()
                         || data.diverging_epoch.end_offset >= 0
                         || matches!(following.fork_check, ForkCheck::Fetching(_))
@@ -520,8 +527,8 @@ impl Fetcher {
                         self.stale.insert(key);
                     }
                     PartitionOutcome::Delayed { backoff } => {
-                        // A request in flight names the old position, which a resumed replica no
-                        // longer has.
+                        // Ignore the responses to requests in flight: they are for the old fetch
+                        // offset, and a halted replica truncates its log before it resumes.
                         following.since_request = self.requests_sent + 1;
                         let due = Instant::now() + following.retry.max(backoff);
                         following.retry = (following.retry * 2).min(RETRY_MAX);

@@ -1,8 +1,9 @@
-//! Followers that stopped replicating because their leader lacks records that are, or may be,
-//! committed.
+//! Halted followers: they stopped replicating because their leader lacks records that are, or may
+//! be, committed.
 //!
-//! The fetcher only notes the halt. This task reports it or, after an unclean election, copies the
-//! records to a stray and truncates the log, which takes too long for a fetcher.
+//! The fetcher only flags the halt, because the rest takes too long. A background task reports it
+//! or, after an unclean election, copies the records to a separate log that is not served (a
+//! "stray") and truncates the replica.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -19,7 +20,7 @@ use crate::control::Images;
 const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
 /// How often halted replicas are checked against the metadata.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// Backoff after a failed copy, which may have filled the disk temporarily.
+/// Backoff after a failed attempt to copy the records, which may have filled the disk temporarily.
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The replicas that halted, each with the halt that was last reported.
@@ -29,7 +30,7 @@ type Registry = BTreeMap<ReplicaKey, (Arc<Partition>, Option<Halt>)>;
 pub(super) struct Halts {
     registry: Mutex<Registry>,
     added: Notify,
-    /// Keeps an operator and the task from copying the same records.
+    /// Keeps an operator's command and the background task from copying the same records.
     copying: Mutex<()>,
 }
 
@@ -74,7 +75,8 @@ impl Replicas {
         }
     }
 
-    /// Returns whether everything succeeded.
+    /// Reports each halted replica, or resumes it if that is allowed. Returns false after a
+    /// failure.
     fn check_halted(&self, image: &ClusterImage) -> bool {
         let by_default =
             dynamic_settings(&self.options.settings, image, self.options.me).bool(UNCLEAN_ELECTION);

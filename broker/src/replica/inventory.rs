@@ -14,7 +14,7 @@ use super::topic_config::TopicConfigs;
 type Logs = BTreeMap<(Uuid, i32), ReplicaLog>;
 
 impl Replicas {
-    /// `image` must have been applied. May read the disk.
+    /// Lists the logs of this broker. `image` must have been applied. May read the disk.
     pub fn inventory(&self, image: &ClusterImage) -> io::Result<Logs> {
         let mut logs = Logs::new();
         if !self.has_recovered() {
@@ -38,8 +38,8 @@ impl Replicas {
         Ok(logs)
     }
 
-    /// Records the retention of partitions whose recovered state is in doubt, if `superseded`
-    /// retained more than `image` does.
+    /// For partitions that await an election after a metadata recovery: if the metadata from before
+    /// it (`superseded`) retained more data than `image`, adds the longer retention to `logs`.
     pub fn compare_retention(
         &self,
         image: &ClusterImage,
@@ -81,8 +81,8 @@ impl Replicas {
         Ok(())
     }
 
-    /// Adds the strays that become the log again if their partition is assigned to this broker. Of
-    /// several for one partition, it reports the most complete.
+    /// Adds the strays (logs kept but not served) that would be used again if their partition were
+    /// assigned to this broker. Of several for one partition, it reports the most complete.
     fn add_strays(&self, logs: &mut Logs) {
         for stray in self.strays().into_iter().filter(|it| it.reason.returns()) {
             let Some(id) = stray.topic_id else { continue };

@@ -166,9 +166,9 @@ impl IsrChanges {
         self.contacts.last_ms(broker).map_or(controller_since_ms, |it| it.max(controller_since_ms))
     }
 
-    /// The time without a fetch after which an unfenced broker must be alive. It assumes that all
-    /// brokers have this broker's session timeout, and is unlimited while this broker has no valid
-    /// lease.
+    /// How long a broker can go without fetching before it would be fenced if it were dead. Assumes
+    /// that all brokers have this broker's session timeout. Unlimited while this broker's own lease
+    /// from the controller is not valid.
     fn silence_max_ms(&self, now_ms: i64) -> i64 {
         match self.lease.session_ms() {
             _ if mutants::active(Mutant::LeadWithoutFollowers) => i64::MAX,
@@ -179,8 +179,8 @@ impl IsrChanges {
         }
     }
 
-    /// Whether an active broker has stopped fetching since the last call. That includes brokers
-    /// that follow no partition of this one, because each partition considers only its own
+    /// Whether an active broker has stopped fetching since the last call. Brokers that replicate
+    /// nothing from this one count too, which is harmless: each partition considers only its own
     /// replicas.
     fn any_broker_fell_silent(&self, changes: &mut Changes) -> bool {
         let now_ms = monotonic_ms();

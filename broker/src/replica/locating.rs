@@ -1,4 +1,5 @@
-//! Finds the log of a replica among the log directories and the strays. Changes nothing.
+//! Finds the log of a replica in the log directories, including among the strays (logs that were
+//! kept but not served). Changes nothing.
 
 use std::path::PathBuf;
 
@@ -16,7 +17,7 @@ use super::{ReplicaKey, Replicas};
 pub(super) enum Location {
     /// In this one of `log.dirs`. `has_topic_id`: its `partition.metadata` was read and matches.
     Log { directory: usize, has_topic_id: bool },
-    /// In a stray. `replaces_blank`: an empty log had taken its place.
+    /// In a stray (a log that was set aside). `replaces_blank`: an empty log had taken its place.
     Stray { entry: Box<Entry>, replaces_blank: bool },
     /// The replica never had records, as far as this broker can tell.
     New,
@@ -48,8 +49,9 @@ impl Replicas {
                 // The first sync of a log makes its topic id durable. Before that, a directory
                 // without one may belong to a deleted topic that a power loss brought back.
                 Ok(None) if was_synced() => logs.push((at, false)),
-                // The same applies to a torn topic id. A sole replica keeps its log, and completes
-                // the file when it opens the log.
+                // A partially written topic id in a log that was never synced may also be a deleted
+                // topic's. An unreplicated log is kept anyway, and the file is completed when the
+                // log is opened.
                 Err(_)
                     if is_replicated
                         && !was_synced()
@@ -63,7 +65,8 @@ impl Replicas {
         }
         let returning = chosen.or_else(|| {
             let entry = self.stray_store.returning(key).pop()?;
-            // A stray is no substitute for a later log that was lost.
+            // Do not restore a set-aside log if a checkpoint shows that the replica had records
+            // beyond its end.
             let is_later = |it: CheckpointOffsets| {
                 it.recovery_point.max(it.high_watermark) > entry.stray.end_offset
             };

@@ -16,9 +16,10 @@ use super::stray_store::{names_in, remove_files};
 use super::{Partition, ReplicaKey, Replicas, maintenance};
 use crate::clock::now_ms;
 
-/// Once a pass copies at most this many bytes, the final pass runs under the partition's lock.
+/// Once a copy pass transfers at most this many bytes, the rest is copied under the partition's
+/// lock.
 const LAST_PASS_BYTES: u64 = 4 << 20;
-/// A copy that has not caught up after so many passes is slower than the producers.
+/// The maximum number of copy passes. A move that needs more cannot keep up with the producers.
 const PASSES_MAX: usize = 100;
 const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -154,7 +155,8 @@ impl Replicas {
             .copy(job, &mut future)
             .and_then(|()| self.switch(key, job, &mut future, &mut is_committed));
         if !is_committed {
-            // A complete copy that is left behind would be outdated at the next start.
+            // Delete the copy in the target directory: if it is complete, the next start could use
+            // it although it is outdated by then.
             future.discard().inspect_err(|error| self.disks().fail(error))?;
         }
         moved
@@ -191,8 +193,8 @@ impl Replicas {
         Err(MoveError::TooSlow)
     }
 
-    /// Completes the copy and makes it the replica's log. Sets `is_committed` once the copy may be
-    /// the only log.
+    /// Copies the rest of the log and switches the replica to the target directory. Sets
+    /// `is_committed` once the original may be gone, after which the copy must not be discarded.
     fn switch(
         &self,
         key: ReplicaKey,
@@ -240,8 +242,8 @@ impl Replicas {
         Ok(())
     }
 
-    /// At startup: discards a copy whose original is current, and otherwise makes a complete one
-    /// the log.
+    /// At startup, handles the copies left by interrupted moves: discards a copy if the original
+    /// log is still current, and otherwise makes it the replica's log if it is complete.
     pub(super) fn finish_interrupted_moves(&self) {
         for directory in self.directories() {
             let finish = |file: String| {
@@ -251,8 +253,8 @@ impl Replicas {
                 let holders =
                     self.directories().iter().filter(|it| it.path.join(&copy.name).is_dir());
                 let holders: BTreeSet<Uuid> = holders.map(|it| it.id).collect();
-                // If the broker ran without this directory, the other log may be a later and
-                // incomplete one.
+                // An existing log normally wins over the copy. But if the broker last ran without
+                // this directory, that log may have been created since and be incomplete.
                 let is_superseded = holders.contains(&directory.id)
                     || !(holders.is_empty() || copy.is_complete && self.was_left_out(directory));
                 match (is_superseded, copy.is_complete) {

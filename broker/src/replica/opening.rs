@@ -62,7 +62,7 @@ fn worth_of(state: &metadata::Partition, me: BrokerId) -> Criticality {
         true if state.leader == Some(me) || counted_on().all(|id| *id == me) => {
             Criticality::Irreplaceable
         }
-        // After a recovery the ISR is empty.
+        // After a metadata recovery the ISR is empty, so a sole replica is not listed in it.
         false if *state.replicas == [me] => Criticality::Irreplaceable,
         false if !state.isr.is_empty() => Criticality::Replaceable,
         _ => Criticality::LeaderCandidate,
@@ -88,8 +88,8 @@ impl Opening {
 }
 
 impl Replicas {
-    /// Opens the logs of partitions assigned to this broker, in parallel. `chosen` are strays that
-    /// replace a log.
+    /// Opens the logs of partitions assigned to this broker, in parallel. `chosen` are the strays
+    /// (set-aside logs) that an operator has selected to replace a replica's log.
     pub(super) fn open(
         &self,
         image: &ClusterImage,
@@ -168,8 +168,8 @@ impl Replicas {
         })
     }
 
-    /// An old entry of the same name must not apply to a new log, and a returning stray gets its
-    /// own entry back.
+    /// Removes old checkpoint entries that have the name of a new log, and writes the entries of
+    /// set-aside logs (strays) that are being restored.
     fn reset_checkpoints(&self, openings: &[Opening], lost: Vec<Name>) -> Result<(), StorageError> {
         self.directories()[0].record_lost(lost)?;
         let new: BTreeSet<Name> =
@@ -222,8 +222,8 @@ impl Replicas {
             directory.high_watermarks().recover(*key, &log, checkpointed.high_watermark);
         if let Location::Stray { replaces_blank, .. } = location {
             high_watermark = high_watermark.max(checkpointed.high_watermark);
-            // The leader may still have such an empty log, and the stray's high watermark may be
-            // unknown.
+            // Protect the whole restored log from truncation: it replaces an empty log, the
+            // leader's may be empty too, and the restored high watermark may be unknown.
             if *replaces_blank {
                 log.set_hold(Some(log.log_start_offset()))?;
             }
@@ -272,8 +272,8 @@ impl Replicas {
             },
         });
         match opened {
-            // These errors do not indicate a corrupt log. For a new log, the disk rejected a write,
-            // unless a file has the log's name.
+            // These errors do not mean that the log is corrupt. If creating a new log fails, the
+            // disk is at fault, unless a regular file occupies the directory's name.
             Err(LogError::Storage(error))
                 if opening.is_new() && !path.is_file()
                     || error.is_out_of_space()

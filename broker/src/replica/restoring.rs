@@ -1,4 +1,5 @@
-//! Operator commands on strays: list, delete, adopt and restore. All functions here block.
+//! Operator commands on strays (logs that are kept but not served): list, delete, adopt and
+//! restore. All functions here block.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,12 +14,12 @@ use super::stray_store::Entry;
 use super::{ReplicaError, ReplicaKey, Replicas, StrayError};
 use crate::clock::now_ms;
 
-/// A request to lead a partition with a stray or a halted replica. Dropping it withdraws the
-/// request.
+/// An operator's request that this broker lead a partition with the records of a stray or of its
+/// halted follower. Dropping it withdraws the request.
 pub struct Replacement {
     key: ReplicaKey,
     stray: Option<StrayId>,
-    /// The election must start a later epoch than this.
+    /// The election must start a leader epoch above this one.
     pub log_epoch: i32,
 }
 
@@ -99,8 +100,9 @@ impl Replicas {
         Ok(self.find(replacement.key.0, replacement.key.1).map(drop)?)
     }
 
-    /// Closes the replicas whose staged election `image` shows, and appends the strays that are
-    /// suffixes. Returns the strays that are to replace a whole log when it is opened again.
+    /// Applies the requested replacements for which `image` shows this broker elected: closes each
+    /// replica, and splices in its stray if that holds only the end of a log. Returns the other
+    /// strays, which replace the whole log when the replica is reopened.
     pub(super) async fn begin_replacements(
         &self,
         image: &metadata::ClusterImage,

@@ -1,4 +1,5 @@
-//! The strays in this broker's log directories.
+//! The strays in this broker's log directories: logs, or ends of logs, that are kept but not
+//! served.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -43,7 +44,7 @@ pub enum StrayError {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Entry {
     pub(super) stray: Stray,
-    /// For a suffix, the leader epoch of the record before it.
+    /// If the stray holds only the end of a log: the leader epoch of the record before its first.
     pub(super) previous_epoch: Option<i32>,
     pub(super) is_held: bool,
     recovery_point: i64,
@@ -96,7 +97,7 @@ impl Entry {
         let topic_id = partition_log::topic_id_of(&path).ok().flatten();
         let description = stray::read_description(&path).ok().flatten();
         let description = description.map(|it| serde_json::from_slice::<Self>(&it).ok());
-        // A suffix must not be restored as a whole log.
+        // A stray that holds only the end of a log must not be restored as a whole log.
         let may_be_suffix = description
             .as_ref()
             .is_some_and(|it| it.as_ref().is_none_or(|it| it.previous_epoch.is_some()));
@@ -211,7 +212,8 @@ impl StrayStore {
             summary,
             checkpointed,
         );
-        // A full disk or a corrupt directory must not keep the name occupied.
+        // Rename the directory even if this write fails, so that a full disk or a corrupt directory
+        // does not block a new log of the same name.
         if let Err(error) = stray::write_description(path, &entry.description()) {
             tracing::warn!("failed to record why {} becomes a stray: {error}", path.display());
         }

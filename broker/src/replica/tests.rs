@@ -67,12 +67,12 @@ impl Broker {
         broker
     }
 
-    /// The first update from a controller.
+    /// Applies `image` as the first metadata update from a newly connected controller.
     async fn connect(&mut self, image: ClusterImage) {
         self.update(image, false).await;
     }
 
-    /// A further update from the same controller.
+    /// Applies `image` as a further metadata update from the same controller.
     async fn decide(&mut self, image: ClusterImage) {
         self.update(image, true).await;
     }

@@ -16,7 +16,8 @@ use security::{Limit, TokenBuckets};
 use super::ReplicaKey;
 use crate::clock::monotonic_ms;
 
-/// One read may use this much time's worth of the rate, or one batch if that is larger.
+/// One read may transfer as many bytes as the rate allows in this time, or one batch if that is
+/// larger.
 const BURST: Duration = Duration::from_millis(100);
 /// Bounds the time until a changed rate takes effect.
 const DELAY_MAX: Duration = Duration::from_millis(500);
@@ -65,7 +66,7 @@ impl Scope {
     }
 }
 
-/// The partitions that a list of `PARTITION:BROKER` names for `me`; `None` for `*`.
+/// The partitions that a list of `PARTITION:BROKER` pairs contains for broker `me`; `None` for `*`.
 fn listed_partitions(list: &str, me: BrokerId) -> Option<BTreeSet<i32>> {
     let own = list.split(',').filter_map(|entry| {
         let (partition, broker) = entry.trim().split_once(':')?;

@@ -73,7 +73,7 @@ impl Signal {
         self.notify.notify_one();
     }
 
-    /// The indexes marked since the last call.
+    /// Returns the indexes of the partitions that changed since the last call.
     pub fn take(&self) -> Vec<u32> {
         std::mem::take(&mut *self.moved.lock().expect("no panic under this lock"))
     }

@@ -17,8 +17,8 @@ pub enum StraysRequest {
     /// Like `List`, but only counts the strays.
     Status,
     Delete(StrayId),
-    /// Makes a halted follower copy the records that its leader lacks to a stray, and replicate
-    /// again.
+    /// Makes a halted follower save the records that its leader lacks as a stray (a log that is
+    /// kept but not served), truncate them, and replicate again.
     Resume {
         topic_id: Uuid,
         partition: i32,
@@ -35,8 +35,8 @@ pub enum StraysRequest {
         topic_id: Uuid,
         replicas: Vec<Vec<i32>>,
     },
-    /// Makes the broker the leader of an existing partition, with a stray or else with its halted
-    /// replica.
+    /// Makes the broker the leader of an existing partition, with the records of the given stray
+    /// or, if none is given, of its halted follower.
     Replace {
         topic_id: Uuid,
         partition: i32,

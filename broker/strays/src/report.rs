@@ -1,4 +1,5 @@
-//! A broker's report of its strays, halted followers and offline replicas.
+//! A broker's report of its strays (logs kept but not served), halted followers and offline
+//! replicas.
 
 use std::fmt;
 
@@ -44,7 +45,7 @@ impl Stray {
     }
 }
 
-/// Identifies a stray on its broker, which looks it up and never uses it as a path.
+/// Identifies a stray on its broker. The broker only looks the id up, and never uses it as a path.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StrayId {
     pub topic_id: Option<Uuid>,

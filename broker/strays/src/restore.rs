@@ -1,4 +1,5 @@
-//! Plans how the selected records become readable again, at their original offsets.
+//! Plans a restore: the requests that make the records of strays (logs kept but not served) or
+//! halted followers readable again, at their original offsets.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,8 +121,8 @@ pub fn plan_restore(
         replaced: Vec::new(),
         requests: Vec::new(),
     };
-    // Under its original id, an empty partition would reuse the offsets of a log that may still
-    // exist.
+    // Fill gaps with empty partitions only on request, or under a new topic id: under the original
+    // id, they would reuse the offsets of logs that may still exist.
     let allow_missing = options.allow_missing || first.topic_id != Some(topic_id);
     let mut replicas = Vec::new();
     for copies in sources.chunk_by(|a, b| a.partition == b.partition) {
@@ -175,8 +176,8 @@ impl Plan {
     }
 }
 
-/// Halted replicas take precedence: they are the current incident, and strays may be from earlier
-/// ones.
+/// Collects the copies of records that match the selection. Halted replicas take precedence: they
+/// are the current incident, and strays may be from earlier ones.
 fn select(
     reports: &BTreeMap<i32, Report>,
     selection: &Selection,
@@ -222,8 +223,8 @@ mod tests {
 
     const ID: Uuid = Uuid::from_u128(7);
 
-    /// Plans for strays given as (broker, partition, end offset), with one partition of `orders`
-    /// under `existing`.
+    /// Plans a restore of strays given as (broker, partition, end offset). `existing` is the id of
+    /// a topic `orders` with one partition in the metadata, if there is one.
     fn plan(
         strays: &[(i32, i32, i64)],
         existing: Option<Uuid>,

@@ -6,10 +6,11 @@ use metadata::BrokerId;
 
 use super::Leader;
 
-/// Redirects of one consumer for the same offset. After these, the consumer cannot reach the
-/// follower or the follower cannot read the record, so the leader serves that offset.
+/// How often a consumer is redirected to a follower for the same offset. After that, the leader
+/// assumes that the follower is unreachable or cannot read the record, and serves the offset
+/// itself.
 const ATTEMPTS_MAX: u8 = 3;
-/// Consumers whose last redirect is remembered.
+/// The maximum number of consumers whose last redirect is remembered.
 const CONSUMERS_MAX: usize = 64;
 
 #[derive(Debug)]

@@ -43,8 +43,8 @@ impl Fetchers {
         }
     }
 
-    /// A partition changes its fetcher only with its leader epoch, which fences the responses to
-    /// the previous one.
+    /// Applies `num.replica.fetchers`. A partition moves to another fetcher only at its next leader
+    /// epoch change, so that late responses to the old fetcher are rejected.
     pub(in crate::replica) fn configure(&self, settings: &Settings) {
         self.per_leader
             .store(settings.i32("num.replica.fetchers").unsigned_abs(), Ordering::Relaxed);

@@ -95,8 +95,8 @@ impl Partition {
         })
     }
 
-    /// If the log [supersedes](Log::supersedes) the marker, returns a completion for the
-    /// replication of its current end.
+    /// If the transaction marker is stale ([`Log::supersedes`]), returns a completion that settles
+    /// once the log is replicated up to its current end.
     pub fn await_superseding(
         self: &Arc<Self>,
         marker: &Marker,

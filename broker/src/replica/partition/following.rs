@@ -25,7 +25,8 @@ pub struct FetchPosition {
     pub log_start_offset: i64,
     /// How far the log is durably compacted. `None` unless the topic is compacted.
     pub compacted_offset: Option<i64>,
-    /// The position must not be reported before [`Partition::wait_until_flushed`] has returned.
+    /// Whether the log needs a sync first. If so, the position must not be reported before
+    /// [`Partition::wait_until_flushed`] has returned.
     pub awaits_flush: bool,
 }
 
@@ -65,7 +66,8 @@ impl Partition {
         let is_deleted = self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         let State { log, replica, .. } = &mut *state;
         let log = log.as_mut().ok_or_else(gone)?;
-        // The leader has every record of this log, so the log is no longer the last copy.
+        // The leader has every record of this log, so clear the flag that protects it as the
+        // possibly last copy of committed records.
         log.set_hold(None).map_err(|error| change_failed(&self.disks, error.into()))?;
         let mut follow_offsets = |log: &mut Log| {
             replica.update_follower_high_watermark(
@@ -81,13 +83,13 @@ impl Partition {
             }
             Ok::<(), ReplicaError>(())
         };
-        // After an unclean election, the first batch may overlap this log's last one. Only an empty
-        // log accepts that.
+        // If the leader has deleted every offset of this log, empty the log before appending: after
+        // an unclean election, the first fetched batch may overlap this log's last one.
         if is_deleted {
             follow_offsets(log)?;
         }
         for chunk in record_set.into_iter().filter(|it| !it.is_empty()) {
-            // The reserved space that was released on a full disk is only for deletions.
+            // Do not append on a full disk: the space freed from the reserve is only for deletions.
             if !self.disks.are_writable() {
                 follow_offsets(log)?;
                 return Err(unwritable());
@@ -127,8 +129,8 @@ impl Partition {
             false => Reason::Diverged,
         };
         self.truncate(&mut state, to, reason)?;
-        // This replica may still be in the ISR, and the response to its next fetch may never
-        // arrive.
+        // Drop the records that the leader cannot verify now, not after the next fetch: its
+        // response may never arrive, and this replica may still be in the ISR and be elected.
         if to == leader_log_start_offset {
             self.drop_unverified(&mut state, leader_epoch, leader_log_start_offset)?;
         }
@@ -189,7 +191,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Adopts the leader's bound for the removal of tombstones and markers.
+    /// Stores how far the other replicas have compacted, as reported by the leader. Compaction
+    /// removes tombstones and transaction markers only below that offset.
     pub fn set_removal_bound(&self, offset: i64) {
         self.lock_quietly().replica.set_removal_bound(offset);
     }
@@ -238,7 +241,8 @@ impl Partition {
         self.lock_quietly().missed_unclean_election()
     }
 
-    /// Records on disk that the log of a halted replica may be the last copy.
+    /// If the replica is halted, records on disk that its log may be the last copy of committed
+    /// records.
     pub fn hold_halted(&self) -> Result<(), StorageError> {
         match &mut *self.lock_quietly() {
             State { log: Some(log), halt: Some(halt), .. } => log.set_hold(Some(halt.offset)),
@@ -246,8 +250,8 @@ impl Partition {
         }
     }
 
-    /// Truncates a halted replica whose records have been copied to a stray, and ends the halt.
-    /// Returns false if `halt` is no longer the current halt.
+    /// Truncates a halted follower whose extra records have been saved to a separate log (a stray),
+    /// and lets it fetch again. Returns false if `halt` is no longer the current halt.
     pub fn truncate_halted(&self, halt: Halt) -> Result<bool, ReplicaError> {
         let mut state = self.lock();
         if state.halt != Some(halt) {

@@ -1,8 +1,9 @@
 //! Detects logs that differ within one leader epoch.
 //!
-//! A restored metadata store may give an epoch to a second leader before it is rejected.
-//! Replication compares only epochs and offsets. So a follower whose last batch predates a recovery
-//! first fetches that batch again, and compares it.
+//! A metadata store that was restored from a backup may assign a used leader epoch to a second
+//! leader before the cluster rejects that store. Replication compares only epochs and offsets, and
+//! would not notice. So a follower whose last batch predates a metadata recovery first fetches that
+//! batch again, and compares it.
 
 use metadata::recovery::EPOCHS_SKIPPED;
 use partition_log::Reason;
@@ -12,8 +13,8 @@ use super::Partition;
 use crate::replica::ReplicaError;
 
 impl Partition {
-    /// The offset and epoch of the last record, if there was a recovery between it and
-    /// `leader_epoch`.
+    /// The offset and leader epoch of the last record, if a metadata recovery happened between its
+    /// epoch and `leader_epoch`.
     pub fn record_before_recovery(&self, leader_epoch: i32) -> Option<(i64, i32)> {
         if leader_epoch < EPOCHS_SKIPPED {
             return None;

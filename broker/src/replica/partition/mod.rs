@@ -63,7 +63,7 @@ struct IdleFlags {
 pub struct LeaderAppended {
     pub appended: Appended,
     pub log_start_offset: i64,
-    /// The log needs a sync, so even an acks=1 producer has to wait.
+    /// Whether the log needs a sync, so that even an acks=1 producer has to wait.
     pub awaits_flush: bool,
 }
 
@@ -140,7 +140,8 @@ impl Partition {
         }
     }
 
-    /// Sets the slot that persists the high watermark, so that it survives a process kill.
+    /// Sets this replica's slot in the high watermark file, so that the high watermark survives a
+    /// process kill.
     pub(super) fn with_slot(self, slot: HighWatermarkSlot) -> Self {
         self.lock_quietly().slot = Some(slot);
         self
@@ -162,7 +163,8 @@ impl Partition {
         self.lock_quietly().replica.leader_epoch()
     }
 
-    /// Locks the state for an operation that may change the replica, and clears the idle flags.
+    /// Locks the state for an operation that may change the replica, and clears [`IdleFlags`] so
+    /// that the periodic ISR and disk checks visit it again.
     fn lock(&self) -> MutexGuard<'_, State> {
         let state = self.lock_quietly();
         self.idle.isr.store(false, Ordering::Relaxed);
@@ -170,8 +172,8 @@ impl Partition {
         state
     }
 
-    /// Locks the state without clearing the idle flags, for operations that need no periodic check
-    /// afterwards.
+    /// Locks the state for an operation after which the periodic ISR and disk checks may keep
+    /// skipping this replica.
     fn lock_quietly(&self) -> MutexGuard<'_, State> {
         if let Ok(state) = self.state.try_lock() {
             return state;
@@ -208,7 +210,8 @@ impl Partition {
                 }
             }
             Applied::Following { .. } => {
-                // A new leader ends the halt, because it may have the missing records.
+                // A follower that halted to avoid a truncation fetches again from a new leader,
+                // which may have the missing records.
                 *halt = halt.filter(|_| partition.leader.is_none());
                 if mutants::active(Mutant::TruncateToHighWatermark) {
                     log.truncate_to(replica.high_watermark(), Reason::Diverged).ok();
@@ -357,8 +360,8 @@ impl Partition {
             (finished, log.directory().to_owned())
         })?;
         Some(finished.and_then(|offset| {
-            // Sync first: the other replicas remove tombstones and markers once they learn of this
-            // offset.
+            // Sync before reporting the compacted offset: once the other replicas learn of it, they
+            // remove the tombstones and transaction markers below it.
             partition_log::sync_directory(&directory)?;
             self.lock_quietly().synced_cleaned_offset = offset;
             Ok(offset)

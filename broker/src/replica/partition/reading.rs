@@ -162,7 +162,8 @@ impl State {
         }
         self.replica.follows(fetch.current_leader_epoch)?;
         let log = self.log.as_ref().ok_or_else(gone)?;
-        // Only the leader may declare a position invalid, because the consumer then resets it.
+        // A follower never returns an out-of-range or divergence error, which would make the
+        // consumer reset its position. It sends the consumer to the leader instead.
         let has_position = (log.log_start_offset()..=log.log_end_offset()).contains(&fetch.offset)
             && matches!(divergence(log, fetch), Ok(None));
         if has_position { Ok(true) } else { Err(ReplicaError::NotLeader) }

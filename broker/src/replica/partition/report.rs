@@ -17,7 +17,8 @@ impl Partition {
         let state = self.lock_quietly();
         let log = state.log.as_ref()?;
         let end = log.log_end_offset();
-        // An epoch in which this replica led but appended nothing proves nothing about its records.
+        // Report the epoch of the last record, and ignore later epochs in which this replica led
+        // but appended nothing: they do not make its log more recent.
         let epoch_before = |offset| log.leader_epochs().iter().rfind(|it| it.start_offset < offset);
         let up_to = |offset: i64| LogEnd {
             epoch: (log.log_start_offset() < offset)

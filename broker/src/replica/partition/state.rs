@@ -20,9 +20,11 @@ pub(super) struct State {
     /// Set while this follower must not fetch.
     pub(super) halt: Option<Halt>,
     pub(super) slot: Option<HighWatermarkSlot>,
-    /// A partition with one replica has no follower to protect, and saves the write to `slot`.
+    /// Whether the partition has other replicas. If not, the high watermark is not written to
+    /// `slot`, because it only serves to stop a follower from truncating committed records.
     pub(super) is_replicated: bool,
-    /// The recovered configuration may be outdated, so retention and compaction are suspended.
+    /// Whether the partition awaits its election after a metadata recovery. The topic configuration
+    /// may be outdated until then, so retention and compaction are suspended.
     pub(super) awaits_log_ends: bool,
     /// The end of the last compaction whose files are durable.
     pub(super) synced_cleaned_offset: i64,
