@@ -2,7 +2,8 @@
 
 fn main() {
     println!("cargo::rerun-if-changed=src/rocksdb_compat.c");
-    // Its only caller comes later on the linker's command line, so GNU ld would skip the archive.
+    // Link the whole archive: its only caller, the rocksdb crate, comes later on the linker's
+    // command line, so GNU ld would otherwise skip it.
     cc::Build::new()
         .file("src/rocksdb_compat.c")
         .link_lib_modifier("+whole-archive")

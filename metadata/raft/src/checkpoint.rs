@@ -6,7 +6,7 @@
 //!
 //! The file is overwritten after every sync of the log, and is itself synced only on open and
 //! close. It is therefore a lower bound: exact after a process crash, and possibly behind after a
-//! power failure or after a release that does not know it has used the log.
+//! power failure or after running an older release that does not update the file.
 
 use std::fs::{self, File};
 use std::io;
@@ -25,7 +25,7 @@ use crate::types::{decode, encode};
 const FILE_BYTES: usize = 64;
 const CHECKSUM_BYTES: usize = 4;
 
-/// A state of the database.
+/// Identifies how far the database had been written at one moment.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct SyncPoint {
     /// RocksDB's count of writes.
@@ -36,7 +36,8 @@ pub(crate) struct SyncPoint {
 }
 
 impl SyncPoint {
-    /// Whether a database in this state can contain everything that it had at `synced`.
+    /// Whether a database in this state is at least as recent as `synced`: it has more writes, or
+    /// as many and no differing digest.
     pub(crate) fn covers(self, synced: Self) -> bool {
         let same_contents = synced.digest.is_none() || self.digest == synced.digest;
         self.sequence > synced.sequence || (self.sequence == synced.sequence && same_contents)

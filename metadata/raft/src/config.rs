@@ -46,7 +46,8 @@ pub struct RaftConfig {
     pub heartbeat_interval_ms: u64,
     /// A snapshot is taken, and the log before it dropped, after this many entries.
     pub snapshot_after_entries: u64,
-    /// The first component of this store's controller epochs. It increases with every mode switch.
+    /// The first part of a controller epoch, which is (generation, term). It increases with every
+    /// mode switch or recovery.
     pub generation: u32,
     /// Overrides the endpoints of peers, for example to put a proxy between two controllers.
     pub peer_address_map: BTreeMap<ControllerId, String>,
@@ -167,7 +168,7 @@ impl RaftConfig {
             broadcast_submitted_on_append: Some(true),
             enable_pre_vote: Some(true),
             // A restarted leader must be elected again: its state machine starts from a snapshot,
-            // and an epoch must have only one incarnation of its leader.
+            // and two runs of a process must never lead in the same controller epoch.
             enable_leader_restore: Some(false),
             ..Config::default()
         };

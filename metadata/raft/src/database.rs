@@ -18,7 +18,7 @@ use crate::config::OpenError;
 use crate::storage::{Storage, closed};
 use crate::types::{FormatError, NodeKey, decode, encode};
 
-/// The first value that a store syncs.
+/// The key of the stored `Identity`, which is the first value that a new store syncs.
 pub(crate) const IDENTITY: &str = "identity";
 
 /// The maximum number of queued flush requests. Further writers wait.
@@ -27,14 +27,14 @@ const FLUSH_QUEUE_MAX: usize = 4096;
 /// Called with the outcome of a sync.
 pub(crate) type OnFlushed = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// The owner of the store. Written once, and verified at every start.
+/// Identifies the controller that owns this database. Written once, and verified at every start.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Identity {
     cluster_id: String,
     key: NodeKey,
 }
 
-/// Handle of the store. Clones share it.
+/// A handle to the raft log's database. Clones refer to the same database.
 #[derive(Clone)]
 pub(crate) struct Database {
     pub storage: Arc<dyn Storage>,

@@ -1,7 +1,7 @@
 //! Starts an election immediately when the leader's process is known to have exited.
 //!
-//! The process has exited if its stream broke and its port refuses connections, or if it has
-//! already restarted and requests votes. A follower that detects this ends the lease that it
+//! The process has exited if its replication stream broke and its port refuses connections, or if
+//! it has already restarted and requests votes. A follower that detects this ends the lease that it
 //! granted to that leader, and requests pre-votes. Each peer repeats the check before it responds,
 //! so one follower that cannot reach the leader never disrupts a majority that can.
 
@@ -22,7 +22,7 @@ pub(crate) struct Failover {
     raft: Raft,
     links: Arc<Links>,
     enabled: bool,
-    /// Ensures that only one campaign runs at a time.
+    /// Ensures that only one attempt to get elected runs at a time.
     campaigning: AtomicBool,
 }
 
@@ -47,8 +47,9 @@ impl Failover {
         });
     }
 
-    /// Ends the lease of a leader whose process has exited, and returns whether it did. If the
-    /// `candidate` is the leader itself, the leader has restarted.
+    /// Ends the lease of a leader whose process has exited, and returns whether it did. `candidate`
+    /// is the sender of a vote request, if any. A request from the leader itself shows that it has
+    /// restarted.
     pub(crate) async fn release_dead_leader(&self, candidate: Option<NodeKey>) -> bool {
         let Some((leader, vote)) = self.leader().filter(|_| self.enabled) else { return false };
         if leader == self.links.identity.key {
@@ -58,7 +59,8 @@ impl Failover {
         if candidate != Some(leader) && !probe::refuses_at_once(&address).await {
             return false;
         }
-        // On a transfer to the dead leader itself, openraft ends the lease and does nothing else.
+        // End the lease by faking a leadership transfer from the dead leader to itself, which has
+        // no other effect in openraft.
         let transfer = TransferLeaderRequest::new(vote, leader, None);
         self.raft.handle_transfer_leader(transfer).await.is_ok()
     }
@@ -83,8 +85,8 @@ impl Failover {
         self.elect_staggered(Some(leader), replaced).await;
     }
 
-    /// Runs pre-vote rounds with a delay by rank, so that one candidate finishes before the next
-    /// starts.
+    /// Runs pre-vote rounds until `done`. Voters with higher ids start later, so that one candidate
+    /// finishes before the next starts.
     async fn elect_staggered(&self, dead: Option<NodeKey>, done: impl Fn(&Metrics) -> bool) {
         let step = (self.links.timing.election_timeout / 20)
             .clamp(Duration::from_millis(20), Duration::from_millis(60));

@@ -37,7 +37,7 @@ pub(crate) struct Vote {
     term: u64,
     #[serde(with = "always_some")]
     voted_for: NodeKey,
-    /// Whether a majority granted it, which makes `voted_for` the leader of the term.
+    /// Whether a majority granted this vote, which makes `voted_for` the leader of the term.
     committed: bool,
 }
 
@@ -61,7 +61,7 @@ struct Membership(openraft::Membership<NodeKey, Member>);
 
 #[derive(Serialize, Deserialize)]
 struct MembershipFields {
-    /// Two sets during a voter change, otherwise one.
+    /// The old and the new voter set during a voter change, otherwise a single set.
     voters: Vec<BTreeSet<NodeKey>>,
     /// Voters and observers.
     members: BTreeMap<NodeKey, Member>,
@@ -125,7 +125,7 @@ pub(crate) struct SnapshotMeta {
     last_log_id: Option<LogId>,
     membership_log_id: Option<LogId>,
     membership: Membership,
-    /// Written empty, and ignored.
+    /// Unused: always written as an empty string, and ignored when read.
     snapshot_id: String,
 }
 

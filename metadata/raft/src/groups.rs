@@ -1,9 +1,9 @@
-//! Serves several raft groups at one address: the cluster's quorum, and the one that a mode switch
-//! prepares.
+//! Serves several raft groups at one address: the cluster's quorum, and the new quorum that a mode
+//! switch is copying the metadata to.
 //!
 //! Every request identifies its group. A request for a group that is not open is rejected. A
-//! controller opens a group only because of the record that plans a switch, never because of a
-//! request.
+//! controller opens a group for a switch only when the metadata announces that switch, never on a
+//! peer's request.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
@@ -33,7 +33,8 @@ impl Groups {
         groups.insert(group, Arc::downgrade(service));
     }
 
-    /// The gRPC service through which the other controllers reach all groups. It checks tokens.
+    /// The gRPC service through which the other controllers reach all groups. It checks each
+    /// caller's authentication token.
     pub fn service(
         &self,
         secret: Option<Secret>,

@@ -1,8 +1,8 @@
 //! Derives the leadership that the controller may act on from openraft's metrics.
 //!
 //! openraft considers a node the leader from its election until it sees a higher term. Here a
-//! leader counts only after it has applied an entry of its own term, when it has every committed
-//! entry, and only while a majority has acknowledged it within the lease.
+//! leader counts only after it has applied an entry of its own term (so it has every committed
+//! entry), and only while a majority has acknowledged it within the lease.
 
 use std::time::Duration;
 

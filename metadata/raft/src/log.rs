@@ -23,7 +23,7 @@ const PURGED: &str = "purged";
 /// The maximum size of the encoded entries that one read returns, unless a single entry is larger.
 pub(crate) const READ_BYTES_MAX: usize = 1 << 20;
 
-/// The log. Clones share it; readers are clones.
+/// A handle to the raft log. Clones refer to the same log, and serve as openraft's log readers.
 #[derive(Clone)]
 pub(crate) struct LogStore {
     database: Database,
@@ -149,8 +149,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         self.database.flushed().await
     }
 
-    /// The value is durable only after the next sync. A controller that restarts with an older
-    /// value replays less of the log before the leader contacts it, which is harmless.
+    /// The saved commit position is durable only after the next sync. A controller that restarts
+    /// with an older value replays less of the log before the leader contacts it, which is
+    /// harmless.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.database.put(COMMITTED, &committed.map(format::LogId::from))
     }

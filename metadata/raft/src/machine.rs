@@ -33,7 +33,7 @@ const RECENT_IMAGES: usize = 16;
 pub(crate) struct State {
     pub applied: Option<LogId>,
     pub membership: Membership,
-    /// The newest epoch that committed anything.
+    /// The controller epoch of the last batch that was applied.
     pub epoch: ControllerEpoch,
     pub image: ClusterImage,
     /// The index of the newest entry that changed the image.
@@ -85,7 +85,7 @@ pub(crate) struct SharedState {
     state: Arc<Mutex<State>>,
     /// The images after the latest batches, for brokers that missed updates during a leader change.
     recent: Arc<Mutex<VecDeque<(Offset, ClusterImage)>>>,
-    /// The latest mode record, which identifies the active store.
+    /// The latest `ModeRecord`, which says which ZooKeeper ensemble or raft quorum is in use.
     mode: watch::Sender<Option<Arc<ModeRecord>>>,
 }
 
@@ -273,8 +273,8 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let write = move || snapshot::write(&directory, &state);
         let snapshot = match self.blocking_work.run(write).await {
             Ok(snapshot) => snapshot,
-            // openraft stops on an error. Given a snapshot that is no newer than its current one,
-            // it keeps the log and tries again after the next interval.
+            // Return the previous snapshot, because an error would stop openraft. It then keeps the
+            // log and tries again after the next interval.
             Err(error) => {
                 tracing::error!("Failed to write a metadata snapshot; keeping the log: {error}");
                 let empty = || Snapshot {

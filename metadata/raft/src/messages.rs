@@ -1,6 +1,6 @@
 //! The layout of raft's requests and responses, and their conversion to and from openraft's types.
 //!
-//! As in `format`, the order of fields and variants is the format.
+//! As in `format`, the order of fields and variants determines the encoding, and must not change.
 
 use openraft::raft::{self, StreamAppendError, StreamAppendResult, TransferLeaderError};
 use serde::{Deserialize, Serialize};
@@ -118,7 +118,7 @@ impl From<VoteReply> for raft::VoteResponse<TypeConfig> {
     }
 }
 
-/// The leader's request to every voter that names the next leader.
+/// Announces a leadership transfer. The leader sends it to every voter, naming its successor.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct TransferRequest {
     from: Vote,

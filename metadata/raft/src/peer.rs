@@ -116,7 +116,8 @@ impl Links {
                     status.message()
                 ));
             }
-            // This includes a server that does not have the group open, which may be the wrong one.
+            // Drop the channel on other errors too: a server that does not have the raft group open
+            // may be the wrong server.
             _ => {}
         }
         self.channels.lock().expect("nothing panics while holding it").remove(address);
@@ -326,8 +327,9 @@ impl NetStreamAppend<TypeConfig> for Peer {
             let first = frames.next().await;
             let frames = stream::iter(first).chain(frames);
             let mut client = self.client()?;
-            // openraft's own timeout is one heartbeat interval. A slower follower could never be
-            // reconnected, and a leader that needs such followers could never commit.
+            // Do not use openraft's timeout of one heartbeat interval: a follower with a longer
+            // round trip could never be reconnected, and a leader that needs such followers could
+            // never commit.
             let timeout = self.links.timing.election_timeout;
             let opened = within(timeout, client.append(Request::new(frames))).await;
             let peer: &'s Self = self;

@@ -18,8 +18,8 @@ use crate::types::{Member as Node, Metrics, NodeKey, TypeConfig};
 
 /// A new voter must catch up within this time.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
-/// How long to wait for a new controller to open its log. It accepts connections before it has
-/// learned of the quorum.
+/// How long to wait for a new controller to open this quorum's raft group. It already accepts
+/// connections before that.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const OPEN_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -285,8 +285,8 @@ impl RaftStore {
         let (key, reply) = hello.map_err(|status| {
             QuorumError::Unavailable(format!("{}: {}", voter.endpoint, status.message()))
         })?;
-        // openraft would mistake the log of the controller's own quorum for a prefix of this
-        // quorum's log.
+        // Reject a controller that has formed a quorum of its own: openraft would mistake its log
+        // for a prefix of this quorum's log.
         if reply.members == [key] {
             return Err(QuorumError::Invalid(format!(
                 "controller {key} has formed its own quorum; stop it, remove its directory, format it again and start it"

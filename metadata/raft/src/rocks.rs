@@ -32,8 +32,8 @@ const LOG: &str = "log";
 /// every additional family costs syncs at the first start.
 const META: &str = rocksdb::DEFAULT_COLUMN_FAMILY_NAME;
 
-/// The lock file that is held while the database is open. RocksDB has its own lock, but before
-/// taking it, it rotates and deletes the info logs of the process that holds the lock.
+/// The lock file that is held while the database is open. RocksDB has its own lock, but a second
+/// process would rotate and delete the first one's info logs before it failed on that lock.
 const LOCK: &str = "log.lock";
 
 /// The database, or `None` once it is closed. It is closed explicitly because openraft's tasks may
@@ -41,7 +41,7 @@ const LOCK: &str = "log.lock";
 #[derive(Clone)]
 pub(crate) struct Rocks(Arc<RwLock<Option<Locked>>>);
 
-/// Fields are dropped in this order.
+/// The open database and its lock file. Fields drop in order, so the lock is released last.
 struct Locked {
     db: DB,
     checkpoint: Mutex<Checkpoint>,
@@ -67,7 +67,7 @@ impl Rocks {
         }
         let failed = |error| open_error(&path, error);
         let db = DB::open_cf_with_opts(&options(), &path, families()).map_err(failed)?;
-        // RocksDB has written what it recovered to synced table files.
+        // The recovered state is already durable: on open, RocksDB writes it to synced table files.
         let recovered = sync_point(&db).map_err(failed)?;
         let checkpoint = Mutex::new(Checkpoint::create(&checkpoint, directory_id, recovered)?);
         Ok(Self(Arc::new(RwLock::new(Some(Locked { db, checkpoint, _lock: lock })))))
@@ -263,16 +263,16 @@ fn options() -> Options {
     options
 }
 
-/// Makes every RocksDB version write files that 7.8 opens, which release 0.2.0 links.
+/// Makes every RocksDB version write files that RocksDB 7.8, used by Janus 0.2.0, can open.
 fn pin_file_formats(options: &mut Options, table: &mut BlockBasedOptions) {
     table.set_format_version(5);
     table.set_checksum_type(ChecksumType::XXH3);
     options.set_compression_type(DBCompressionType::None);
     options.set_level_compaction_dynamic_level_bytes(false);
-    // A compaction writes one file. If it splits a range deletion between files, RocksDB before
-    // 10.9 can record a key type in the manifest that older versions reject.
+    // Make each compaction write a single file. If it splits a range deletion between files,
+    // RocksDB before 10.9 can record a key type in the manifest that older versions reject.
     options.set_target_file_size_base(1 << 40);
-    // `wal` does not parse the record types of recycled logs.
+    // Never recycle write-ahead logs: the check in `wal.rs` cannot parse their record types.
     options.set_recycle_log_file_num(0);
 }
 

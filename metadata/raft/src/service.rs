@@ -280,7 +280,7 @@ async fn handle_heartbeat(
 ) -> Result<AppendReply, Status> {
     let (vote, prev_log_id) = (request.vote, request.prev_log_id);
     let acknowledged = async {
-        // openraft takes messages in order, so it has seen the request by now.
+        // openraft handles messages in order, so this query runs after it has seen the heartbeat.
         let accepted = raft.with_raft_state(move |state| *state.vote_ref() == vote).await;
         let synced = raft.watch_log_progress().get();
         let synced = synced.is_some_and(|it| it.vote == vote && it.last_log_id >= prev_log_id);

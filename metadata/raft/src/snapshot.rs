@@ -45,8 +45,8 @@ struct Header {
     offset: Offset,
 }
 
-/// A complete file, held open: it can be read to its end after a newer one replaced it.
-/// The default is the snapshot of an empty log, which has no file.
+/// A complete snapshot file, held open so that it stays readable after a newer one replaces it. The
+/// default is the snapshot of an empty log, which has no file.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SnapshotFile {
     path: PathBuf,

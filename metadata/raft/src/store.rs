@@ -109,7 +109,8 @@ impl RaftStore {
         let openraft = config.openraft()?;
         let (key, timing, directory) = (config.key(), config.timing(), config.directory.clone());
         std::fs::create_dir_all(&directory)?;
-        // The log and the snapshots contain SCRAM credentials. Some file systems have no modes.
+        // Restrict access, because the log and the snapshots contain SCRAM credentials. A failure
+        // is tolerated, because some file systems have no permission bits.
         if let Err(error) = std::fs::set_permissions(&directory, PermissionsExt::from_mode(0o700)) {
             tracing::warn!("Cannot hide {} from other users: {error}", directory.display());
         }
@@ -165,8 +166,8 @@ impl RaftStore {
         Ok(Self { raft, links, config, database, state, service, leadership, tasks, thread: None })
     }
 
-    /// The gRPC service through which the other controllers reach this store alone. It checks
-    /// tokens.
+    /// The gRPC service through which the other controllers reach this store's raft group, and no
+    /// other. It checks each caller's authentication token.
     pub fn raft_service(
         &self,
     ) -> InterceptedService<RaftServer<impl grpc::raft_server::Raft + use<>>, Guard> {
@@ -185,7 +186,8 @@ impl RaftStore {
         self.config.group
     }
 
-    /// The latest mode record that this controller has applied. It identifies the active store.
+    /// The latest `ModeRecord` that this controller has applied. It says which ZooKeeper ensemble
+    /// or raft quorum is in use.
     pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.state.mode()
     }
@@ -253,7 +255,8 @@ impl RaftStore {
     }
 
     /// The error for a commit that was rejected before it was written. A controller that is not the
-    /// leader may learn of a newer epoch late, so this waits for the next heartbeat.
+    /// leader may learn of a newer epoch late, so this waits up to two heartbeat intervals for one,
+    /// in order to return `Fenced`.
     async fn rejection_error(&self, ours: ControllerEpoch, reason: impl Display) -> CommitError {
         let mut leadership = self.leadership.clone();
         let newer = leadership.wait_for(|now| now.epoch > ours);
@@ -335,13 +338,13 @@ impl MetadataStore for RaftStore {
         let unknown = |reason: &dyn Display| CommitError::Unavailable(reason.to_string());
         let records = encode_records(records);
         if records.len() > BATCH_BYTES_MAX {
-            // Every peer would reject the entry on every retry.
+            // Keep an oversized batch out of the log: every peer would reject it on every retry.
             let reason = format!("a batch of {} bytes cannot be sent", records.len());
             return Err(CommitError::Refused(reason));
         }
         let batch = Batch { epoch, records: records.into() };
         let (responder, outcome) = ProgressResponder::complete_only();
-        // openraft appends it only while this controller leads in exactly this term.
+        // openraft appends the batch only while this controller leads in exactly this term.
         let term = LeaderId::<u64, _>::new(epoch.term, self.config.key()).to_committed();
         let write = self.raft.write(batch).with_leader(term).responder(responder);
         write.await.map_err(|error| unknown(&error))?;

@@ -33,7 +33,7 @@ impl LeaderContact {
     }
 }
 
-/// What the timers are needed for.
+/// What this controller currently needs a timer for.
 enum Need {
     /// No timer can expire for this long.
     Nothing(Duration),

@@ -21,7 +21,8 @@ use uuid::Uuid;
 pub(crate) const FORMAT: u32 = 1;
 
 openraft::declare_raft_types!(
-    /// One leader per term (`leader_id_std`): a term is the second half of a controller epoch.
+    /// One leader per term (`leader_id_std`): required because a controller epoch is (generation,
+    /// term).
     pub(crate) TypeConfig:
         D = Batch,
         R = Applied,

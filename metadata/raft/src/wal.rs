@@ -1,9 +1,9 @@
 //! Tells a torn tail from corruption in RocksDB's write-ahead logs and manifests.
 //!
-//! Neither of RocksDB's recovery modes does: the default drops everything after the first invalid
-//! record, and the stricter one takes a corrupt length in the last block for a torn write. Here an
-//! invalid record is a torn tail only if no valid record follows it. This needs no checkpoint, so
-//! it also covers logs of earlier releases.
+//! RocksDB's recovery modes cannot tell them apart: the default drops everything after the first
+//! invalid record, and the stricter one takes a corrupt length in the last block for a torn write.
+//! Here an invalid record is a torn tail only if no valid record follows it. This needs no
+//! checkpoint, so it also covers logs of earlier releases.
 //!
 //! ```text
 //! file:   blocks of 32 KiB, padded where no header fits
@@ -65,7 +65,7 @@ fn find_corruption(mut file: impl Read) -> io::Result<Option<usize>> {
 
 /// The length of the record at the start of `bytes`, with its header, if it is valid.
 fn valid_length(bytes: &[u8]) -> Option<usize> {
-    // The types are a whole write, and its first, middle and last fragment.
+    // Record types 1 to 4 are a whole write, and the first, middle and last fragment of one.
     let &[a, b, c, d, low, high, 1..=4, ..] = bytes else { return None };
     let length = HEADER_BYTES + usize::from(u16::from_le_bytes([low, high]));
     let crc = crc_fast::checksum(Crc32Iscsi, bytes.get(HEADER_BYTES - 1..length)?) as u32;
@@ -81,7 +81,7 @@ mod tests {
     fn records_may_end_anywhere_in_a_block() {
         let directory = tempfile::tempdir().unwrap();
         let db = rocksdb::DB::open_default(directory.path()).unwrap();
-        // These writes leave 0 to 8 bytes of their blocks; the large one spans several.
+        // These writes leave 0 to 8 bytes free in their blocks; the large one spans several blocks.
         for length in (32_735..=32_743).rev().chain([100_000, 1]) {
             db.put(b"k", vec![7; length]).unwrap();
         }

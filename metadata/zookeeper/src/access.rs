@@ -80,7 +80,8 @@ fn certificates(tls: &tls::Connector) -> Result<TlsCerts, Error> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     Open,
-    /// As in Kafka: only the creator can write, and anyone can read znodes without credentials.
+    /// As in Kafka: only the creator can write, and anyone can read the znodes that hold no
+    /// credentials.
     Protected,
 }
 

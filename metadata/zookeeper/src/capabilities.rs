@@ -10,7 +10,8 @@ use crate::session::{SessionError, is_lost, retried};
 use crate::znodes::plan::CHANGES_BYTES_MAX;
 use crate::znodes::{BASE, JANUS};
 
-/// A server closes the connection on an oversized request; a single loss may be a coincidence.
+/// How many times the largest transaction is tried. A server closes the connection on an oversized
+/// request, but a single disconnect may be a coincidence.
 const SIZE_ATTEMPTS: usize = 3;
 
 /// Checks for multi-read support and for write permission on the base znodes.
@@ -38,7 +39,7 @@ pub(crate) async fn check_transaction_size(
 ) -> Result<(), SessionError> {
     let data = vec![0; CHANGES_BYTES_MAX.saturating_sub(2 * ensemble.chroot.len())];
     for _ in 0..SIZE_ATTEMPTS {
-        // This also shows that small requests get through.
+        // These reads also show that small requests succeed, so a disconnect below points to size.
         let parents = retried(|| existing_parents(root, ensemble)).await?;
         match dry_run(root, Access::of(&config.security), &parents[..1], &data).await {
             Ok(None) => return Ok(()),

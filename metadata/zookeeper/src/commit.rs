@@ -1,4 +1,4 @@
-//! Writes one transaction of a term, which is applied exactly once however often it is sent.
+//! Writes one ZooKeeper transaction for the active controller, exactly once despite retries.
 //!
 //! Every transaction checks the version of `/controller_epoch`, which proves that no other
 //! controller was elected since. It also sets `/janus/offset` conditionally on its last known
@@ -46,7 +46,8 @@ pub(crate) enum WriteError {
     /// Another controller was elected. The transaction was not applied.
     #[error("epoch {current} has begun")]
     Fenced { current: ControllerEpoch },
-    /// The outcome is unknown. A server closes the connection on an oversized request.
+    /// The connection closed on every attempt, as it does for an oversized request. The outcome is
+    /// unknown.
     #[error(
         "ZooKeeper closes the connection on a transaction of {bytes} bytes; check that its \
          jute.maxbuffer is at least 1048575"
@@ -138,7 +139,8 @@ async fn write_at(
                     "{OFFSET} was written by another client: it has version {version}"
                 )));
             }
-            // After a lost response, it is unknown whether an earlier attempt was applied.
+            // Recreate the offset znode only if no response was lost. Otherwise an earlier attempt
+            // may have been applied.
             Attempt::OffsetMissing if repairs < REPAIRS_MAX && lost == 0 => {
                 tracing::warn!("{OFFSET} was deleted by another client; recreating it");
                 repairs += 1;
@@ -303,7 +305,7 @@ async fn repair(client: &Client, changes: Vec<Change>) -> Result<Vec<Change>, Wr
     }
     for change in changes {
         repaired.extend(match change {
-            // Kafka creates the same parents.
+            // Skip an empty parent znode that already exists: Kafka creates the same ones.
             Change::Create { path, data } if is_present(&path) && data.is_empty() => Vec::new(),
             Change::Create { path, data } if is_present(&path) => {
                 tracing::warn!("{path} was created by another client; overwriting it");

@@ -24,12 +24,13 @@ pub struct ZooKeeperConfig {
     pub directory_id: Uuid,
     /// `janus.zookeeper.ignored.metadata`: kinds of unsupported Kafka metadata that are tolerated.
     pub ignored_metadata: Vec<String>,
-    /// Kinds of Kafka metadata to adopt, by raising a tree that only Kafka has used to
-    /// `janus.version` 3.
+    /// Kinds of Kafka metadata to take over from znodes that only Kafka has used so far. Taking
+    /// them over raises `janus.version` to 3.
     pub adopted_metadata: Vec<&'static str>,
     /// Whether SCRAM credentials may be written.
     pub allow_credentials: bool,
-    /// The generation in this store's controller epochs. Every mode switch increases it.
+    /// The first part of a controller epoch, which is (generation, term). It increases with every
+    /// mode switch or recovery.
     pub generation: u32,
     /// Start an election as soon as the active controller's process is dead (its connection broke
     /// and its port refuses connections), instead of waiting for its session to expire.
@@ -42,7 +43,8 @@ pub struct ZooKeeperConfig {
 }
 
 impl ZooKeeperConfig {
-    /// Whether Kafka's metadata may be adopted. The target of a mode switch never adopts it.
+    /// Whether metadata that Kafka left in the ensemble may be taken over. Never true for the
+    /// target of a mode switch.
     pub(crate) fn may_adopt(&self) -> bool {
         self.generation == metadata::switch::FIRST_GENERATION && !self.adopted_metadata.is_empty()
     }
@@ -89,7 +91,8 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// The conflict that a running controller reports if its ensemble was wiped or replaced.
+    /// If this error means that the ensemble was wiped or replaced, returns the reason that a
+    /// running controller reports for not serving its metadata.
     pub(crate) fn conflict(&self) -> Option<Conflict> {
         match self {
             Self::Lost { .. } => Some(ConflictKind::Empty.because("its znodes are gone")),

@@ -18,8 +18,8 @@ use crate::{inspection, load};
 pub struct UnprotectedCredentials;
 
 /// Removes the credentials from a tree if the cluster has switched from it to a raft quorum of
-/// `config.generation`. Returns the number of users. Fails if another controller writes to the tree
-/// concurrently, and can then be retried.
+/// `config.generation`. Returns the number of users whose credentials were removed. Fails if
+/// another controller writes to the tree concurrently, and can then be retried.
 pub async fn remove_credentials(config: &ZooKeeperConfig) -> Result<usize, OpenError> {
     let failed =
         |reason: String| OpenError::Unreachable { connect: config.connect.clone(), reason };
@@ -36,14 +36,15 @@ async fn remove(client: &Client, generation: u32) -> Result<usize, WriteError> {
     let is_left = mode.is_some_and(|it| {
         it.generation == generation && it.next.is_none() && matches!(it.serves, Store::Raft { .. })
     });
-    // Below this level, any credentials are Kafka's and were not copied.
+    // Below `janus.version` 3, keep any credentials: Kafka wrote them, and they were not copied to
+    // the raft quorum.
     if !is_left || last.version < json::format_at(metadata::features::SECURITY) {
         return Ok(0);
     }
     let users = access::remove_credentials(&load::read_access(client).await?);
     for (path, data) in &users {
         // The version check on `/janus/offset` orders this write with the commits of a switch back
-        // to ZooKeeper. The digest is cleared because it no longer matches.
+        // to ZooKeeper. The metadata digest in that znode is cleared because it no longer matches.
         let mut writer = client.new_multi_writer();
         writer.add_set_data(
             OFFSET,

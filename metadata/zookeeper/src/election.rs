@@ -50,7 +50,7 @@ use crate::znodes::{
 const RECONNECT_PAUSE: Duration = Duration::from_millis(500);
 /// Backoff before rechecking an error that an operator must fix.
 const REPAIR_PAUSE: Duration = Duration::from_secs(2);
-/// Maximum number of attempts to mark an ensemble as abandoned after a mode switch.
+/// Maximum number of attempts to block elections in an ensemble that the cluster has left for raft.
 const MARK_ATTEMPTS_MAX: usize = 5;
 /// How long a controller stays out of elections after it resigns.
 const RESIGN_BACKOFF: Duration = Duration::from_secs(1);
@@ -77,7 +77,7 @@ pub(crate) struct Election {
     pub(crate) resigned_until: Option<Instant>,
 }
 
-/// This controller takes no further part in elections.
+/// Signals that the store was closed, so this controller takes no further part in elections.
 struct Closed;
 
 impl Election {
@@ -105,8 +105,8 @@ impl Election {
                          connection; the address will be resolved again",
                         config.connect
                     );
-                    // At startup this is not a conflict: the other session may belong to the
-                    // machine that this one replaces.
+                    // Report a foreign ensemble only if this process has had a session before. At
+                    // startup, a session with our id may be that of the machine we replace.
                     state.set_conflict(tree.map(|_| ConflictKind::Foreign.because(&reason)));
                     report_open(Ok(()));
                     sleep(REPAIR_PAUSE).await;
@@ -303,7 +303,7 @@ impl Election {
                 .then_some("an earlier session of this controller owns /controller");
         }
         if view.term < self.state.epoch().term {
-            // Epochs never decrease, so this controller could never follow that leader.
+            // This controller has seen a higher epoch, so it could never follow the current leader.
             return Some("the controller epoch went backwards");
         }
         (lock.value.successor == Some(me))
@@ -334,8 +334,9 @@ impl Election {
         self.lock(client, view, None).await
     }
 
-    /// Writes `/controller` for this controller. If `left` is set, writes a persistent znode that
-    /// blocks elections instead.
+    /// Writes `/controller` for this controller. If `left` is set, to the generation of the raft
+    /// quorum that the cluster has switched to, writes a persistent znode that blocks elections
+    /// instead.
     async fn lock(&self, client: &Client, view: &View, left: Option<u32>) -> Result<(), Error> {
         let term = view.term.max(self.state.epoch().term) + 1;
         let lock = coordination::lock(&Lock {
@@ -422,9 +423,9 @@ impl Election {
     async fn left(&self, client: &Client) -> Result<Option<u32>, Error> {
         drop(self.read_mode(client).await?);
         let mode = self.state.mode().borrow().clone();
-        // While a switch back is being prepared, a controller that merely shuts down must not
-        // depose the leader that writes the copy. If the switch is cancelled, that leader closes
-        // its store too.
+        // While a switch back to ZooKeeper is being prepared, only the leader may block elections:
+        // a standby that shuts down must not depose it while it copies the metadata here. If the
+        // switch is cancelled, the leader closes its store too, and blocks them then.
         let may_mark = |mode: &ModeRecord| mode.next.is_none() || self.state.term().is_some();
         let left = mode.filter(|mode| matches!(mode.serves, Store::Raft { .. }) && may_mark(mode));
         Ok(left.map(|mode| mode.generation))
@@ -466,8 +467,8 @@ impl Election {
         Ok(async move { drop(watcher.changed().await) }.boxed())
     }
 
-    /// Publishes the mode record, which names the active store. The watch is set before the read,
-    /// so that no change is missed.
+    /// Publishes the `ModeRecord`, which says which ensemble or raft quorum is in use. The watch is
+    /// set before the read, so that no change is missed.
     async fn read_mode(&self, client: &Client) -> Result<BoxFuture<'static, ()>, Error> {
         let (_, watcher) = retried(|| client.check_and_watch_stat(MODE)).await?;
         let data = session::read(client, MODE).await?;

@@ -11,17 +11,17 @@ use crate::{capabilities, commit, load, unsupported};
 
 #[derive(Debug)]
 pub struct Handover {
-    /// Includes ACLs, credentials and quotas at every feature level.
+    /// The ensemble's metadata, with ACLs, credentials and quotas regardless of `janus.version`.
     pub image: ClusterImage,
     /// Kafka metadata that Janus would not apply: a description and an example znode.
     pub unsupported: Vec<(&'static str, String)>,
     pub kafka_is_running: bool,
-    /// A znode of a running Janus server.
+    /// The path of an ephemeral znode of a running Janus server, if there is one.
     pub janus_session: Option<String>,
     pub used_by_janus: bool,
-    /// The cluster has switched to another store, so this one is outdated.
+    /// Whether the cluster has switched away from this ensemble, whose metadata is then outdated.
     pub was_left: bool,
-    /// A znode with ACLs that Kafka does not read.
+    /// The path of an ACL znode below `/janus/acls`, if there is one. Kafka does not read those.
     pub encoded_acl: Option<String>,
 }
 

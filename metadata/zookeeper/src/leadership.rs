@@ -70,7 +70,7 @@ impl ElectionState {
         self.live.subscribe()
     }
 
-    /// The last mode record that was read. It names the active store.
+    /// The last `ModeRecord` read. It says which ZooKeeper ensemble or raft quorum is in use.
     pub(crate) fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.mode.subscribe()
     }
@@ -140,8 +140,8 @@ impl ElectionState {
         });
     }
 
-    /// Records that another controller is the leader, or that there is none. The epoch never
-    /// decreases, even if the znode does.
+    /// Records that another controller is the leader, or that there is none. The published epoch
+    /// never decreases, even if `/controller_epoch` does.
     pub(crate) fn follow(&self, epoch: ControllerEpoch, leader: Option<ControllerId>) {
         self.change(|state| {
             let current = epoch >= state.seen.epoch;

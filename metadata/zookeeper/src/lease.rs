@@ -35,8 +35,9 @@ struct Timing {
 }
 
 impl Timing {
-    /// A ZooKeeper server reports its sessions to the ensemble's leader every half tick, and a
-    /// session lasts at least two ticks. So a quarter of the timeout may pass unreported.
+    /// Derives the timing from the session timeout. A ZooKeeper server reports its sessions to the
+    /// ensemble's leader every half tick, and a session lasts at least two ticks. So the leader may
+    /// learn of a session's activity a quarter of the timeout late.
     fn of(session_timeout: Duration) -> Self {
         Self { interval: session_timeout / 8, lease: session_timeout * 3 / 4 }
     }

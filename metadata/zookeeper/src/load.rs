@@ -1,4 +1,5 @@
-//! Reads the whole tree in a few rounds of pipelined requests, regardless of the cluster's size.
+//! Reads all metadata znodes in a few rounds of pipelined requests, regardless of the cluster's
+//! size.
 
 use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -21,7 +22,7 @@ const LISTS_IN_FLIGHT: usize = 256;
 /// Maximum number of attempts to read a tree that another controller is writing to.
 const TRIES_MAX: usize = 5;
 
-/// The tree at one offset.
+/// The metadata read from the znodes, as of one commit offset.
 pub(crate) struct Loaded {
     pub(crate) cursor: Cursor,
     pub(crate) tree: Assembled,

@@ -46,7 +46,8 @@ pub(crate) async fn protect_tree(client: &Client, ensemble: &Ensemble) -> Result
     Ok(())
 }
 
-/// Replaces only the `world` entries of a znode's ACL, and keeps those of other identities.
+/// Replaces only the `world` entries of a znode's ACL, and keeps those of other identities. Returns
+/// whether the ACL changed.
 async fn protect(client: Client, path: String) -> Result<bool, Error> {
     let wanted = Access::Protected.acls(&path);
     let changed = retried(|| async {

@@ -32,14 +32,14 @@ pub(crate) struct Session {
     pub(crate) registered: i64,
 }
 
-/// The zxid and time at which `/janus` was created. It differs between ensembles, and survives
-/// backups and the replacement of servers.
+/// Identifies a znode tree by the zxid and time at which `/janus` was created. It differs between
+/// ensembles, and survives backups and the replacement of servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TreeId(i64, i64);
 
-/// Starts a session, which outlives its client as it would outlive a crashed process. `term` is the
-/// highest term seen so far. `known` identifies the tree of the previous session, and is updated to
-/// that of the new one.
+/// Starts a ZooKeeper session. If its client is dropped, it stays open until it expires, as after a
+/// process crash. `term` is the highest term seen so far. `known` identifies the tree of the
+/// previous session, and is updated to that of the new one.
 pub(crate) async fn begin(
     ensemble: &Ensemble,
     config: &ZooKeeperConfig,
@@ -70,8 +70,8 @@ async fn register(
     }
     let replaced = known.is_some() && *known != found;
     check_membership(&client, config, replaced).await?;
-    // Check once per tree, so that a znode which a tool adds later cannot turn a session expiry
-    // into an outage.
+    // Check only in the first session with this tree. Otherwise an unsupported znode that a tool
+    // adds later would keep the controller from reconnecting after a session expiry.
     if known.is_none() || replaced {
         check_usable(&root, ensemble, config).await?;
     }
@@ -125,7 +125,8 @@ pub(crate) async fn until_misdirected(
 /// Evidence that a tree belongs to this controller's cluster, strongest first.
 #[derive(PartialEq, PartialOrd)]
 struct Affinity {
-    /// A controller registers its directory only in a store that it accepts.
+    /// Whether the tree has a registration with this controller's directory id. A controller
+    /// registers only in a tree that it has accepted as its cluster's.
     lists_controller: bool,
     has_brokers: bool,
 }
@@ -152,7 +153,7 @@ async fn tree_id(client: &Client) -> Result<Option<TreeId>, Error> {
 }
 
 /// Rejects the tree of another cluster with the same cluster id, whose active controller this one
-/// would otherwise depose. `replaced`: the previous session saw a different tree.
+/// would otherwise depose. `replaced` is true if the previous session saw a different tree.
 async fn check_membership(
     client: &Client,
     config: &ZooKeeperConfig,

@@ -58,7 +58,8 @@ pub struct ZooKeeperStore {
     /// The lock serializes loads and commits.
     cache: Mutex<Cache>,
     committed: AtomicU64,
-    /// Halved whenever the ensemble keeps closing the connection on a transaction.
+    /// The current size limit of a transaction. Halved whenever the ensemble keeps closing the
+    /// connection on a transaction.
     transaction_bytes_max: AtomicUsize,
     /// The election task, which is aborted when the store is dropped.
     tasks: SyncMutex<JoinSet<()>>,
@@ -69,7 +70,7 @@ pub struct ZooKeeperStore {
 struct Cache {
     /// The tree after this controller's last load or commit.
     tree: Option<Tree>,
-    /// A later write whose outcome is unknown.
+    /// A write that was sent after `tree` was cached, and whose outcome is unknown.
     unsettled: Option<Unsettled>,
     /// How many times the lease had expired at the last load.
     lapses: u64,
@@ -77,7 +78,7 @@ struct Cache {
 
 struct Unsettled {
     epoch: ControllerEpoch,
-    /// The token of the commit, and the image that results if it is applied.
+    /// The unique id of the commit, and the image that results if it is applied.
     commit: Option<(Uuid, ClusterImage)>,
 }
 
@@ -88,7 +89,8 @@ struct Tree {
 }
 
 impl Tree {
-    /// Whether the image matches the digest of the last commit.
+    /// Whether the image matches the digest stored with the last commit, if any. A mismatch means
+    /// that another client edited the znodes.
     fn is_intact(&self) -> bool {
         self.cursor.digest.is_none_or(|committed| committed == digest(&self.image))
     }
@@ -191,7 +193,8 @@ impl ZooKeeperStore {
         self.state.live()
     }
 
-    /// The last mode record that this controller has seen. It names the active store.
+    /// The last `ModeRecord` that this controller has seen. It says which ZooKeeper ensemble or
+    /// raft quorum is in use.
     pub fn mode(&self) -> watch::Receiver<Option<Arc<ModeRecord>>> {
         self.state.mode()
     }
@@ -328,8 +331,8 @@ impl ZooKeeperStore {
     }
 
     /// Raises the feature level of a tree that only Kafka has used, to keep its transactions, ACLs,
-    /// credentials and quotas. This happens before the tree is served, so no broker ever runs
-    /// without them.
+    /// credentials and quotas. This happens before brokers receive any metadata, so no broker ever
+    /// runs without them.
     async fn adopt_from_kafka(&self, term: &Term, cache: &mut Cache) -> Result<(), CommitError> {
         let is_unused =
             |it: &Tree| it.image.feature_levels.is_none() && it.image.controllers.is_empty();
@@ -344,7 +347,7 @@ impl ZooKeeperStore {
             let levels =
                 FeatureLevels { epoch: 1, levels: [(JANUS_VERSION.to_owned(), SECURITY)].into() };
             // Drop the cache on failure, so that the next load retries the adoption instead of
-            // serving the tree at its old level.
+            // returning the metadata at its old `janus.version`.
             let written =
                 self.write(term, &[Record::FeatureLevels(levels)], &inherited, cache).await;
             written.inspect_err(|_| cache.tree = None)?;
@@ -403,8 +406,8 @@ impl ZooKeeperStore {
                 Err(error) => return Err(CommitError::Unavailable(error.to_string())),
             };
             if !inherited.is_empty() {
-                // Raising the level adds these znodes to the metadata, so the caller must reload
-                // it.
+                // Raising `janus.version` adds Kafka's existing ACLs, credentials and quotas to the
+                // image, so return an error that makes the caller reload.
                 self.write(term, &records[..=last], &inherited, cache).await?;
                 return Err(CommitError::Unavailable(
                     "reloading with Kafka's ACLs, credentials and quotas".into(),
@@ -414,8 +417,8 @@ impl ZooKeeperStore {
         self.write(term, records, &[], cache).await
     }
 
-    /// Writes `records`. The `inherited` records are already in the znodes, and become visible with
-    /// the last of `records`.
+    /// Writes `records`. The `inherited` records (Kafka's ACLs, credentials and quotas) are already
+    /// in the znodes, and are added to the cached image with the last of `records`.
     async fn write(
         &self,
         term: &Term,
@@ -425,7 +428,8 @@ impl ZooKeeperStore {
     ) -> Result<Offset, CommitError> {
         let tree = cache.tree.as_ref().expect("the caller has loaded it");
         let mut cursor = tree.cursor;
-        // A reduced limit is a guess, so it never causes a record to be rejected.
+        // The size limit may have been lowered after disconnects. That is only a guess, so try
+        // larger limits before rejecting a record.
         let within = |bytes_max| {
             plan::plan(&tree.image, records, term.epoch.term, Limits { bytes_max, ..self.limits() })
         };
@@ -459,7 +463,7 @@ impl ZooKeeperStore {
             cache.tree = Some(Tree { epoch, cursor, image });
             cache.unsettled = None;
         }
-        // A mode switch may overwrite an edited tree.
+        // Clear any report of externally edited znodes: a mode switch may have overwritten them.
         self.state.set_conflict(None);
         self.committed.store(cursor.offset, Ordering::Relaxed);
         Ok(cursor.offset)

@@ -14,7 +14,8 @@ use crate::znodes::{BROKER_IDS, CONTROLLER, CONTROLLERS, JANUS, coordination, js
 
 const READS_IN_FLIGHT: usize = 256;
 
-/// A kind of unsupported metadata: its name in `janus.zookeeper.ignored.metadata`, and in messages.
+/// A kind of unsupported metadata: its name in `janus.zookeeper.ignored.metadata`, and its
+/// description for error messages.
 type Kind = (&'static str, &'static str);
 
 const ACLS: Kind = ("acls", "ACLs");
@@ -25,7 +26,7 @@ const DELETIONS: Kind = ("topic-deletions", "pending topic deletions");
 const REASSIGNMENTS: Kind = ("reassignments", "a pending partition reassignment");
 const MIGRATION: Kind = ("kraft-migration", "a migration to KRaft");
 const TIERED: Kind = ("tiered-storage", "topics with tiered storage");
-/// The kinds that `janus.version` 3 supports.
+/// The kinds of Kafka metadata that `janus.version` 3 supports.
 pub(crate) const ACCESS: [Kind; 3] = [ACLS, CREDENTIALS, QUOTAS];
 
 /// The root of each kind's entries, and the number of slashes in an entry's path. Kafka creates the
@@ -45,8 +46,8 @@ pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(
         return Err(OpenError::KafkaRunning { connect: config.connect.clone(), path }.into());
     }
     let (mut names, mut findings) = (Vec::new(), Vec::new());
-    // Read the registrations before the feature level, because a controller raises the level before
-    // it registers.
+    // Read the controller registrations before `janus.version`. A controller raises that level
+    // before it registers, so the level read is never older than the registrations.
     let adopts = config.may_adopt() && children(client, CONTROLLERS).await?.is_empty();
     let mut advice = "";
     for (kind @ (name, description), path) in find(client).await? {
@@ -84,7 +85,7 @@ pub(crate) async fn check(client: &Client, config: &ZooKeeperConfig) -> Result<(
     Err(config.unsupported(reason).into())
 }
 
-/// A znode that a Kafka broker or controller owns.
+/// The path of an ephemeral znode of a running Kafka broker or controller, if there is one.
 pub(crate) async fn kafka_session(client: &Client) -> Result<Option<String>, Error> {
     let lock = read(client, CONTROLLER).await?;
     if lock.is_some_and(|data| {
@@ -101,7 +102,7 @@ pub(crate) async fn kafka_session(client: &Client) -> Result<Option<String>, Err
     Ok(None)
 }
 
-/// One example path for each kind that is present.
+/// One example path for each kind of unsupported metadata in the ensemble.
 pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Error> {
     let mut found = BTreeMap::new();
     let janus = read(client, JANUS).await?;
@@ -139,7 +140,8 @@ pub(crate) async fn find(client: &Client) -> Result<BTreeMap<Kind, String>, Erro
     Ok(found)
 }
 
-/// Intermediate znodes have no data, and Kafka leaves an empty config when the last key is removed.
+/// Returns the path and its config entries, which may be empty: intermediate znodes have no data,
+/// and Kafka leaves an empty config when the last key is removed.
 async fn read_config(
     client: Client,
     path: String,

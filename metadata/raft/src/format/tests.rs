@@ -38,7 +38,8 @@ impl Samples {
         self.0 += &format!("{name} {hex}\n");
     }
 
-    /// Adds `value` in the layout `L`, and checks that decoding restores it.
+    /// Adds a sample of `value`, encoded as the stored or wire type `L`, and checks that decoding
+    /// restores it.
     fn add<L, T>(&mut self, name: &str, value: T)
     where
         L: From<T> + Into<T> + Serialize + DeserializeOwned,
@@ -72,7 +73,7 @@ fn candidate() -> Vote {
     Vote::new(301, key(102))
 }
 
-/// Controller 104 is an observer.
+/// Builds a membership with these voter sets, plus controller 104 as an observer.
 fn membership(voters: &[&[i32]]) -> openraft::Membership<NodeKey, Member> {
     let voters = voters.iter().map(|ids| ids.iter().copied().map(key).collect()).collect();
     let member = |id| (key(id), Member { endpoint: format!("controller-{id}:9093") });

@@ -68,7 +68,7 @@ async fn acknowledged_commits_survive_a_kill() {
         let lines = BufReader::new(child.stdout.take().unwrap()).lines().map_while(Result::ok);
         let mut commits = 0;
         for line in lines {
-            // The harness writes the test's name in front of the first line.
+            // Match anywhere in the line: the test harness prefixes the first with the test's name.
             if let Some((_, term)) = line.split_once("epoch ") {
                 terms.push(term.parse::<u64>().unwrap());
             }

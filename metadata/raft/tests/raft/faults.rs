@@ -327,7 +327,7 @@ async fn a_voter_change_completes_after_its_caller_is_cancelled() {
     store.commit(epoch, &[record("orders", 1)]).await.unwrap();
     let leaving = [1, 2, 3].into_iter().find(|id| *id != leader).unwrap();
     let directory_id = cluster.configs[&leaving].directory_id;
-    // The request is dropped as soon as it has been made.
+    // Cancel the call after its first poll. The removal must still complete.
     let outcome = store.remove_voter(leaving, directory_id).now_or_never();
     assert_eq!(outcome, None);
     until(|| store.describe().members.len() == 2).await;
@@ -434,7 +434,7 @@ async fn a_directory_belongs_to_one_controller() {
     let mut cluster = Cluster::started([1], |_| {}).await;
     cluster.leader().await;
     let config = cluster.configs[&1].clone();
-    // RocksDB starts a new info log every time it is opened.
+    // Lists RocksDB's info logs. Every attempt to open the database starts a new one.
     let logs = || {
         let files = std::fs::read_dir(config.directory.join("log")).unwrap();
         let names = files.map(|it| it.unwrap().file_name().into_string().unwrap());
@@ -516,7 +516,7 @@ impl SmallDisk {
         Self(directory)
     }
 
-    /// A file that takes all but `free_bytes` until it is closed.
+    /// Fills the disk until only `free_bytes` remain. Closing the returned file frees the space.
     fn fill(&self, free_bytes: u64) -> File {
         let mut file = tempfile::tempfile_in(self.0.path()).unwrap();
         let error = io::copy(&mut io::repeat(0), &mut file).unwrap_err();

@@ -32,7 +32,7 @@ fn acl_directories() -> impl Iterator<Item = String> {
     by_type(LITERAL).chain(by_type(PREFIXED)).chain([ENCODED.to_owned()])
 }
 
-/// The znodes whose children are entities, not including each [`subdirectory`].
+/// The znodes whose children hold ACLs, credentials or quotas, not including each [`subdirectory`].
 pub(crate) fn directories() -> Vec<String> {
     acl_directories().chain([USERS, CLIENTS, IPS].map(str::to_owned)).collect()
 }
@@ -43,7 +43,7 @@ pub(crate) fn subdirectory(znode: &Znode) -> Option<String> {
         .then(|| format!("{}/clients", znode.path()))
 }
 
-/// The entity at a path. `None` if its name is not validly encoded.
+/// Parses the path of an ACL, credential or quota znode. `None` if its name is not validly encoded.
 pub(crate) fn znode(path: &str) -> Option<Znode> {
     let name = |name: &str| if name == DEFAULT { Some(None) } else { decode_name(name).map(Some) };
     let acls = |kind: &str, pattern_type, name: &str| {

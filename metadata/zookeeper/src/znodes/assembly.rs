@@ -33,7 +33,7 @@ pub(crate) struct Assembled {
 }
 
 impl Assembly {
-    /// Maps a child of a directory to its znode. An invalid name is recorded as a finding.
+    /// Parses the name of a child znode. An invalid name is reported in `findings`.
     pub(crate) fn child(&mut self, (path, znode): Directory, name: &str) -> Option<Znode> {
         let znode = znode(name);
         if znode.is_none() {
@@ -125,7 +125,7 @@ impl Assembly {
         self.assignments.keys().cloned().map(Znode::State)
     }
 
-    /// All errors are logged; the first one is returned.
+    /// Completes the image. All read errors are logged; the first one is returned.
     pub(crate) fn finish(mut self) -> Result<Assembled, ReadError> {
         // Kafka's tools may write only a topic's assignment, and leave the states to the
         // controller.

@@ -1,4 +1,5 @@
-//! The format of the znodes that hold no entity: liveness, the election and the commit offset.
+//! The format of the znodes that coordinate the servers: liveness, the election and the commit
+//! offset.
 
 use std::collections::BTreeMap;
 
@@ -47,8 +48,9 @@ pub(crate) fn broker_id(listeners: &[Listener], rack: Option<&str>, now: u128) -
     })
 }
 
-/// Whether a Janus broker wrote this registration. The members are Kafka's, but every Janus release
-/// writes them in this order, and Kafka writes them in hash order, with `version` near the end.
+/// Whether a Janus broker wrote this registration. The JSON fields are the same as Kafka's, but
+/// every Janus release writes them in this order, and Kafka writes them in hash order, with
+/// `version` near the end.
 pub(crate) fn is_janus_broker(data: &[u8]) -> bool {
     data.starts_with(br#"{"version":5,"host":"#)
 }
@@ -160,7 +162,8 @@ pub(crate) fn lock(lock: &Lock) -> Vec<u8> {
         version: 2,
         brokerid: lock.controller,
         timestamp: lock.timestamp.clone(),
-        // If this is set, Kafka's brokers treat `/controller` as owned by a KRaft quorum.
+        // Set after a switch to raft, so that Kafka's brokers treat `/controller` as owned by a
+        // KRaft quorum.
         kraft_controller_epoch: lock.left.map_or(no_epoch(), i64::from),
         janus: extra.map(|(controller_epoch, endpoint)| LockExtra {
             version: FORMAT_VERSION,

@@ -1,7 +1,7 @@
-//! The JSON format of every znode that holds an entity.
+//! The JSON format of every znode that holds metadata, such as a topic, a broker or a config.
 //!
-//! Readers accept what Kafka 3.9 writes, which lacks the Janus members; writers add them. Each
-//! Janus member or znode has a format version, and a newer version is rejected.
+//! Readers accept what Kafka 3.9 writes, which lacks the JSON field `janus`; writers add it. That
+//! field and each znode below `/janus` have a format version, and a newer version is rejected.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use metadata::{
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// The format version of the members and znodes that exist at the initial level.
+/// The format version of the `janus` fields and znodes that exist at `janus.version` 1.
 pub(crate) const FORMAT_VERSION: u32 = 1;
 /// The newest format version that this build reads.
 const FORMAT_VERSION_MAX: u32 = format_at(LATEST);
@@ -55,7 +55,7 @@ pub(crate) fn parse<T: DeserializeOwned>(path: &str, data: &[u8]) -> Result<T, R
 }
 
 /// The Janus format version of a znode: the top-level `version` below `/janus`, and that of the
-/// `janus` member elsewhere.
+/// JSON field `janus` elsewhere.
 fn format_of(path: &str, data: &[u8]) -> Option<u32> {
     #[derive(Deserialize)]
     struct Ours {
@@ -223,8 +223,8 @@ struct TopicJson {
     janus: Option<TopicExtra>,
 }
 
-/// Present only if the topic is incomplete, or its partition count differs from the number of
-/// listed partitions.
+/// The `janus` field of a topic's znode. Present only if the topic is partly created or deleted, or
+/// its partition count differs from the number of listed partitions.
 #[derive(Serialize, Deserialize)]
 struct TopicExtra {
     version: u32,
@@ -241,8 +241,8 @@ pub(crate) struct Assignment {
     pub(crate) removing: Vec<BrokerId>,
 }
 
-/// The contents of a topic's znode: the id and partition count, unless the topic is incomplete, and
-/// all assignments.
+/// The contents of a topic's znode: the id and partition count, unless the topic is partly created
+/// or deleted, and all assignments.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct TopicValue {
     pub(crate) topic: Option<(Uuid, i32)>,
@@ -326,14 +326,14 @@ struct StateExtra {
     elr: Vec<BrokerId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     last_known_leader: Option<BrokerId>,
-    /// The real ISR is empty, and `isr` is filled only for Kafka.
+    /// Whether the real ISR is empty. `isr` then holds substitutes, because Kafka needs an ISR.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     isr_is_empty: bool,
 }
 
 const RECOVERING: u8 = 1;
 
-/// `term` is the controller epoch under which this is written.
+/// Encodes a partition's state znode. `term` is the controller epoch under which this is written.
 ///
 /// Kafka's controller elects only from the ISR, and never leaves it empty. An empty ISR is
 /// therefore written as the ELR or, if that is empty too, as the last known leader.

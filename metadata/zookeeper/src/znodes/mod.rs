@@ -1,9 +1,9 @@
 //! The layout of the tree: the single mapping between records and znodes.
 //!
 //! Paths and JSON are those of Kafka 3.9 in ZooKeeper mode. Data that Kafka has no place for is
-//! stored in a `janus` member of its JSON, or below `/janus`. All of this module is pure:
+//! stored in a `janus` field of its JSON, or below `/janus`. All of this module is pure:
 //!
-//! - `json`: the format of every znode that holds an entity.
+//! - `json`: the format of every znode that holds metadata (topics, brokers, configs).
 //! - `coordination`: the format of the other znodes (liveness, election, commit offset).
 //! - `access`: ACLs, credentials and quotas, which are read from `janus.version` 3 on.
 //! - `plan`: the writes that turn one image into another.
@@ -36,8 +36,8 @@ pub(crate) const OFFSET: &str = "/janus/offset";
 pub(crate) const MODE: &str = "/janus/mode";
 pub(crate) const LAST_BROKER_EPOCH: &str = "/janus/last_broker_epoch";
 pub(crate) const COPIED: &str = "/janus/copied";
-/// Separate from `/feature`, because Kafka exits when it finds a feature there that it does not
-/// support.
+/// Holds Janus's feature levels. Separate from `/feature`, because Kafka exits when it finds a
+/// feature there that it does not support.
 const FEATURE_LEVELS: &str = "/janus/features";
 const LINEAGE: &str = "/janus/lineage";
 const DELETION_PROOFS: &str = "/janus/tombstones";
@@ -86,18 +86,18 @@ pub(crate) const BASE: [&str; 26] = [
     OFFSET,
 ];
 
-/// A znode that holds one entity, or a part of one.
+/// A znode that holds one item of metadata (such as a topic, broker or config), or a part of one.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Znode {
     ClusterId,
     ProducerIds,
     Features,
     Mode,
-    /// Missing until a broker is unregistered.
+    /// The highest broker epoch assigned. Missing until a broker is unregistered.
     LastBrokerEpoch,
-    /// Missing unless this tree was prepared as a copy.
+    /// How far a mode switch has copied its source into this tree. Missing if none has.
     Copied,
-    /// Missing at the initial level.
+    /// The finalized feature levels. Missing at `janus.version` 1.
     FeatureLevels,
     Lineage,
     DeletionProof(u64),
@@ -109,7 +109,7 @@ pub(crate) enum Znode {
     /// The leader and ISR of one partition.
     State(TopicPartition),
     Acls(ResourcePattern),
-    /// The quotas of an entity and, for a user, its credentials.
+    /// The quotas of a user, client id or IP address and, for a user, its credentials.
     Entity(QuotaEntity),
 }
 
@@ -125,7 +125,8 @@ pub(crate) const SINGLE: [Znode; 8] = [
     Znode::Copied,
 ];
 
-/// The path of a znode whose children hold entities, and the parser of a child's name.
+/// The path of a znode whose children each hold one item of metadata, and the parser of a child's
+/// name.
 pub(crate) type Directory = (&'static str, fn(&str) -> Option<Znode>);
 
 pub(crate) const DIRECTORIES: [Directory; 8] = [

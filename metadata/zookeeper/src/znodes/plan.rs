@@ -62,7 +62,7 @@ pub(crate) struct Step {
     pub(crate) image: ClusterImage,
 }
 
-/// A single entity does not fit into a transaction.
+/// The error for a single item of metadata, such as a topic, that does not fit into a transaction.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{path} would take {bytes} bytes, more than the {capacity} that fit into a transaction")]
 pub struct TooLarge {
@@ -86,8 +86,8 @@ impl Limits<'_> {
     }
 }
 
-/// The transactions that apply records to the tree of an image, at least one. `term` is the
-/// controller epoch under which they are written.
+/// Returns the transactions (at least one) that apply records to the znodes holding an image.
+/// `term` is the controller epoch under which they are written.
 pub(crate) fn plan(
     before: &ClusterImage,
     records: &[Record],
@@ -189,7 +189,7 @@ pub(crate) fn changes(before: &ClusterImage, after: &ClusterImage, term: u64) ->
     changes
 }
 
-/// The format version of the tree after `changes`, if it was `before`.
+/// The format version of the tree after `changes`, given its version `before` them.
 pub(crate) fn format_after(before: u32, changes: &[Change]) -> u32 {
     let set = changes.iter().find_map(|change| match change {
         Change::Set { path, data } if path == JANUS => coordination::check_format(path, data).ok(),
@@ -250,8 +250,8 @@ fn singles(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change
     }
 }
 
-/// The parent znode exists only while there are deletion proofs, so a tree at the initial level
-/// does not have it.
+/// Adds the changes for deletion proofs, the records that permit brokers to remove log data. Their
+/// parent znode exists only while there are any, so never at `janus.version` 1.
 fn deletion_proofs(before: &ClusterImage, after: &ClusterImage, changes: &mut Vec<Change>) {
     let (had, has) = (!before.deletion_proofs.is_empty(), !after.deletion_proofs.is_empty());
     if has && !had {
@@ -323,7 +323,7 @@ fn diff_map<K: Ord, V: PartialEq>(
 /// The changes to one topic and its partitions.
 #[derive(Default)]
 struct TopicDelta<'a> {
-    /// The topic's own znode must be written.
+    /// Whether the topic's own znode, which lists the replica assignments, must be written.
     assignments_changed: bool,
     /// Partitions whose state must be written, each with whether its znode already exists.
     written: Vec<(bool, &'a Partition)>,

@@ -26,7 +26,7 @@ mod records;
 mod access_records;
 
 const WIDE: Limits<'static> = Limits { chroot: "", bytes_max: CHANGES_BYTES_MAX };
-/// Small enough to split batches, and large enough for any single entity.
+/// Small enough to split batches, and large enough for any single topic or config.
 const NARROW: Limits<'static> = Limits { chroot: "/chroot", bytes_max: 3000 };
 const TERM: u64 = 4;
 
@@ -109,7 +109,7 @@ fn bytes(changes: &[Change], limits: Limits<'_>) -> usize {
     changes.iter().map(|change| change.encoded_len(limits.chroot)).sum()
 }
 
-/// Generates records in which no leader is -1 (Kafka's "no leader") and topic ids are unique.
+/// Generates records with unique topic ids. A leader id is never -1, which is Kafka's "no leader".
 fn record() -> impl Strategy<Value = Record> {
     records::record().prop_map(|record| match record {
         Record::Partition(it) => {
@@ -518,7 +518,7 @@ fn accepted(image: &ClusterImage, command: &Command) -> bool {
     true
 }
 
-/// Control characters are six times as long in JSON.
+/// Uses control characters as the worst case: JSON escapes each one to six bytes.
 #[test]
 fn a_configuration_that_the_controller_accepts_fits_into_a_transaction() {
     let accepted = |length: usize| {

@@ -60,7 +60,8 @@ async fn a_commit_whose_response_is_lost_is_applied_once() {
     assert_eq!(leader.value("a").await.as_deref(), Some("2"));
 }
 
-/// An older controller reads `/janus` when it starts, and `/janus/offset` when it is elected.
+/// Two znodes must show the new format to keep out a controller of an older release: it reads
+/// `/janus` when it starts, and `/janus/offset` when it is elected.
 #[tokio::test(flavor = "multi_thread")]
 async fn finalizing_raises_the_format_of_the_tree_permanently() {
     let (leader, epoch, other_client) = leader().await;

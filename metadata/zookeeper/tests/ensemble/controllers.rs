@@ -17,7 +17,8 @@ use zookeeper_client::Client;
 
 use crate::server::{Server, WAIT_TIMEOUT};
 
-/// Shorter than the session timeout, so that a session expiry cannot hide a mutant.
+/// Shorter than the session timeout, so that a session expiry cannot mask a mutant (a deliberately
+/// injected bug).
 const TIMEOUT_WITH_MUTANTS: Duration = Duration::from_secs(5);
 
 /// The cluster id that the contract test uses.
@@ -39,7 +40,8 @@ pub(crate) fn config(connect: &str, id: i32) -> ZooKeeperConfig {
     init_tracing();
     ZooKeeperConfig {
         connect: connect.into(),
-        // The maximum for a tick of 500 ms, so that a slow machine does not depose a leader.
+        // The longest that ZooKeeper allows with a tick of 500 ms, so that a slow machine does not
+        // depose a leader.
         session_timeout_ms: 10_000,
         controller_id: id,
         endpoint: String::new(),
@@ -171,7 +173,8 @@ pub(crate) fn record(name: &str, value: impl ToString) -> Record {
     Record::Config(Config { resource: ConfigResource::Group(name.into()), values })
 }
 
-/// Fails instead of hanging. With a mutant enabled a failure is expected, so the timeout is short.
+/// Awaits `event`, and panics instead of hanging. With a mutant (a deliberate bug) enabled, a
+/// failure is expected, so the timeout is short.
 pub(crate) async fn eventually<T>(event: impl Future<Output = T>) -> T {
     let has_mutant = std::env::var_os("JANUS_MISTAKE").is_some();
     let time_limit = if has_mutant { TIMEOUT_WITH_MUTANTS } else { WAIT_TIMEOUT };

@@ -25,7 +25,8 @@ async fn tree(path: &str, data: &str, options: &CreateOptions<'_>) -> (ZooKeeper
     (config, client)
 }
 
-/// Returns the rejection, and asserts that it is the same at startup and for a mode switch.
+/// Returns the error with which the ensemble is rejected, and asserts that it is the same at
+/// startup and for a mode switch.
 async fn rejection(config: &ZooKeeperConfig, client: &Client) -> OpenError {
     let error = check(config).await.unwrap_err();
     assert_eq!(Controller::try_start(config.clone()).await.err().as_ref(), Some(&error));
@@ -198,8 +199,8 @@ async fn an_address_that_briefly_leads_to_another_ensemble_is_resolved_again() {
     let (right, wrong) = (Server::start(), Server::shared());
     let theirs = cluster(&connect(wrong), 2).await;
     let client = theirs.other_client().await;
-    // Advance the zxid. A server rejects clients that have seen a newer one, which would only delay
-    // this test.
+    // Advance the wrong ensemble's zxid. Otherwise it would refuse our client for having seen a
+    // newer zxid, which would only delay this test.
     for _ in 0..100 {
         client.set_data("/consumers", b"", None).await.unwrap();
     }
