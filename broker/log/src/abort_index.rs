@@ -61,7 +61,7 @@ impl Block {
 pub(crate) struct AbortIndex {
     blocks: Vec<Block>,
     recent: Vec<AbortedTransaction>,
-    /// How many of `recent` are in the file.
+    /// How many entries of `recent` are already written to the file.
     written: usize,
 }
 
@@ -103,7 +103,7 @@ impl AbortIndex {
         self.written < self.recent.len()
     }
 
-    /// Writes the entries that are only in memory. It can be retried.
+    /// Writes the entries that are only in memory to the file. A failed call can be retried.
     pub(crate) fn write(&mut self, file: &DiskFile) -> Result<(), StorageError> {
         file.write_at(self.file_bytes(), &encode(&self.recent[self.written..]))?;
         self.written = self.recent.len();
@@ -169,7 +169,8 @@ impl AbortIndex {
         self.blocks_in(offsets).next().is_some()
     }
 
-    /// Adds the entries that [`Self::find_recent`] does not cover.
+    /// Adds the entries on disk that overlap the offsets and that [`Self::find_recent`] does not
+    /// cover.
     pub(crate) fn find_in_file(
         &self,
         file: &DiskFile,

@@ -21,7 +21,7 @@ pub struct AbortLookup {
 }
 
 impl AbortLookup {
-    /// Whether the result is empty for every range.
+    /// Whether the lookup has no aborts to search, so that [`Self::execute`] always returns none.
     pub fn is_empty(&self) -> bool {
         self.indexes.is_empty()
     }

@@ -96,9 +96,9 @@ impl Log {
                 return Err(ProducerError::Unverified { producer_id }.into());
             }
         }
-        // In a new log, the previous batch may have been rejected because this broker did not know
-        // the partition yet (KAFKA-15591). Only the first leader can tell: a new replica of an old
-        // partition may not know all producers.
+        // In a new log, producers must start at sequence 0: their first batch may have been
+        // rejected because this broker did not know the partition yet (KAFKA-15591). This applies
+        // only in leader epoch 0, as a new replica of an old partition may not know all producers.
         let is_new = leader_epoch == 0 && now_ms.saturating_sub(self.created_ms) < FIRST_BATCH_MS;
         self.producers.check(sequenced, |header| {
             if is_new { Some(0) } else { self.verifications.first_sequence(header) }
@@ -133,7 +133,8 @@ impl Log {
         now_ms: i64,
     ) -> Result<Appended, AppendError> {
         self.prepare_append()?;
-        // The current leader may have ended the transactions that were being verified here.
+        // This replica follows now. Drop its pending transaction verifications, because the new
+        // leader may have ended those transactions.
         self.verifications.clear();
         let mut checked: Batches = Vec::new();
         let mut next_offset = self.log_end_offset;
@@ -146,8 +147,8 @@ impl Log {
             header.check_crc(&record_set[range.clone()])?;
             if header.base_offset < next_offset {
                 if checked.is_empty() && self.starts_inside(&header) {
-                    // The leader's log start offset is inside this batch, and it sends whole
-                    // batches.
+                    // The leader's log start offset is inside this batch. The leader sends whole
+                    // batches, so restart this log at the batch's base offset.
                     self.truncate_fully_and_start_at(header.base_offset, Reason::LeaderLogStart)
                         .map_err(storage)?;
                 } else {

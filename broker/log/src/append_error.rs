@@ -23,7 +23,7 @@ pub enum AppendError {
     /// `INVALID_TIMESTAMP` if any record has one, else `INVALID_RECORD`.
     #[error("{0}")]
     Records(RecordErrors),
-    /// `INVALID_RECORD`: the limit follows from `max.message.bytes`.
+    /// `INVALID_RECORD`: the decompressed size exceeds a limit derived from `max.message.bytes`.
     #[error("the batch decompresses to more than {bytes_max} bytes; send smaller batches")]
     DecompressedTooLarge { bytes_max: usize },
     /// `UNKNOWN_SERVER_ERROR`, as in Kafka.

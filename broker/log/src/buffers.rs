@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::lock::lock;
 
-/// The allocator reuses smaller buffers cheaply.
+/// Smaller buffers are not pooled, because the allocator reuses them cheaply.
 const POOLED_BYTES_MIN: usize = 64 << 10;
 
 #[derive(Debug)]
@@ -21,7 +21,7 @@ struct Free {
     bytes: usize,
 }
 
-/// Returns to its pool when the last reference to its bytes is dropped.
+/// A buffer that returns to its pool when the last reference to its bytes is dropped.
 struct Pooled {
     buffer: Vec<u8>,
     pool: Arc<BufferPool>,
@@ -48,8 +48,8 @@ impl BufferPool {
         Ok(Bytes::from_owner(pooled).slice(..filled))
     }
 
-    /// Returns a buffer of at most `2 * len` bytes, because responses are accounted by their
-    /// length.
+    /// Returns a buffer for `len` bytes. It is at most twice that size, because the memory
+    /// accounting of a response counts only the bytes in use.
     fn take(&self, len: usize) -> Vec<u8> {
         let mut free = lock(&self.free);
         let Some(index) = free.buffers.iter().rposition(|it| (len..=2 * len).contains(&it.len()))

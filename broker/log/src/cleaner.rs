@@ -55,7 +55,7 @@ pub struct Cleanable {
     pub first_uncleanable_offset: i64,
     pub clean_bytes: u64,
     pub dirty_bytes: u64,
-    /// A record has been dirty for `max.compaction.lag.ms`.
+    /// Whether a record has waited for compaction for `max.compaction.lag.ms`.
     pub overdue: bool,
 }
 
@@ -294,8 +294,8 @@ impl Log {
 }
 
 impl CleanPlan {
-    /// Keeps the tombstones and markers that a replica may need if it has compacted only up to
-    /// `offset`.
+    /// Keeps the tombstones and transaction markers that another replica may still need, given that
+    /// it has compacted its log only up to `offset`.
     pub fn with_removal_bound(self, offset: i64) -> Self {
         Self { removal_bound: offset, ..self }
     }

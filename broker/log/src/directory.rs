@@ -20,7 +20,8 @@ const METADATA: &str = "partition.metadata";
 pub(crate) const HOLD: &str = "janus-hold";
 const CHECKPOINT_LIMIT: &str = "truncated-recovery-point";
 
-/// The kind of a directory, parsed from its name: `<topic>-<partition>`, deleted, or stray.
+/// The kind of a directory, parsed from its name: a live `<topic>-<partition>`, a deleted log, or a
+/// stray (a log that was set aside).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionDirectory {
     Partition {
@@ -29,7 +30,7 @@ pub enum PartitionDirectory {
     },
     /// Renamed by [`crate::DeletedLog::rename`] (or by Kafka), and waiting to be removed.
     Deleted,
-    /// Kept, but not served.
+    /// A log that was set aside: it stays on disk, but is not served to clients or replicas.
     Stray,
 }
 
@@ -117,7 +118,8 @@ impl Listing {
         self.entries.iter().filter_map(|entry| TailCopy::parse(&entry.name)).collect()
     }
 
-    /// See [`crate::Log::hold`]. A malformed file holds the whole log.
+    /// Reads the persisted [`crate::Log::hold`]: the offset from which this log may be the only
+    /// copy of committed records. A malformed file yields 0, which covers the whole log.
     pub(crate) fn hold(&self, directory: &Path) -> Result<Option<i64>, StorageError> {
         if !self.has(HOLD) {
             return Ok(None);
@@ -262,8 +264,8 @@ fn finish_swaps(home: &Home, entries: &[DirectoryEntry]) -> Result<(), LogError>
         let removal =
             Removal::begin(&home.directory, Extent::Superseded(*swap, end), Reason::Compaction);
         if entries.iter().any(|entry| parse_name(&entry.name, "index.swap") == Some(*swap)) {
-            // No file has its final name yet, and the copy may have no transaction index to
-            // overwrite this one.
+            // The swap has renamed no file yet, so this transaction index is the old segment's.
+            // Remove it, because the cleaned segment may have none to overwrite it.
             disk::remove(&segment_path(&home.directory, *swap, "txnindex"))?;
         }
         for replaced in entries.iter().filter_map(|entry| parse_name(&entry.name, "log")) {

@@ -38,8 +38,8 @@ impl StorageError {
         Errno::from_io_error(&self.source).is_some_and(|error| scarce.contains(&error))
     }
 
-    /// A file could not be opened for lack of descriptors, so nothing was written or synced through
-    /// it.
+    /// Whether a file could not be opened for lack of file descriptors. If so, nothing was written
+    /// or synced through it.
     pub fn is_out_of_descriptors(&self) -> bool {
         use rustix::io::Errno;
         matches!(Errno::from_io_error(&self.source), Some(Errno::MFILE | Errno::NFILE))
@@ -192,7 +192,7 @@ impl DiskFile {
         self.file.write_all_at(bytes, position).map_err(StorageError::of("write to", &self.path))
     }
 
-    /// Shortens a file that contains no records.
+    /// Shortens a file other than a file of records, such as an index.
     pub(crate) fn truncate(&self, len: u64) -> Result<()> {
         check_unprotected("truncate", &self.path)?;
         self.set_len(len)
@@ -235,7 +235,7 @@ impl DiskFile {
     /// Makes the next reads come from the disk. After a failed writeback Linux marks the pages
     /// clean and keeps them, so the page cache can hold records that the disk lacks.
     pub(crate) fn drop_cached_pages(&self) -> Result<()> {
-        // Only clean pages are dropped.
+        // Sync first, because the kernel drops only clean pages.
         let synced = self.sync();
         if let Err(error) = rustix::fs::fadvise(&self.file, 0, None, rustix::fs::Advice::DontNeed) {
             tracing::warn!(path = %self.path.display(), %error, "cannot drop cached pages");
@@ -249,8 +249,8 @@ impl DiskFile {
     }
 }
 
-/// A file that a plan uses later, outside the partition's lock. A plan may cover more segments than
-/// the process may open, so it holds only its first files open.
+/// A file that a planned operation, such as a flush, uses later outside the partition's lock. A
+/// plan may cover more files than the process may open, so it keeps only the first few open.
 #[derive(Debug)]
 pub(crate) enum PlannedFile {
     Open(Arc<DiskFile>),
@@ -260,7 +260,8 @@ pub(crate) enum PlannedFile {
 impl PlannedFile {
     const OPEN_MAX: usize = 6;
 
-    /// Wraps the file at position `index` of a plan. It stays open only if it is among the first.
+    /// Wraps the file at position `index` of a plan. Only the first few files stay open; the others
+    /// are reopened by path.
     pub(crate) fn new(index: usize, file: Arc<DiskFile>) -> Self {
         if index < Self::OPEN_MAX { Self::Open(file) } else { Self::Closed(file.path.clone()) }
     }
@@ -272,7 +273,7 @@ impl PlannedFile {
         }
     }
 
-    /// `None` if the file has been deleted since the plan was made.
+    /// Returns the open file, or `None` if it has been deleted since the plan was made.
     pub(crate) fn open(&self) -> Result<Option<Arc<DiskFile>>> {
         match self {
             Self::Open(file) => Ok(Some(file.clone())),

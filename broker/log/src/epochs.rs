@@ -12,7 +12,7 @@ use crate::disk::{self, DiskFile, StorageError};
 /// The file's name in a partition's directory.
 pub(crate) const FILE_NAME: &str = "leader-epoch-checkpoint";
 
-/// A file without epochs has two lines, `0` and `0`.
+/// The size of a checkpoint file without epochs: two lines, the version `0` and the count `0`.
 pub(crate) const EMPTY_FILE_BYTES: u64 = 4;
 
 /// No epoch, and no offset for it (`UNDEFINED_EPOCH`, `UNDEFINED_EPOCH_OFFSET`).

@@ -63,12 +63,13 @@ impl HighWatermarks {
         Ok(Self { path, existed, file: None, entries, free })
     }
 
-    /// Whether an earlier process recorded committed records of this replica.
+    /// Whether the file had a high watermark above 0 for this replica when it was read.
     pub fn had_records(&self, key: Key) -> bool {
         self.entries.get(&key).is_some_and(|entry| entry.offset > 0)
     }
 
-    /// The recorded high watermark of a closed log, if it is in the epoch of the last record.
+    /// The recorded high watermark of a log that is not open, provided that it was recorded with
+    /// `last_epoch`, the leader epoch of the log's last record.
     pub fn of_closed(&self, key: Key, last_epoch: Option<i32>) -> Option<i64> {
         self.entries.get(&key).filter(|it| Some(it.epoch) == last_epoch).map(|it| it.offset)
     }
@@ -86,8 +87,8 @@ impl HighWatermarks {
             }
             (log.epoch_of(offset - 1) == Some(entry.epoch)).then_some(offset)
         });
-        // Above the recovery point, a power loss may have undone a truncation, so the checkpointed
-        // high watermark may refer to different records.
+        // Trust Kafka's checkpoint only up to the recovery point. Above it, a power loss may have
+        // undone a truncation, so the same offsets may now hold different records.
         checkpointed.min(log.recovery_point()).max(recorded.unwrap_or(0))
     }
 

@@ -10,15 +10,15 @@ use crate::shared::segment_path;
 /// Kafka's default `socket.request.max.bytes`. A larger size field is treated as corruption.
 const MESSAGE_BYTES_MAX: usize = 100 << 20;
 
-/// A segment with an intact message in an old format.
+/// A segment with an intact message in message format v0 or v1.
 #[derive(Debug)]
 pub struct LegacySegment {
     pub path: PathBuf,
     pub magic: i8,
 }
 
-/// Checks the oldest message of the log in `directory`, since an upgraded topic has its old formats
-/// at the start. Changes nothing.
+/// Checks whether the oldest message of the log in `directory` has format v0 or v1, since an
+/// upgraded topic has such messages at its start. Changes nothing.
 pub fn find_legacy_segment(directory: &Path) -> Result<Option<LegacySegment>, StorageError> {
     // Avoid listing the directory for most logs, which matters on a broker with very many.
     if let Ok(file) = DiskFile::open(&segment_path(directory, 0, "log"))
@@ -34,7 +34,7 @@ pub fn find_legacy_segment(directory: &Path) -> Result<Option<LegacySegment>, St
     }
 }
 
-/// Checks for an old message at `position`.
+/// Checks for a message in format v0 or v1 at `position`.
 pub(crate) fn message_at(
     file: &DiskFile,
     position: u64,

@@ -35,7 +35,8 @@ pub struct Log {
     /// The highest recovery point or cleaner offset that the checkpoint files may still contain,
     /// even after a truncation.
     pub(crate) checkpointed_offset: i64,
-    /// The offset in `checkpoint_limit-recovery-point`. The checkpoints are valid only up to it.
+    /// The offset in the override file `checkpoint_limit-recovery-point`, which a truncation
+    /// writes. It caps the checkpointed recovery point and cleaner offset.
     pub(crate) checkpoint_limit: Option<i64>,
     /// The offset of the first record that is known to be unreadable.
     pub(crate) first_corrupt_offset: Option<i64>,
@@ -62,10 +63,10 @@ pub struct Log {
     pub(crate) directory_synced: u64,
     /// Counts truncations. A truncation invalidates any flush that was planned before it.
     pub(crate) truncations: u32,
-    /// Renamed files and when they may be removed.
+    /// Files renamed to `.deleted`, each with the time after which it may be unlinked.
     pub(crate) retired: Vec<(PathBuf, i64)>,
     pub(crate) tail_copies: Vec<TailCopy>,
-    /// See [`Log::hold`].
+    /// The offset from which this log may be the only copy of committed records ([`Log::hold`]).
     pub(crate) hold: Option<i64>,
     /// A write or sync failed, so the state on disk is unknown.
     pub(crate) has_failed: bool,
@@ -198,7 +199,7 @@ impl Log {
         }
     }
 
-    /// Leader epoch of the last entry; `None` in a log without epochs.
+    /// The latest leader epoch in the leader epoch cache; `None` if the cache is empty.
     pub fn last_epoch(&self) -> Option<i32> {
         self.epochs.last().map(|entry| entry.epoch)
     }
@@ -260,14 +261,15 @@ impl Log {
         Ok(())
     }
 
-    /// If `checkpoint_limit-recovery-point` overrides the checkpoints, returns the truncation count
-    /// to pass to [`Self::checkpointed`].
+    /// Returns `Some` if the checkpoint files are stale after a truncation and must be rewritten.
+    /// The value is the log's truncation count, to pass to [`Self::checkpointed`] afterwards.
     pub fn corrects_checkpoints(&self) -> Option<u32> {
         self.checkpoint_limit.map(|_| self.truncations)
     }
 
-    /// Reports that the checkpoints were written with the log's offsets as of this truncation
-    /// count. Removes the override unless the log has been truncated since.
+    /// Call after rewriting the checkpoint files, with the count from
+    /// [`Self::corrects_checkpoints`]. Removes the file that overrides them, unless the log has
+    /// been truncated again since.
     pub fn checkpointed(&mut self, truncations: u32) -> Result<(), StorageError> {
         if truncations == self.truncations {
             self.checkpointed_offset = 0;
@@ -309,7 +311,8 @@ impl Log {
 
     fn execute(&mut self, plan: &FlushPlan) -> Result<(), StorageError> {
         if let Err(error) = plan.execute() {
-            // A retry would succeed even if the kernel has dropped the dirty pages.
+            // Take the log offline: a retried sync could succeed although the kernel has dropped
+            // the dirty pages.
             self.has_failed |= !error.is_out_of_descriptors();
             return Err(error);
         }
@@ -353,7 +356,8 @@ impl Log {
     }
 
     fn plan_sync(&mut self, to: i64, is_full_flush: bool) -> Result<FlushPlan, StorageError> {
-        // The segment that ends at the recovery point may have been sealed after it was synced.
+        // Include the segment that ends at the recovery point: it may have been sealed, which
+        // writes its indexes, after it was last synced.
         let first = self
             .segments
             .partition_point(|segment| segment.base_offset < self.recovery_point)
@@ -381,7 +385,8 @@ impl Log {
         }
         let epochs = (self.epochs_unwritten || self.epochs_unsynced).then(|| self.epochs.clone());
         if let Some(epochs) = &epochs {
-            // Written here and not by the plan: older epochs must never replace newer ones.
+            // Write the epochs now, under the lock. If the plan wrote them later, it could
+            // overwrite newer ones.
             epochs.write(&self.home.directory)?;
             (self.epochs_unwritten, self.epochs_unsynced) = (false, true);
             files.push(PlannedFile::Open(epochs::file(&self.home.directory)?.into()));
@@ -390,7 +395,7 @@ impl Log {
         if names_unsynced || has_new_aborts || epochs.is_some() {
             directories.push(self.home.directory.clone());
         }
-        // The directory itself may be new.
+        // Sync the parent too, because the partition directory itself may be new.
         directories.extend(self.home.directory.parent().filter(|_| names_unsynced).map(Into::into));
         Ok(FlushPlan {
             files,
@@ -405,7 +410,8 @@ impl Log {
 
     /// Advances the recovery point after a plan was executed successfully.
     pub fn flushed(&mut self, plan: &FlushPlan) {
-        // After a failed sync, a later one succeeds without the pages that the kernel has dropped.
+        // Ignore the flush after a truncation or a failure. Once a sync has failed, a later one can
+        // succeed without the pages that the kernel has dropped.
         if plan.truncations != self.truncations || self.has_failed {
             return;
         }
@@ -442,8 +448,8 @@ impl Log {
         }
     }
 
-    /// Takes the log offline after a plan failed. The log then rejects appends and cannot be closed
-    /// cleanly.
+    /// Takes the log offline after a [`FlushPlan`] failed. The log then rejects appends and cannot
+    /// be closed cleanly.
     pub fn failed(&mut self) {
         self.has_failed = true;
     }
@@ -510,7 +516,7 @@ pub struct FlushPlan {
     /// The contents of the leader epoch checkpoint, if that file is among `files`.
     epochs: Option<Epochs>,
     recovery_point: i64,
-    /// This is a full flush, which includes the complete indexes of the active segment.
+    /// Whether this is a full flush, which also syncs the complete indexes of the active segment.
     is_full_flush: bool,
     truncations: u32,
 }

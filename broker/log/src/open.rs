@@ -33,9 +33,9 @@ use crate::verification::Verifications;
 /// cluster depends on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recovery {
-    /// 0 if the checkpoint has no entry for the log.
+    /// The checkpointed recovery point; 0 if the checkpoint has no entry for the log.
     pub recovery_point: i64,
-    /// 0 if the checkpoint has no entry for the log.
+    /// The checkpointed log start offset; 0 if the checkpoint has no entry for the log.
     pub log_start_offset: i64,
     /// The offset up to which the log has been compacted; `None` if the checkpoint has no entry.
     pub cleaned_offset: Option<i64>,
@@ -46,16 +46,16 @@ pub struct Recovery {
     pub clean_shutdown: bool,
     /// How much the cluster depends on this log.
     pub criticality: Criticality,
-    /// The partition has other replicas, which would delete their records if this log started
-    /// later.
+    /// Whether the partition has other replicas. If this log led with too high a log start offset,
+    /// they would delete their records below it.
     pub replicated: bool,
 }
 
 impl Recovery {
-    /// Whether to distrust a checkpointed log start offset that the leader epochs do not confirm. A
-    /// replicated log can learn its start from the leader again. For any other log the checkpoint
-    /// may be the only durable record of a deletion, and is distrusted only if it is beyond the
-    /// end.
+    /// Whether to ignore a checkpointed log start offset that is above the start of the first
+    /// leader epoch. A replicated log does, because it can learn its start from the leader again.
+    /// For any other log the checkpoint may be the only durable evidence of a deletion, so it is
+    /// ignored only if it is beyond the log end offset.
     fn distrusts_log_start(&self) -> bool {
         self.replicated
             || self.clean_shutdown && (1..self.log_start_offset).contains(&self.recovery_point)
@@ -124,7 +124,7 @@ impl Log {
                 }
                 segments.insert(0, Segment::create(&home, from, now_ms)?);
                 (log_start_offset, first_corrupt_offset) = (from, Some(from));
-                // Otherwise recovery would treat the gap as the end of the log.
+                // Raise the recovery point, or recovery would treat the gap as the end of the log.
                 recovery.recovery_point = recovery.recovery_point.max(base_offset);
             }
         }
@@ -185,7 +185,8 @@ impl Log {
             let found = std::mem::take(&mut log.epochs);
             match log.read_epochs() {
                 Err(error) if irreplaceable => tracing::error!("{error}"),
-                // Epochs before the corruption were just read, and recovery found the later ones.
+                // Tolerate the corrupt batch: `read_epochs` got the epochs before it, and recovery
+                // found the later ones.
                 Err(error @ LogError::Corrupt { .. }) if found.last().is_some() => {
                     tracing::warn!("{error}");
                 }
@@ -201,8 +202,8 @@ impl Log {
         }
         log.epochs_unwritten |= log.epochs.truncate_start(log.log_start_offset);
         log.write_epochs()?;
-        // Recovered batches count as unflushed. Until they are flushed, later corruption of one of
-        // them would be treated as a torn write.
+        // Recovered batches count as unflushed, so flush them if `flush.messages` requires it.
+        // Until they are flushed, corruption of one of them would be treated as a torn write.
         if log.needs_flush() {
             log.flush()?;
         }
@@ -361,8 +362,8 @@ impl Log {
             }
         };
         if position < segment.size {
-            // Entries below the recovery point may have been rewritten, and no later flush covers
-            // them.
+            // Sync the transaction index now: the scan may have rewritten entries below the
+            // recovery point, and no later flush covers them.
             segment.sync_aborts(&self.home)?;
         }
         let torn = torn.or_else(|| self.lost_end(index).filter(|_| !irreplaceable));
@@ -454,7 +455,8 @@ fn deleted_to(first: &EpochEntry, segment: &Segment, home: &Home) -> Result<i64,
     if first.start_offset <= segment.base_offset {
         return Ok(0);
     }
-    // Offsets may also be missing because they were compacted away.
+    // Infer a deletion only if a batch precedes the first epoch. Otherwise compaction may have
+    // removed the earlier offsets.
     let lies_before = |header: &BatchHeader| header.base_offset < first.start_offset;
     Ok(match segment.scan(home, 0)?.next_header() {
         Ok(Some((_, header))) if lies_before(&header) => first.start_offset,

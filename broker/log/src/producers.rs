@@ -121,8 +121,8 @@ impl ProducerState {
         Ok(())
     }
 
-    /// Under KIP-890 a marker bumps the producer epoch, so one with the current epoch is a retry,
-    /// unless the epoch is exhausted.
+    /// Whether the marker is a retry. Under KIP-890 a marker bumps the producer epoch, so one with
+    /// the current epoch is a retry, unless the epoch has reached its maximum.
     fn is_repeated(&self, marker: &Marker) -> bool {
         let epoch = marker.producer_epoch;
         marker.bumps_epoch() && epoch == self.producer_epoch && epoch < i16::MAX
@@ -288,8 +288,8 @@ impl Producers {
         Ok(())
     }
 
-    /// Applies a batch of the log, with the record of a control batch. Returns the transaction that
-    /// it aborts.
+    /// Updates the producer state with a batch of the log. `marker` is the record of a control
+    /// batch. Returns the transaction that the batch aborts, if any.
     pub(crate) fn update(
         &mut self,
         header: &BatchHeader,

@@ -145,7 +145,8 @@ impl Log {
         let (from, limit_offset, bytes_max) = (bounds.from, bounds.limit_offset, bounds.bytes_max);
         let mut bytes = 0;
         let entries = self.tail.from(from, |entry| {
-            // Do not count the first entry if the read may return only part of it.
+            // Do not count the first cache entry toward the size limit if it starts before `from`,
+            // because the read may return only part of it.
             let enough = bytes > bytes_max || entry.base_offset >= limit_offset;
             bytes += if entry.base_offset < from { 0 } else { entry.bytes.len() };
             enough
@@ -194,7 +195,8 @@ impl Log {
                 false => Lookup::Known(None),
             };
             let file = match segment.log(&self.home) {
-                // Read the first segment only; a read that starts in this one reports the error.
+                // If this later segment cannot be opened, read only the first one. A read that
+                // starts in the later segment reports the error.
                 Err(_) if !extents.is_empty() => break,
                 file => file?,
             };
@@ -271,7 +273,8 @@ impl ColdRead {
         let mut buffer = Buffer::new(extent, mode, from, start, search_bytes)?;
         if start > 0 && !buffer.begins_before(from) {
             if matches!(mode, ReadMode::CachedOnly(_)) {
-                // A scan from the beginning of the segment may be slow.
+                // The index is corrupt. A scan from the beginning of the segment may be slow, so
+                // leave it to a read that may block.
                 let error = std::io::ErrorKind::WouldBlock.into();
                 return Err(StorageError::new("read", extent.file.path(), error).into());
             }

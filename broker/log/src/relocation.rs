@@ -18,7 +18,8 @@ use crate::log::Log;
 use crate::removal::{Extent, Reason, Removal};
 use crate::retention::DeletedLog;
 
-/// A file in the future log with the log's name, and a second line once the copy is complete.
+/// The name of a marker file in the future log (the copy). It holds the log's directory name, and a
+/// second line once the copy is complete.
 const MARKER: &str = "janus-move";
 const COMPLETE: &str = "\ncomplete";
 const BLOCK_BYTES: u64 = 1 << 20;
@@ -37,7 +38,8 @@ pub struct Pass {
     truncations: u32,
 }
 
-/// The copy of a log. The log must not be compacted while this exists.
+/// The copy of a log that is being moved to another log directory. The log must not be compacted
+/// while this exists.
 #[derive(Debug)]
 pub struct FutureLog {
     path: PathBuf,
@@ -91,7 +93,8 @@ impl Log {
 }
 
 impl FutureLog {
-    /// `name` is the directory name of the log, and `unique` makes that of the copy unique.
+    /// Creates an empty future log in `log_directory`. `name` is the directory name of the log
+    /// being moved, and `unique` makes the future log's directory name unique.
     pub fn create(log_directory: &Path, name: String, unique: Uuid) -> Result<Self, StorageError> {
         let target = log_directory.join(&name);
         if target.exists() {
@@ -146,7 +149,7 @@ impl FutureLog {
             let known = self.copied.remove(&file.name);
             let (range, modified_ms) = match pass.segments.get(&file.name) {
                 Some(size) => (known.map_or(0, |it| it.0)..*size, None),
-                // It was created after the pass was planned.
+                // This segment was created after the pass was planned, so a later pass copies it.
                 None if !is_last && file.name.ends_with(".log") => continue,
                 None if known == Some((file.len, Some(file.modified_ms))) => {
                     (file.len..file.len, Some(file.modified_ms))
@@ -158,7 +161,7 @@ impl FutureLog {
                 match copy_range(&from, &to, range.clone(), file.modified_ms, pace) {
                     Ok(ControlFlow::Continue(())) => {}
                     Ok(ControlFlow::Break(())) => break,
-                    // Retention or a truncation has removed it meanwhile.
+                    // Retention or a truncation has removed the source file meanwhile.
                     Err(error) if !is_last && error.path == from && is_gone(&error) => continue,
                     Err(error) => return Err(error),
                 }
@@ -176,7 +179,7 @@ fn is_gone(error: &StorageError) -> bool {
     matches!(error.source.kind(), ErrorKind::NotFound | ErrorKind::UnexpectedEof)
 }
 
-/// A range that starts at 0 replaces the file.
+/// Copies a byte range of `from` to `to`. A range that starts at 0 replaces the file.
 fn copy_range(
     from: &Path,
     to: &Path,
@@ -212,7 +215,8 @@ pub struct Interrupted {
 }
 
 impl Interrupted {
-    /// `None` for any other directory, including the future logs of Apache Kafka.
+    /// The interrupted future log at `path`, or `None` for any other directory, including the
+    /// future logs of Apache Kafka.
     pub fn at(path: PathBuf) -> Result<Option<Self>, StorageError> {
         if !path.to_string_lossy().ends_with("-future") || !path.is_dir() {
             return Ok(None);
@@ -243,7 +247,8 @@ fn promote(future: &Path, name: &str) -> Result<PathBuf, StorageError> {
     Ok(path)
 }
 
-/// The rename comes first, because a partly removed copy might still be marked complete.
+/// Deletes a future log. It is renamed first, because a partly removed copy might still be marked
+/// complete.
 fn discard(future: &Path) -> Result<(), StorageError> {
     let name = future.to_string_lossy();
     let deleted = PathBuf::from(format!("{}-delete", name.trim_end_matches("-future")));

@@ -24,28 +24,30 @@ pub enum Reason {
     FailedAppend,
     /// The leader lacks records that this follower does not know to be committed.
     Diverged,
-    /// The replica is out of the ISR and fetches the records again.
+    /// The log is corrupt. The replica is out of the ISR and fetches the records again.
     Corrupt,
-    /// A durable copy exists as a stray.
+    /// The records were durably copied to a stray, a log that is kept on disk but not served.
     KeptAsStray,
-    /// The records of a stray are durable in the log of their partition.
+    /// A stray (a log that was set aside) is removed, because its records are durably back in the
+    /// log of their partition.
     Restored,
     TopicDeleted,
     Reassigned,
     /// A durable copy exists in another log directory.
     Moved,
-    /// `janus strays delete`
+    /// An operator ran `janus strays delete`.
     Operator,
     /// The directory contains no record.
     Empty,
-    /// An earlier process began the removal, or did not complete a copy.
+    /// An earlier process began this removal, or left an incomplete copy of a log behind.
     Interrupted,
-    /// The copy of a truncated tail has expired.
+    /// A `.truncated` file, the backup of a truncated log tail, has expired.
     CopyExpired,
 }
 
 impl Reason {
-    /// Whether the records are only presumed to be uncommitted, so that a copy is kept.
+    /// Whether the removed records are backed up in a `.truncated` file, because they are only
+    /// presumed to be uncommitted.
     pub(crate) fn keeps_copy(self) -> bool {
         matches!(self, Self::Diverged | Self::TornTail)
     }
@@ -119,8 +121,8 @@ impl Removal {
     }
 }
 
-/// Whether changing the file requires a [`Removal`]. A `.deleted` file was already renamed under
-/// one.
+/// Whether the file holds records, so that changing it requires a [`Removal`]. A `.deleted` file is
+/// exempt, because renaming it already required one.
 pub(crate) fn is_protected(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "log" || extension == "truncated")
 }

@@ -34,7 +34,8 @@ impl Log {
         replayed
     }
 
-    /// The last step of a truncation. After a storage error it can be retried.
+    /// Rebuilds the producer state as the last step of a truncation. After a storage error it can
+    /// be retried.
     pub(crate) fn reload_producers(&mut self) -> Result<(), LogError> {
         // Lower the recovery point first, so that log recovery indexes the markers again if a power
         // loss undoes the truncation.
@@ -98,8 +99,8 @@ impl Log {
         snapshots: &[i64],
         limit: i64,
     ) -> Result<(i64, Producers), StorageError> {
-        // An older snapshot may list a transaction whose marker has been removed since. It would
-        // never end.
+        // Skip a snapshot with an open transaction if compaction or deletion may have removed that
+        // transaction's marker since. The transaction would never end.
         let is_compacted = self.config.compact || self.cleaned_offset.is_some();
         let intact_from =
             if is_compacted { self.active_base_offset() } else { self.segments[0].base_offset };

@@ -7,15 +7,16 @@ use std::path::{Path, PathBuf};
 use crate::disk::{self, DiskFile, StorageError};
 
 const FILE_NAME: &str = "janus-reserved-space";
-/// A small disk reserves at most this fraction of its size.
+/// The reserve is at most the disk's size divided by this, which matters on small disks.
 const DISK_SHARE: u64 = 32;
 
-/// The free space needed to resume leadership without the disk filling up again right away.
+/// The free space that a full disk must regain before its replicas may lead again, so that it does
+/// not fill up again right away.
 pub const FREE_BYTES_MIN: usize = 16 << 20;
 
-/// Reserves `bytes` in every directory. Fails, and reserves nothing more, unless [`FREE_BYTES_MIN`] are
-/// free in addition to any missing reserve. If a disk `was_full`, a test write of that size must
-/// also succeed.
+/// Reserves `bytes` in every directory. Fails, and reserves nothing more, unless [`FREE_BYTES_MIN`]
+/// are free in addition to any missing reserve. If a disk `was_full`, a test write of that size
+/// must also succeed.
 pub fn take(directories: &[PathBuf], bytes: u64, was_full: bool) -> Result<(), StorageError> {
     let mut missing = Vec::new();
     for directory in directories {
@@ -25,9 +26,11 @@ pub fn take(directories: &[PathBuf], bytes: u64, was_full: bool) -> Result<(), S
                 .map_err(|error| StorageError::new("inspect", directory, error.into()))?;
             let bytes = bytes.min(disk.f_blocks.saturating_mul(disk.f_frsize) / DISK_SHARE);
             let needed = bytes.saturating_sub(path.metadata().map_or(0, |it| it.len()));
-            // Checked first, because a trial write would take the space from the deletions.
+            // Check the free space before the test write, which could use up the space that
+            // deleting records needs.
             let available = disk.f_bavail.saturating_mul(disk.f_frsize);
-            // This also applies at startup, when a missing reserve is the only sign of a full disk.
+            // A missing reserve requires free space too: at startup it is the only sign that the
+            // disk was full.
             let needs_room = needed > 0 || was_full;
             if disk.f_blocks > 0 && needs_room && available < needed + FREE_BYTES_MIN as u64 {
                 return Err(StorageError::new("allocate", &path, rustix::io::Errno::NOSPC.into()));

@@ -138,8 +138,8 @@ pub struct DeletedLog {
 }
 
 impl DeletedLog {
-    /// Deletes a closed log or a stray by renaming its directory. `unique` makes the new name
-    /// unique.
+    /// Deletes a closed log, or a stray (a log that was set aside), by renaming its directory.
+    /// `unique` makes the new name unique.
     pub fn rename(directory: &Path, unique: Uuid, reason: Reason) -> Result<Self, StorageError> {
         let removal = Removal::begin(directory, Extent::All, reason);
         let path = directory::retired_path(directory, unique, "delete");

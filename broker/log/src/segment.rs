@@ -49,13 +49,13 @@ pub(crate) struct Segment {
     stage: &'static str,
     offset_index: Index<OffsetEntry>,
     time_index: Index<TimeEntry>,
-    /// Shared with the reads in progress.
+    /// The transaction index, shared with the reads in progress.
     pub(crate) aborts: Option<Arc<AbortIndex>>,
     /// The transaction index must be rebuilt before the log is used.
     pub(crate) aborts_are_lost: bool,
     bytes_since_entry: u32,
     last_indexed_timestamp: i64,
-    /// Read from the time index when first needed.
+    /// The segment's largest timestamp, read from the time index when first needed.
     max_timestamp: OnceLock<MaxTimestamp>,
     /// The largest timestamp of the first batch, from which the segment's age is measured.
     pub(crate) first_timestamp: Option<i64>,
@@ -122,7 +122,7 @@ impl Segment {
         self.file_id
     }
 
-    /// Bytes of the larger index.
+    /// The size in bytes of the offset index or the time index, whichever is larger.
     pub(crate) fn index_bytes(&self) -> usize {
         self.offset_index.bytes().max(self.time_index.bytes())
     }
@@ -357,7 +357,8 @@ impl Segment {
             }
             next_offset = header.next_offset();
             if at > position || position == 0 {
-                // Update only the timestamps. The maximum interval prevents new index entries.
+                // Update only the timestamps. An index interval of `u32::MAX` prevents new index
+                // entries.
                 self.index_batch(&header, at, u32::MAX);
             }
         }

@@ -69,7 +69,7 @@ impl Shared {
         self.next_file_id.fetch_add(FILES_PER_SEGMENT, Ordering::Relaxed)
     }
 
-    /// A number for a verification guard. Never 0.
+    /// A new id for a transaction verification guard (KIP-890). Never 0.
     pub(crate) fn next_guard(&self) -> u64 {
         self.next_guard.fetch_add(1, Ordering::Relaxed)
     }

@@ -30,7 +30,7 @@ pub struct Summary {
     pub size_bytes: u64,
     /// The base offset of the last segment.
     pub active_base_offset: i64,
-    /// See [`Log::hold`].
+    /// Whether the log may be the only copy of some committed records ([`Log::hold`]).
     pub is_held: bool,
 }
 
@@ -77,7 +77,7 @@ pub fn path_for(directory: &Path, unique: Uuid) -> PathBuf {
     directory::retired_path(directory, unique, "stray")
 }
 
-/// Turns a log into a stray, or back. Durable on return.
+/// Renames a log's directory to set it aside as a stray, or to restore it. Durable on return.
 pub fn rename(from: &Path, to: &Path) -> Result<(), StorageError> {
     disk::rename(from, to)?;
     to.parent().map_or(Ok(()), disk::sync_directory)
@@ -117,8 +117,8 @@ pub struct SuffixCopy {
 }
 
 impl SuffixCopy {
-    /// Creates the stray at [`path_for`] `unique`, durably. Until it is complete it has the name of
-    /// a deleted log, so a crash leaves no partial stray.
+    /// Durably copies the records to a new stray, at the [`path_for`] of `unique`. Until it is
+    /// complete it has the name of a deleted log, so a crash leaves no partial stray.
     pub fn execute(&self, unique: Uuid, description: &[u8]) -> Result<(), StorageError> {
         let partial = directory::retired_path(&self.directory, unique, "delete");
         if let Err(error) = self.write(&partial, description) {
@@ -165,7 +165,7 @@ impl Log {
 
     /// Plans a copy of what [`Log::truncate_to`] would remove.
     pub fn plan_suffix_copy(&mut self, offset: i64) -> Result<SuffixCopy, LogError> {
-        // Discards a compaction that is in progress.
+        // Counting this as a truncation invalidates any compaction that is in progress.
         self.truncations += 1;
         let cut = self.find_cut(offset)?;
         let mut parts = Vec::new();

@@ -9,8 +9,8 @@ use crate::log::Log;
 use crate::read::ReadError;
 use crate::segment::{MaxTimestamp, Scanner, Segment};
 
-/// The number of segments to search. The second is needed if DeleteRecords has removed the matching
-/// records of the first.
+/// The number of segments that a lookup by timestamp scans. The second is needed if DeleteRecords
+/// has removed the matching records of the first.
 const SEGMENTS_MAX: usize = 2;
 
 /// A record found by its timestamp.
@@ -21,7 +21,7 @@ pub struct TimestampOffset {
     pub leader_epoch: i32,
 }
 
-/// A search, planned under the partition's lock and executed without it.
+/// A lookup of an offset by timestamp, planned under the partition's lock and executed without it.
 #[derive(Debug)]
 pub struct TimestampSearch {
     target: Target,
@@ -37,7 +37,7 @@ enum Target {
     Largest(Vec<(Scanner, i64)>),
 }
 
-/// The records that a search may return.
+/// The records that a lookup by timestamp may return.
 #[derive(Debug)]
 struct Scope {
     offsets: Range<i64>,
@@ -93,8 +93,10 @@ impl Log {
         Ok(self.search(Target::Largest(scans), limit_offset))
     }
 
-    /// Starts at a time index entry before `limit_offset`: earlier batches have smaller timestamps.
-    /// If DeleteRecords may have removed that entry's record, starts at the log start offset.
+    /// Returns a scanner for finding the segment's largest timestamp below `limit_offset`. It
+    /// starts at a time index entry before that offset, since earlier batches have smaller
+    /// timestamps, or at the log start offset if DeleteRecords may have removed that entry's
+    /// record.
     fn scan_to_max(
         &self,
         segment: &Segment,
@@ -102,7 +104,8 @@ impl Log {
         limit_offset: i64,
     ) -> Result<Scanner, ReadError> {
         let mut from = segment.base_offset;
-        // The index is keyed by time, so step back exponentially.
+        // The index cannot be searched by offset, so step back in time exponentially until an entry
+        // is below `limit_offset`.
         for exponent in 0..63 {
             let before = segment
                 .offset_before(&self.home, max.timestamp.saturating_sub((1 << exponent) - 1))?;

@@ -12,7 +12,7 @@ use crate::replay;
 use crate::segment::Segment;
 use crate::shared::segment_path;
 
-/// Kafka's default retention time.
+/// How long a `.truncated` file is kept: Kafka's default `retention.ms`.
 const TAIL_COPY_RETENTION_MS: i64 = 7 * 24 * 60 * 60 * 1000;
 
 impl Log {
@@ -70,8 +70,8 @@ impl Log {
         let removal = Removal::begin(&self.home.directory, extent, reason);
         self.truncations += 1;
         self.tail.clear();
-        // Stays set after a failure. The log has a segment at every step, so the call can be
-        // retried.
+        // The flag stays set if a step below fails. The log has a segment at every step, so the
+        // call can be retried.
         self.has_failed = true;
         loop {
             self.remove_segment_files(0, &removal)?;
@@ -136,7 +136,8 @@ impl Log {
         Ok(Cut { segment, position: found.size, offset })
     }
 
-    /// Removes the last segment first, so that a crash leaves a log without holes.
+    /// Removes the data after the truncation point, last segment first, so that a crash leaves a
+    /// log without holes.
     pub(crate) fn truncate_files(
         &mut self,
         cut: Cut,
@@ -144,7 +145,8 @@ impl Log {
     ) -> Result<(), StorageError> {
         if removal.reason().keeps_copy() && cut.position < self.segments[cut.segment].size {
             match self.copy_tail(cut) {
-                // The log must open on a full disk, or retention could never free it.
+                // Skip the backup of the torn tail: the log must open on a full disk, or retention
+                // could never free space.
                 Err(error) if error.is_out_of_space() && removal.reason() == Reason::TornTail => {
                     tracing::warn!(%error, "no copy of the torn tail is kept");
                 }
@@ -158,7 +160,8 @@ impl Log {
         self.segments[cut.segment].truncate(&self.home, cut.position, removal)
     }
 
-    /// The copy is synced only if the original was, which keeps syncs out of an ordinary failover.
+    /// Backs up the segment's bytes after `cut` in a `.truncated` file. The backup is synced only
+    /// if those bytes were, which keeps syncs out of an ordinary failover.
     fn copy_tail(&mut self, cut: Cut) -> Result<(), StorageError> {
         let (directory, segment) = (&self.home.directory, &self.segments[cut.segment]);
         let copy = self.next_tail_copy(cut.offset);
@@ -199,7 +202,8 @@ impl Log {
         copy
     }
 
-    /// Schedules the deletion of tail copies that have expired or are below the log start offset.
+    /// Schedules the deletion of `.truncated` files that have expired or are below the log start
+    /// offset.
     pub(crate) fn expire_tail_copies(&mut self, now_ms: i64) -> Result<(), StorageError> {
         let is_expired = |copy: &mut TailCopy| {
             copy.end_offset <= self.log_start_offset
@@ -207,7 +211,7 @@ impl Log {
         };
         for copy in self.tail_copies.extract_if(.., is_expired) {
             let path = copy.path(&self.home.directory);
-            // An operator may have moved it away.
+            // An operator may have moved the file away.
             if path.is_file() {
                 let removal = Removal::begin(&path, Extent::All, Reason::CopyExpired);
                 let deleted = path.with_extension("deleted");

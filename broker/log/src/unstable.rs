@@ -43,12 +43,13 @@ impl Unstable {
 
     pub(crate) fn forget_replicated(&mut self, high_watermark: i64) {
         while self.ended.pop_front_if(|it| it.end < high_watermark).is_some() {
-            // Log recovery may have added millions.
+            // Release spare capacity, because log recovery may have added millions of entries.
             self.ended.shrink_to(self.ended.len().next_power_of_two().max(16) * 4);
         }
     }
 
-    /// Copies the transactions that ended below `offset`, which a snapshot at that offset lacks.
+    /// Copies from `previous` the transactions that ended below `offset`, because a producer
+    /// snapshot at that offset does not list them.
     pub(crate) fn inherit(&mut self, previous: &Self, offset: i64) {
         self.ended = previous.ended.iter().filter(|it| it.end < offset).cloned().collect();
     }

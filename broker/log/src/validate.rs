@@ -20,7 +20,8 @@ pub(crate) type Batches = Vec<(Range<usize>, BatchHeader)>;
 #[derive(Debug)]
 pub struct Validated {
     pub(crate) record_set: Bytes,
-    /// `max_timestamp` is that of the records. The append corrects the bytes if they differ.
+    /// The batch headers, with `max_timestamp` computed from the records. The append corrects the
+    /// header in the bytes if it differs.
     pub(crate) batches: Batches,
     pub(crate) guard: Option<VerificationGuard>,
     pub(crate) has_sequences: bool,

@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use mutants::Mutant;
 use records::{BatchHeader, Marker};
 
-/// Producers per log with a verification that has not led to an append. Beyond this the oldest is
-/// evicted.
+/// The maximum number of producers per log with a verification that has not yet led to an append.
+/// Beyond this the oldest is evicted.
 const PENDING_MAX: usize = 10_000;
-/// Longer than a verification takes, and than a producer waits before a retry.
+/// How long an unused verification is kept: longer than a verification takes, and than a producer
+/// waits before a retry.
 const PENDING_EXPIRATION_MS: i64 = 10 * 60 * 1000;
 
 /// Identifies one verification within this process.
@@ -24,9 +25,9 @@ pub struct VerificationGuard(pub u64);
 pub struct TransactionalWrite {
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// -1 for a coordinator's batch.
+    /// The batch's first sequence number; -1 if a coordinator writes it on the producer's behalf.
     pub base_sequence: i32,
-    /// The producer has a new epoch for each transaction.
+    /// Whether the producer gets a new epoch for each transaction (transaction version 2).
     pub bumps_epoch: bool,
 }
 
@@ -34,7 +35,8 @@ pub struct TransactionalWrite {
 struct Pending {
     guard: VerificationGuard,
     producer_epoch: i16,
-    /// Keeps a later batch from overtaking one whose verification must be retried.
+    /// The sequence at which the producer must start, so that a later batch cannot overtake one
+    /// whose verification must be retried.
     first_sequence: i32,
     used_ms: i64,
 }
@@ -43,7 +45,8 @@ struct Pending {
 pub(crate) struct Verifications(BTreeMap<i64, Pending>);
 
 impl Verifications {
-    /// Returns the producer's guard, which is `unused` if it had none.
+    /// Starts or continues a verification. Returns the producer's existing guard, or else assigns
+    /// it the fresh guard `unused`.
     pub(crate) fn start(
         &mut self,
         write: &TransactionalWrite,

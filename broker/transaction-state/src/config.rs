@@ -1,4 +1,4 @@
-//! The settings of a shard.
+//! The settings of a transaction coordinator shard (one partition of `__transaction_state`).
 
 #[derive(Clone, Debug)]
 pub struct Config {

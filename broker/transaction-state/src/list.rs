@@ -9,7 +9,7 @@ use regex::{Regex, RegexBuilder};
 
 use crate::metadata::{Metadata, Name, State};
 
-/// Valid filters that match nothing: Kafka never stores these states.
+/// State names that are valid as filters but match nothing, because Kafka never stores them.
 const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 const COMPILED_PATTERN_BYTES_MAX: usize = 2 << 20;
 
@@ -31,7 +31,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    /// Also returns the state filters that name no state.
+    /// Builds the filter of a request. Also returns the requested state names that are unknown.
     pub fn new(request: &ListTransactionsRequest) -> (Self, Vec<Str>) {
         let mut names: BTreeSet<&str> = request.state_filters.iter().map(|it| &**it).collect();
         let mut states = State::ALL.to_vec();

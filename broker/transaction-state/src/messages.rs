@@ -7,12 +7,12 @@ use crate::config::Config;
 use crate::list::{Filter, Listed};
 use crate::metadata::{Metadata, Name, Partitions, Producer, Protocol};
 
-/// The longest string that the key of a record can hold.
+/// The longest transactional id that the key of a `__transaction_state` record can hold.
 const ID_BYTES_MAX: usize = i16::MAX as usize;
 
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// Runs after the earlier operations on this transactional id.
+    /// An operation on a transactional id. It runs after the earlier operations on that id.
     Run(Name, Operation),
     Describe(Name),
     List(Filter),
@@ -58,7 +58,7 @@ pub enum Operation {
         commit: bool,
         protocol: Protocol,
     },
-    /// Aborts the ongoing transaction. The shard starts this itself.
+    /// Aborts the ongoing transaction after its timeout. The coordinator issues this, not a client.
     TimeOut,
 }
 

@@ -31,13 +31,14 @@ impl Producer {
     /// The value for "no producer" in requests and responses.
     pub const NONE: Self = Self { id: -1, epoch: -1 };
 
-    /// The highest epoch is reserved for markers, so that every producer can be fenced.
+    /// Whether the epoch cannot be bumped for another transaction. The highest epoch is reserved
+    /// for markers, so that every producer can be fenced.
     pub(crate) fn is_exhausted(self) -> bool {
         self.epoch >= i16::MAX - 1
     }
 }
 
-/// The values are Kafka's transaction versions.
+/// The transaction protocol of a producer. The values are Kafka's transaction versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// The epoch changes only with InitProducerId and fencing.
@@ -52,7 +53,7 @@ impl Protocol {
     }
 }
 
-/// The values are the status codes in `__transaction_state`.
+/// The state of a transaction. The values are the status codes in `__transaction_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
     Empty = 0,
@@ -84,7 +85,7 @@ impl State {
         }
     }
 
-    /// The result is decided, and markers may be missing.
+    /// Whether the commit or abort is decided, but its markers may not all be written yet.
     pub(crate) fn is_prepared(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
@@ -106,7 +107,8 @@ pub struct Metadata {
     pub(crate) protocol: Protocol,
     /// The producer id before the latest change. It identifies a retry after an epoch overflow.
     pub(crate) previous_producer_id: i64,
-    /// Replaces an exhausted producer id when the prepared transaction completes.
+    /// The new producer id to use once the prepared transaction completes, if the current id has
+    /// run out of epochs.
     pub(crate) next_producer_id: Option<i64>,
     /// The id and epoch of the same producer instance before the latest epoch bump. Kafka's records
     /// have no field for it.

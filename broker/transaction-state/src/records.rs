@@ -26,14 +26,15 @@ pub(crate) fn tombstone(id: &str) -> Result<Record, EncodeError> {
     Ok(Record { key, value: None })
 }
 
-/// `transaction_version` is the cluster's level of that feature.
+/// Encodes the metadata of a transactional id as a record. `transaction_version` is the cluster's
+/// level of the `transaction.version` feature.
 pub(crate) fn encode(
     id: &str,
     metadata: &Metadata,
     transaction_version: i16,
 ) -> Result<Record, EncodeError> {
-    // Producers keep using the new protocol for a while after a downgrade, and it needs the tagged
-    // fields.
+    // Producers keep using the KIP-890 protocol for a while after a feature downgrade, and it needs
+    // the tagged fields of the flexible record version.
     let flexible = transaction_version >= 1 || metadata.protocol == Protocol::EpochBump;
     let topics = by_topic(&metadata.partitions)
         .map(|(topic, partition_ids)| PartitionsSchema { topic: topic.into(), partition_ids });

@@ -22,15 +22,19 @@ use crate::timers::{Timer, Timers};
 use crate::transitions::{self, Decision, Inputs};
 
 const TRANSACTION_VERSION: &str = "transaction.version";
-/// How long a request waits for its own write or call. The write can still take effect later.
+/// How long a request waits for its own write, markers or producer id. The write can still
+/// take effect after the timeout.
 const REQUEST_TIMEOUT_MS: i64 = 5_000;
 /// The pause before the abort of a timed-out transaction is retried.
 const ABORT_RETRY_MS: i64 = 1_000;
-/// Queued operations per id. Each broker can have one for the same transaction.
+/// The maximum number of queued operations per transactional id. Every broker may have one queued
+/// for the same transaction.
 const QUEUE_MAX: usize = 256;
-/// Well below the default `max.message.bytes`, so that the slightly larger Prepare record fits too.
+/// The size limit of an Ongoing record. It is well below the default `max.message.bytes`, so that
+/// the slightly larger Prepare record fits too.
 const ONGOING_RECORD_BYTES_MAX: usize = 512 << 10;
-/// Ids that expire in one step, and the pause before the next step if there are more.
+/// The maximum number of ids that expire in one step, and the pause before the next step if there
+/// are more.
 const EXPIRATIONS_MAX: usize = 1_000;
 const EXPIRATION_PAUSE_MS: i64 = 1_000;
 
@@ -62,7 +66,7 @@ struct Busy {
 #[derive(Debug)]
 struct Change {
     id: Name,
-    /// `None`: the id expires.
+    /// The id's metadata after the write; `None` if the id expires.
     next: Option<Metadata>,
     timed_out: bool,
 }
@@ -82,8 +86,8 @@ impl Shard for Coordinator {
     type Outcome = Outcome;
     type ReplayError = RecordError;
 
-    /// A skipped record, or markers for a Prepare record that is truncated later, would tear a
-    /// transaction.
+    /// Load strictly. Skipping an unreadable record, or writing markers for a Prepare record that
+    /// is truncated later, would break a transaction's atomicity.
     const STRICT_LOAD: bool = true;
 
     fn new(config: Config) -> Self {
@@ -291,8 +295,9 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Ending a transaction is never rejected. Known ids get twice the limit, so that they keep
-    /// working while new ones are rejected.
+    /// Rejects a write that exceeds the limit on state memory or record size. Ending a transaction
+    /// is never rejected. Known ids get twice the memory limit, so that they keep working while new
+    /// ones are rejected.
     fn check_limits(
         &mut self,
         id: &Name,
@@ -349,9 +354,9 @@ impl Coordinator {
         }
     }
 
-    /// Nothing waits for the Complete record. The next transaction starts only once a later record
-    /// is replicated. Until then, a coordinator that loads the Prepare record merely repeats the
-    /// markers.
+    /// Completes a prepared transaction without waiting for its Complete record to be replicated.
+    /// This is safe because the next transaction starts only once a later record is replicated.
+    /// Until then, a coordinator that loads the Prepare record merely repeats the markers.
     fn complete(&mut self, id: &Name, moment: &Moment<'_>) {
         let Some(prepared) = self.ids.get(id) else { return };
         let next = transitions::complete(prepared, moment.wall_ms);
@@ -385,13 +390,13 @@ impl Coordinator {
     }
 
     fn time_out_transaction(&mut self, id: &Name, moment: &Moment<'_>) {
-        // The timer runs until a Prepare record is replicated.
+        // Re-arm the timer, so that the abort is retried until a Prepare record is replicated.
         self.timers.set(Timer::Transaction(id.clone()), moment.monotonic_ms + ABORT_RETRY_MS);
         let abort = (None, Operation::TimeOut);
         match self.busy.get_mut(id) {
             None => self.run(id, [abort].into(), None, moment),
             Some(busy) if busy.queue.contains(&abort) => {}
-            // At the back of the queue, the abort could hit the next transaction.
+            // Queue the abort first. At the back of the queue, it could hit the next transaction.
             Some(busy) => busy.queue.push_front(abort),
         }
     }
@@ -407,7 +412,8 @@ impl Coordinator {
             _ => self.config.expiration_interval_ms,
         };
         self.timers.set(Timer::Expiration, moment.monotonic_ms + pause_ms);
-        // A problem that persists is logged again after each interval.
+        // Forget the last warning, so that a problem that persists is logged again in each
+        // interval.
         self.warned = None;
         for id in expired {
             let Ok(record) = records::tombstone(&id) else { continue };
@@ -445,8 +451,8 @@ impl Busy {
     }
 }
 
-/// When a loaded transaction times out. However wrong a clock is, that is within one timeout from
-/// now.
+/// The monotonic time at which a transaction loaded from the log times out. It is at most one
+/// timeout from now, however wrong the wall clock is.
 fn deadline_ms(ongoing: &Metadata, moment: &Moment<'_>) -> i64 {
     let timeout_ms = i64::from(ongoing.timeout_ms.max(0));
     let elapsed_ms = moment.wall_ms.saturating_sub(ongoing.start_ms).clamp(0, timeout_ms);
@@ -454,7 +460,8 @@ fn deadline_ms(ongoing: &Metadata, moment: &Moment<'_>) -> i64 {
 }
 
 fn markers(id: &Name, prepared: &Metadata, timed_out: bool, moment: &Moment<'_>) -> Call {
-    // Leaders would reject the markers of this mutant in the new protocol.
+    // `SkipEpochBump` is a bug injected for testing. Leaders would reject its markers under the
+    // KIP-890 protocol, so they are sent as classic ones.
     let protocol =
         if mutants::active(Mutant::SkipEpochBump) { Protocol::Classic } else { prepared.protocol };
     let marker = Marker {

@@ -14,16 +14,17 @@ pub(crate) struct Inputs {
     pub(crate) wall_ms: i64,
     /// The newest protocol that the cluster has enabled. The coordinator's own aborts use it.
     pub(crate) protocol: Protocol,
-    /// Present after [`Decision::NeedsProducerId`].
+    /// A freshly allocated producer id, present when deciding again after
+    /// [`Decision::NeedsProducerId`].
     pub(crate) unused_producer_id: Option<i64>,
 }
 
 pub(crate) enum Decision {
-    /// Nothing changes.
+    /// Send this response without changing the metadata.
     Respond(Response),
-    /// Respond once this is replicated.
+    /// Write this metadata, and respond once it is replicated.
     Write(Metadata),
-    /// Complete this prepared abort, then decide again.
+    /// Write this PrepareAbort metadata and complete the abort, then decide on the operation again.
     AbortFirst(Metadata),
     NeedsProducerId,
 }
@@ -149,8 +150,8 @@ fn end(
         };
     }
     check_owner(current, producer)?;
-    // In the new protocol a producer may not know whether a partition was added, so it can always
-    // abort.
+    // Under KIP-890 a producer may not know whether a partition was added, so it may abort even
+    // without an ongoing transaction.
     if current.state != State::Ongoing && (commit || protocol == Protocol::Classic) {
         return Err(ErrorCode::InvalidTxnState);
     }
@@ -158,7 +159,7 @@ fn end(
         .map_or(Decision::NeedsProducerId, Decision::Write))
 }
 
-/// Whether `producer` ran the transaction that is complete now.
+/// Whether an EndTxn from `producer` is a retry for the transaction that has already completed.
 fn is_end_retry(current: &Metadata, producer: Producer, protocol: Protocol) -> bool {
     let overflowed = producer == Producer { id: current.previous_producer_id, epoch: i16::MAX - 1 }
         && current.producer.epoch == 0;
@@ -167,8 +168,8 @@ fn is_end_retry(current: &Metadata, producer: Producer, protocol: Protocol) -> b
     matches!(current.state, State::CompleteCommit | State::CompleteAbort)
         && match protocol {
             Protocol::Classic => producer == current.producer,
-            // If the transaction was a classic one, another producer's InitProducerId bumped the
-            // epoch.
+            // A classic transaction does not bump the epoch. After one, a bump came from another
+            // producer's InitProducerId, so this is not a retry.
             Protocol::EpochBump => current.protocol == protocol && (bumped || overflowed),
         }
 }
@@ -192,9 +193,9 @@ fn prepare(
     Some(next)
 }
 
-/// An abort that the producer did not request. It bumps the epoch in both protocols, or else the
-/// producer could commit the rest of the transaction. With `may_recover`, InitProducerId gives it
-/// the new epoch.
+/// Prepares an abort that the producer did not request. It bumps the epoch in both protocols, or
+/// else the producer could commit the rest of the transaction. With `may_recover`, the producer can
+/// get the new epoch through InitProducerId.
 fn fence(current: &Metadata, may_recover: bool, inputs: &Inputs) -> Option<Metadata> {
     Some(Metadata {
         producer: bump(current.producer),

@@ -52,7 +52,7 @@ struct Runner {
     calls: VecDeque<Call>,
     holds: bool,
     now_ms: i64,
-    /// How far the wall clock is ahead.
+    /// How far the wall clock is ahead of the monotonic clock.
     skew_ms: i64,
     leader_epoch: i32,
     last_token: u64,
@@ -133,7 +133,8 @@ impl Runner {
                     self.step(|shard, moment| shard.tick(moment))?;
                 }
             }
-            // Rewrites the last record, instead of running thousands of transactions.
+            // Sets the producer epoch in the last record, instead of running thousands of
+            // transactions to reach it.
             "set_epoch" => {
                 let bytes =
                     self.log.last_mut().and_then(|it| it.value.as_mut()).ok_or("no record")?;
@@ -218,7 +219,7 @@ impl Runner {
         self.step(|shard, moment| shard.loaded(moment))
     }
 
-    /// Returns whether there was a write.
+    /// Finishes the oldest pending write with `result`. Returns whether there was one.
     fn written(&mut self, result: std::result::Result<(), WriteError>) -> Result<bool> {
         let Some(write) = self.writes.pop_front() else { return Ok(false) };
         if result.is_ok() {
@@ -227,7 +228,7 @@ impl Runner {
         self.step(|shard, moment| shard.written(write.id, result, moment)).map(|()| true)
     }
 
-    /// Returns whether there was a call.
+    /// Finishes the oldest pending call. Returns whether there was one.
     fn called(&mut self, succeeds: bool) -> Result<bool> {
         let outcome = match self.calls.pop_front() {
             None => return Ok(false),

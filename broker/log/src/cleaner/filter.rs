@@ -71,9 +71,9 @@ impl Cleaning<'_> {
             }
             return builder.build().map(Some);
         }
-        // The transaction's records were superseded by others below the first dirty offset. A
-        // replica that has not compacted that far may still have them, and pass them on to a new
-        // replica that then needs the marker.
+        // The marker's records are gone here, superseded by records below the first dirty offset. A
+        // replica that has not compacted that far may still have them and replicate them to a new
+        // replica, which then needs the marker. So keep it until all have compacted that far.
         let required = header.next_offset().max(self.plan.cleanable.first_dirty_offset);
         let is_unused =
             self.plan.removal_bound >= required || mutants::active(Mutant::DropMarkerEarly);
@@ -93,8 +93,8 @@ impl Cleaning<'_> {
         is_latest && !is_expired
     }
 
-    /// Whether the batch holds the last offset of the cleaning, or the last sequence or epoch of an
-    /// active producer.
+    /// Whether the batch's header must be kept even without records: it holds the last offset of
+    /// the cleaned range, or the last sequence or epoch of an active producer.
     fn needs_header(&self, header: &BatchHeader) -> bool {
         let is_last_of_producer = self.plan.producers.get(&header.producer_id).is_some_and(|it| {
             match header.is_control() {

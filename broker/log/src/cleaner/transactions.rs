@@ -44,8 +44,8 @@ impl<'a> Transactions<'a> {
         Ok(next.map(|(_, it)| *it).filter(|it| it.first_offset <= offset))
     }
 
-    /// Counts a batch even if this pass removes it: a crash may swap in only some of the cleaned
-    /// segments.
+    /// Notes that the batch's transaction has data in the log, so that its marker is kept. This
+    /// holds even if this pass removes the batch: a crash may swap in only some cleaned segments.
     pub(super) fn observe(&mut self, header: &BatchHeader) {
         if header.is_transactional() {
             self.open.insert(header.producer_id);

@@ -23,8 +23,8 @@ impl Segment {
         Ok(())
     }
 
-    /// Marks the index for a rebuild, also on disk in case the process crashes first. A missing
-    /// file would mean that the segment has no aborts.
+    /// Marks the transaction index for a rebuild, also on disk in case the process crashes first.
+    /// The file is made invalid, not deleted: a missing file means that the segment has no aborts.
     pub(crate) fn invalidate_aborts(&mut self, home: &Home) -> Result<(), StorageError> {
         if !std::mem::replace(&mut self.aborts_are_lost, true) {
             // A one-byte file is invalid, because it is shorter than an entry, and needs no space.
@@ -33,7 +33,8 @@ impl Segment {
         Ok(())
     }
 
-    /// After an error the entry is in memory, and is written with the next one or before a sync.
+    /// Adds an aborted transaction to the index. After an error the entry stays in memory, and is
+    /// written with the next one or before a sync.
     pub(crate) fn append_abort(
         &mut self,
         home: &Home,

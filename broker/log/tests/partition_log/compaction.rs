@@ -43,7 +43,7 @@ fn clean(log: &mut Log, now_ms: i64) -> i64 {
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Keys and whether they have a value.
+    /// Appends records, each given as its key and whether it has a value (false: a tombstone).
     Append {
         records: Vec<(u8, bool)>,
         codec: u8,
@@ -73,7 +73,7 @@ struct Model {
     sequences: BTreeMap<u8, i32>,
     now_ms: i64,
     checkpoint: Option<i64>,
-    /// When a tombstone was first cleaned.
+    /// The time at which each tombstone was first seen by the cleaner, by offset.
     tombstones: BTreeMap<i64, i64>,
 }
 

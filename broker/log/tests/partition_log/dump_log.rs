@@ -60,8 +60,8 @@ fn dump(files: &[PathBuf], arguments: &[&str], offsets: Offsets) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let (stdout, stderr) = (text(&output.stdout), text(&output.stderr));
     assert!(output.status.success(), "{stdout}{stderr}");
-    // For a segment with a nonzero base offset, the tool reports that -1 is followed by that
-    // offset.
+    // Ignore a false alarm: for a segment with a nonzero base offset, the tool reports a gap
+    // between -1 and that offset.
     let complaint = |line: &&str| match line.trim_start() {
         line if line.starts_with("Non-consecutive offsets in") => false,
         line if line.contains(" is followed by ") => {

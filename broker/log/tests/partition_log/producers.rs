@@ -41,7 +41,8 @@ fn sequence_numbers_wrap() {
     assert!(out_of_order(append(&mut fixture, 0, i32::MAX, 1)));
 }
 
-/// KAFKA-15591: the previous batch was rejected before this broker learned that it is the leader.
+/// KAFKA-15591: a producer's first batch may be rejected before this broker learns that it is the
+/// leader. The second batch must not be accepted in its place.
 #[test]
 fn the_first_batch_of_a_new_log_begins_at_sequence_0() {
     let mut fixture = Fixture::new(LogConfig::KAFKA, 0);
@@ -50,8 +51,8 @@ fn the_first_batch_of_a_new_log_begins_at_sequence_0() {
     assert!(out_of_order(append(&mut fixture, 0, 5, 1)));
     append(&mut fixture, 0, 0, 5).expect("the one before it");
     append(&mut fixture, 0, 5, 1).expect("again");
-    // Later, any sequence is accepted: the producer may have written to a deleted topic of the same
-    // name.
+    // Once the log is no longer new, any first sequence is accepted: the producer may have written
+    // to a deleted topic of the same name.
     begin_anywhere(&mut Fixture::new(LogConfig::KAFKA, 0), 5);
 }
 

@@ -425,9 +425,11 @@ fn a_truncation_overrides_a_stale_recovery_point() {
     let active = fixture.directory.join(format!("{base:020}.log"));
     let len = fs::metadata(&active).expect("metadata").len();
     fs::OpenOptions::new().write(true).open(&active).expect("open").set_len(len - 1).expect("cut");
-    // The stale recovery point is still above the torn batch.
+    // Recovery must truncate the torn batch, although the stale checkpointed recovery point is
+    // above it.
     assert_eq!(fixture.open(unclean(checkpoint)).log_end_offset(), truncated);
-    // The override file is removed once the checkpoint has been rewritten.
+    // The file that overrides the stale checkpoint must be removed once the checkpoint is
+    // rewritten.
     let has_override = |fixture: &Fixture| {
         files(fixture).iter().any(|path| path.ends_with("truncated-recovery-point"))
     };

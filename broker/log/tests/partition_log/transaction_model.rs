@@ -76,7 +76,8 @@ impl Model {
             Step::FullFlush => self.fixture.full_flush(),
             Step::Restart | Step::PowerLoss | Step::LoseIndexes | Step::LoseSnapshots(_) => {
                 self.restart(step);
-                // Snapshots do not record which markers are unreplicated.
+                // Treat everything as replicated after a restart, because producer snapshots do not
+                // record which markers are unreplicated.
                 self.high_watermark = end_offset;
             }
         }

@@ -49,7 +49,7 @@ fn verified(log: &mut Log, write: TransactionalWrite, key: u8) -> Result<Appende
     append(log, write, guard, key)
 }
 
-/// Appends the next record of a classic producer.
+/// Appends the next record of a producer that uses the transaction protocol before KIP-890.
 pub(crate) fn write(log: &mut Log, producer_id: i64, key: u8) {
     let sequence = log.producer(producer_id).map_or(0, |it| it.last_sequence() + 1);
     verified(log, classic(producer_id, sequence), key).unwrap();
