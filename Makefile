@@ -135,6 +135,7 @@ soak-model: build-test-programs
 
 soak-tests: build tools-test
 	go -C tests/go/secure-client mod download
+	go -C docs/examples/go mod download
 	tests/setup/release $(RELEASED) $(JANUS_RELEASED_BIN_DIR)
 	tests/setup/release $(LEVEL_1) $(JANUS_LEVEL_1_BIN_DIR)
 	$(BUILD_DEV) --bins --tests

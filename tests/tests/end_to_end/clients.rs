@@ -1,6 +1,10 @@
 //! Clients in use today work unchanged: librdkafka in kcat and in Python, kafka-python, Java.
 
-use tests::{Cluster, with_cluster};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use tests::manual::code_blocks;
+use tests::{Cluster, Program, QUICK_JVM, with_cluster};
 
 const CODECS: [&str; 4] = ["gzip", "snappy", "lz4", "zstd"];
 
@@ -63,6 +67,46 @@ pub(crate) fn partitions_move_between_cooperative_members_one_by_one(cluster: &C
 
 pub(crate) fn kafka_python_administers_produces_and_consumes(cluster: &Cluster) {
     assert_eq!(cluster.python("kafka_python_client.py", "").success(), "done\n");
+}
+
+pub(crate) fn the_java_example_prints_what_the_manual_shows(cluster: &Cluster) {
+    let libs = std::env::var_os("KAFKA_CLIENTS_LIBS").map_or_else(
+        || PathBuf::from(std::env::var_os("HOME").unwrap()).join(".cache/janus/kafka-4.3.0/libs"),
+        PathBuf::from,
+    );
+    let java = Program::new("java")
+        .words("-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable")
+        .words(QUICK_JVM)
+        .argument("-cp")
+        .argument(libs.join("*"))
+        .argument("../docs/examples/java/Hello.java")
+        .argument(&cluster.bootstrap);
+    check_example(cluster, java);
+}
+
+pub(crate) fn the_python_example_prints_what_the_manual_shows(cluster: &Cluster) {
+    check_example(cluster, cluster.python("../../docs/examples/python/hello.py", ""));
+}
+
+#[test]
+#[ignore = "make soak"]
+fn soak_the_go_example_prints_what_the_manual_shows() {
+    with_cluster(&[], |cluster| {
+        let go = Program::new("go")
+            .words("-C ../docs/examples/go run .")
+            .argument(&cluster.bootstrap)
+            .variable("CGO_ENABLED", "0")
+            // The first run compiles franz-go.
+            .limit(Duration::from_secs(300));
+        check_example(cluster, go);
+    });
+}
+
+/// Runs an example whose only missing argument is the topic.
+fn check_example(cluster: &Cluster, example: Program) {
+    cluster.create_topic("greetings", 1, &[]);
+    let shown = code_blocks("docs/operations/clients.md", "text");
+    assert_eq!(example.argument("greetings").success(), shown[0]);
 }
 
 pub(crate) fn every_client_reads_what_every_client_compressed(cluster: &Cluster) {

@@ -17,6 +17,7 @@ fn client_libraries() {
             clients::confluent_kafka_administers,
             clients::partitions_move_between_cooperative_members_one_by_one,
             clients::kafka_python_administers_produces_and_consumes,
+            clients::the_python_example_prints_what_the_manual_shows,
             groups::a_static_member_comes_back_without_a_rebalance,
         ]);
     });
@@ -54,6 +55,7 @@ fn java_clients() {
             kafka_tools::console_clients_and_kafka_consumer_groups_share_a_group,
             kafka_tools::load_generators_run_and_log_directories_are_described,
             clients::every_client_reads_what_every_client_compressed,
+            clients::the_java_example_prints_what_the_manual_shows,
         ]);
     });
 }
