@@ -128,7 +128,7 @@ async fn complete_offsets(groups: &Groups, partition: i32, marker: Marker) -> Er
     }
 }
 
-/// Each marker with each of its partitions.
+/// Flattens a request into one item per marker, topic and partition.
 fn targets(request: &WriteTxnMarkersRequest) -> impl Iterator<Item = (Marker, &str, i32)> {
     request.markers.iter().flat_map(|it| {
         let marker = Marker {

@@ -30,7 +30,8 @@ const CLOCK_ORIGIN: Duration = Duration::from_secs(1_767_225_600);
 /// Caps the minimum leader epoch of a recovery, so that a clock that is far ahead uses at most half
 /// of the leader epochs.
 const CLOCK_EPOCHS_MAX: u64 = 1 << 30;
-/// Keeps producer ids below 2^53, so that JSON tools do not round them in an export.
+/// Caps the clock from which a recovery derives the next producer id. That keeps producer ids below
+/// 2^53, so that JSON tools do not round them in an export.
 const CLOCK_MS_MAX: u128 = 8_000_000_000_000;
 
 /// A recovery step that the active controller executes.

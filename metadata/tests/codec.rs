@@ -1,6 +1,6 @@
-//! The bytes that are stored and sent. `golden/level-N` pins what each `janus.version` added: a
-//! line that changes there breaks every raft log, snapshot and running server. `UPDATE=1` writes
-//! the file of the latest level only.
+//! Pins the binary encoding of the metadata. `golden/level-N` has the bytes that each
+//! `janus.version` added. Changing a line there would break existing raft logs, snapshots and
+//! running servers. `UPDATE=1` writes the file of the latest level only.
 
 #![allow(clippy::disallowed_methods, reason = "the golden file is one")]
 

@@ -71,7 +71,7 @@ pub struct Peers<'a> {
     pub session_ms: i64,
     /// Whether a broker is active and registered with the given broker epoch (-1 matches any).
     pub is_active: &'a dyn Fn(BrokerId, i64) -> bool,
-    /// The time since which a broker has sent no Fetch request to this one.
+    /// Returns the time since which this broker has received no Fetch request from the given one.
     pub silent_since_ms: &'a dyn Fn(BrokerId) -> i64,
 }
 

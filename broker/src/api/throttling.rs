@@ -75,7 +75,8 @@ impl Meter {
         Some(Stopwatch { context: &self.context, quota, started: Instant::now() })
     }
 
-    /// Charges a response, and returns its throttle time in milliseconds.
+    /// Charges a response against the client's fetch quota, and returns the throttle time in
+    /// milliseconds.
     pub(super) fn finish(&self, record_bytes: usize) -> i32 {
         let Context { broker, caller, .. } = &self.context;
         if let Some(quota) = &self.fetch_quota {

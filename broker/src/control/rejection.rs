@@ -56,8 +56,8 @@ impl StoreRejection {
     }
 }
 
-/// Clears the fetch times in a standby controller's response. A standby knows only its own, which
-/// would make all other voters look unreachable.
+/// Clears the fetch times in a standby controller's response. A standby knows only its own fetch
+/// time, so all other voters would look unreachable.
 fn without_standby_contacts(mut reply: DescribeQuorumReply) -> DescribeQuorumReply {
     if reply.members.iter().filter(|it| it.last_fetch_timestamp_ms >= 0).count() == 1 {
         reply.members.iter_mut().for_each(|it| it.last_fetch_timestamp_ms = -1);

@@ -66,7 +66,8 @@ impl Scope {
     }
 }
 
-/// The partitions that a list of `PARTITION:BROKER` pairs contains for broker `me`; `None` for `*`.
+/// Parses a list of `PARTITION:BROKER` pairs, and returns the partitions of broker `me`. Returns
+/// `None` for `*`, which means all partitions.
 fn listed_partitions(list: &str, me: BrokerId) -> Option<BTreeSet<i32>> {
     let own = list.split(',').filter_map(|entry| {
         let (partition, broker) = entry.trim().split_once(':')?;

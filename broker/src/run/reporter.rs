@@ -25,8 +25,8 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(2);
 /// rate of reports, and keeps the scan from slowing down a leader failover.
 const REPORT_DELAY: Duration = Duration::from_millis(100);
 
-/// Sends this broker's metadata when a controller requests it, once for each round in which the
-/// controller collects the brokers' copies.
+/// Sends this broker's copy of the cluster metadata to a controller that requests it for a
+/// recovery. Each collection of copies receives it once.
 pub(super) async fn offer_metadata(
     broker: Arc<Broker>,
     checkpoint: MetadataCheckpoint,

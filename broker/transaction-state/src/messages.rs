@@ -81,8 +81,8 @@ pub enum Call {
     Markers(Markers),
 }
 
-/// A call to write markers. It finishes when the marker is replicated in each of the partitions
-/// that still exists.
+/// A request to write a transaction marker. It completes when the marker is replicated in every
+/// listed partition that still exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
     pub transactional_id: Name,

@@ -27,7 +27,8 @@ pub struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// If `lease_holders` holds a set, a broker must also be in that set to count as alive.
+    /// A broker is alive while it sends heartbeats. If `lease_holders` is not `None`, it must also
+    /// be one of them.
     pub fn new(
         session_timeout: Duration,
         interval: Duration,
@@ -90,7 +91,7 @@ impl Heartbeats {
         self.publish(&sessions);
     }
 
-    /// Returns when a session has expired while no broker is sending heartbeats.
+    /// Waits until a session expires at a time when no broker at all is sending heartbeats.
     pub async fn all_silent(&self) {
         self.all_silent.notified().await;
     }

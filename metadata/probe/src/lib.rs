@@ -30,8 +30,8 @@ const SHORT: Timeouts =
 const LONG: Timeouts =
     Timeouts { deadline: Duration::from_secs(1), open_for: Duration::from_millis(100) };
 
-/// The minimum backoff between connection attempts. An exiting process closes its sockets one after
-/// the other.
+/// The minimum backoff between connection attempts. It is short, because an exiting process may
+/// close its listener just after its connections.
 const BACKOFF_MIN: Duration = Duration::from_millis(5);
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// The interval between probes of a process that is alive.

@@ -27,7 +27,7 @@ pub struct MemoryDisk {
 struct Contents {
     /// The contents that reads see, including unsynced writes.
     written: Tables,
-    /// The synced contents, and the changes since then, oldest first.
+    /// The contents that survive a crash. `unsynced` has the later changes, oldest first.
     synced: Tables,
     unsynced: VecDeque<Change>,
     /// The total number of changes that have been synced.

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-/// How a store differs from what servers have seen. Persisted: only append variants.
+/// How a metadata store differs from the metadata that servers saw earlier. The variants are stored
+/// by position, so add new ones only at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ConflictKind {
     Empty,

@@ -22,8 +22,8 @@ pub(super) fn is_throttled(
 }
 
 impl Fetcher {
-    /// Queues the throttled partitions of the next request, and admits as many from the queue as
-    /// the rate allows. Returns those, and how many bytes each may fetch.
+    /// Returns the throttled partitions that the next Fetch request may include, and the bytes that
+    /// each may fetch. Partitions that exceed the rate wait in a queue.
     pub(super) fn apply_throttle(&mut self) -> (BTreeSet<ReplicaKey>, i32) {
         let (mut admitted, mut bytes_max) = (BTreeSet::new(), self.options.partition_bytes_max);
         self.throttled_until = None;

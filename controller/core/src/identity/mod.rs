@@ -1,9 +1,10 @@
 //! Keeps this controller from serving a metadata store that is empty, outdated, forked, foreign or
 //! edited.
 //!
-//! `metadata::identity` compares one server's mark with a store. Here, `evidence` evaluates the
-//! marks of all servers, `guard` shares the result between tasks, `monitor` keeps it current, and
-//! `checkpoint` persists it.
+//! Each server keeps a mark: a summary of the newest metadata that it has seen.
+//! `metadata::identity` compares one mark with a store. Here, `evidence` evaluates the marks of all
+//! servers, `guard` shares the result between tasks, `monitor` keeps it current, and `checkpoint`
+//! persists it.
 
 mod audit;
 mod checkpoint;

@@ -72,7 +72,8 @@ impl ControllerService {
             }
         };
         for (server, incarnation) in registering {
-            // The sender must register again if its build could not be recorded.
+            // Record which software version the registering server runs. If this controller is no
+            // longer active, redirect the server, so that it registers again with the new one.
             let Some(published) = self.publication.current() else { return Ok(redirect()) };
             self.builds.record(&published.image, server, incarnation, &build);
         }

@@ -56,7 +56,7 @@ pub trait Stores: Send + Sync + 'static {
     /// Removes the credentials from the previous store, once the store of `generation` serves.
     async fn remove_credentials(&self, _left: &Store, _generation: u32) {}
 
-    /// Persists which stores to open at the next start. They are on disk before this returns.
+    /// Persists which stores to open at the next start. The file is synced before this returns.
     async fn remember(&self, hint: &Hint) -> Result<(), StoreError>;
 
     /// The ephemeral znodes that brokers must hold while this store serves.

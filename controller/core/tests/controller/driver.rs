@@ -207,7 +207,7 @@ async fn brokers_outside_the_live_set_are_fenced() {
     assert_eq!(leader(&image, "orders"), Some(2));
     assert!(!is_fenced(&image, 2));
 
-    // Another broker dies while there is no active controller. The next one fences it at once.
+    // Broker 2 dies while no controller is active. The next controller fences it immediately.
     store.depose();
     running.publication.subscribe().wait_for(Option::is_none).await.unwrap();
     assert!(live.send_if_modified(|live| live.remove(&2)));
