@@ -3,7 +3,9 @@
 use std::fs;
 
 use serde_json::Value;
-use tests::{Browser, Cluster, Mode, Program, http, janus, with_cluster, with_cluster_in};
+use tests::{
+    Browser, Cluster, Mode, Program, eventually, http, janus, with_cluster, with_cluster_in,
+};
 
 use crate::console::{TEXT, console, contains, fill, open_tab, start_console, wait_for_row};
 
@@ -142,7 +144,10 @@ fn tools_work_with_few_permissions_and_catch_common_mistakes() {
         let alice = |words| remote(cluster, words).words("--command-config").argument(&file);
         assert_eq!(alice("consume orders --from-beginning --until-end").success(), "one\n");
         assert!(alice("consume orders --group g").run().failure(1).contains("not authorized"));
-        assert!(alice("status").run().stderr.contains("controllers were not checked"));
+        // A slow login makes the check report an unreachable broker instead.
+        eventually("status explains what it skipped", || {
+            alice("status").run().stderr.contains("the controllers were not checked").then_some(())
+        });
         assert!(!alice("top").success().contains("No controller is active"));
         check_console(cluster, alice("console --port 0"));
 
