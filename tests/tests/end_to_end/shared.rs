@@ -37,25 +37,50 @@ fn commands_and_responses() {
     });
 }
 
+// These cases start one JVM after the other, for minutes on a busy machine. More than two in one
+// test would approach its time limit.
+
 #[test]
-fn java_admin_tools() {
+fn java_topics_tool() {
+    with_any_cluster(&PATIENT, |cluster| {
+        cluster.run_cases(cases![kafka_tools::kafka_topics_creates_describes_alters_and_deletes]);
+    });
+}
+
+#[test]
+fn java_offsets_tools() {
     with_any_cluster(&PATIENT, |cluster| {
         cluster.run_cases(cases![
-            kafka_tools::kafka_topics_creates_describes_alters_and_deletes,
             kafka_tools::offsets_are_found_and_records_deleted,
-            kafka_tools::kafka_configs_changes_topics_and_brokers_while_they_run,
+            clients::the_java_example_prints_what_the_manual_shows
         ]);
     });
 }
 
 #[test]
-fn java_clients() {
+fn java_configs_tool() {
     with_any_cluster(&PATIENT, |cluster| {
         cluster.run_cases(cases![
-            kafka_tools::console_clients_and_kafka_consumer_groups_share_a_group,
+            kafka_tools::kafka_configs_changes_topics_and_brokers_while_they_run
+        ]);
+    });
+}
+
+#[test]
+fn java_console_clients() {
+    with_any_cluster(&PATIENT, |cluster| {
+        cluster.run_cases(cases![
+            kafka_tools::console_clients_and_kafka_consumer_groups_share_a_group
+        ]);
+    });
+}
+
+#[test]
+fn java_load_generators() {
+    with_any_cluster(&PATIENT, |cluster| {
+        cluster.run_cases(cases![
             kafka_tools::load_generators_run_and_log_directories_are_described,
-            clients::every_client_reads_what_every_client_compressed,
-            clients::the_java_example_prints_what_the_manual_shows,
+            clients::every_client_reads_what_every_client_compressed
         ]);
     });
 }
