@@ -177,7 +177,9 @@ const SMALL_AND_COLD: [&str; 2] =
 
 #[test]
 fn a_damaged_batch_is_never_served_and_comes_back_from_another_replica() {
-    with_cluster(&SMALL_AND_COLD, |cluster| {
+    // The first imbalance check could restore the leader before the test has seen its successor.
+    let settings = [&SMALL_AND_COLD[..], &["auto.leader.rebalance.enable=false"]].concat();
+    with_cluster(&settings, |cluster| {
         cluster.expect_error("moving leadership to another replica");
         cluster.create_topic("orders", 1, &[]);
         let written = lines("orders", 50_000);
