@@ -118,7 +118,8 @@ impl Sessions {
     ///
     /// Returns a revival number if the session had expired, so the broker may be about to be
     /// fenced. The caller must then wait for pending decisions before it responds, and pass the
-    /// number to [`Sessions::decided`].
+    /// number to [`Sessions::decided`]. Until then, every later heartbeat of the session also gets
+    /// a revival number, because its response must wait too.
     pub fn beat(&mut self, beat: &Beat, offset: Offset, now_ms: u64) -> Option<u64> {
         let known = self.sessions.get(&beat.id).map(|session| session.broker_epoch);
         if known != Some(beat.broker_epoch) {

@@ -76,7 +76,8 @@ pub(crate) struct Observer {
 }
 
 impl Observed for Observer {
-    /// Ready if a controller is elected and, if it is this one, it has loaded the metadata.
+    /// Ready if there is no store conflict, a controller is elected and, if it is this one, it has
+    /// loaded the metadata.
     fn ready(&self) -> Result<(), String> {
         if let Some(conflict) = self.store_guard.conflict() {
             return Err(conflict);

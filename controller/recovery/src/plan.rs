@@ -132,9 +132,9 @@ impl Plan {
         })
     }
 
-    /// Whether this plan told the operator that the partition lacks the logs of these brokers. A
-    /// broker that had not reported counts too: it finds that a log is missing only after the
-    /// recovery.
+    /// Whether this plan told the operator that the partition lacks the logs of these brokers,
+    /// either by listing them for the partition or as silent. The plan may not show every loss: a
+    /// broker that had not opened its logs finds a missing one only after the recovery.
     pub(crate) fn shows_loss(&self, partition: &Partition, brokers: &[BrokerId]) -> bool {
         let key = (&partition.id.topic, partition.id.partition);
         self.waiting.binary_search_by_key(&key, |it| (&it.topic, it.partition)).is_ok_and(|index| {

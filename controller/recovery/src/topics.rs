@@ -49,7 +49,7 @@ pub struct OmittedConfig {
 struct Logs {
     name: Arc<str>,
     holders: BTreeMap<i32, Vec<BrokerId>>,
-    /// Whether a broker serves at least one of the logs, rather than only keeping it as a stray.
+    /// Whether at least one of the logs is not a stray. Offline and unopened logs count too.
     in_use: bool,
 }
 

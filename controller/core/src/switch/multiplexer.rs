@@ -62,7 +62,7 @@ struct Inner {
     progress: Arc<Progress>,
     /// Whether the peers have been asked which store holds the metadata since this process started.
     peers_queried: watch::Sender<bool>,
-    /// The store that an operator last told this controller to move to, as part of a recovery.
+    /// The hint that a recovery last requested, to move to a new store or to abandon older ones.
     requested_hint: watch::Sender<Option<Hint>>,
 }
 
@@ -353,7 +353,7 @@ impl StoreMultiplexer {
         }
 
         // The target now holds the metadata. It is already open, so switch to it before recording
-        // that on disk.
+        // that on disk: a slow or full disk must not prolong the pause in metadata changes.
         if let Some(opened) = target.clone().filter(|it| it.is(&hint.home, hint.generation)) {
             copying.finish().await;
             info!(
