@@ -29,8 +29,8 @@ impl ProducerIds {
         // block.
         let (requested_in, left) = &mut *self.left.lock().await;
         let generation = membership.images.published().epoch.generation;
-        // Discard a block from before a metadata recovery, because the restored metadata may assign
-        // it a second time.
+        // Discard a block from before a metadata recovery. It may have come from a store that was
+        // restored from a backup, which assigns blocks that are already in use.
         if left.is_empty() || *requested_in != generation {
             *left = allocate(me, membership).await?;
             *requested_in = generation;

@@ -23,8 +23,8 @@ const EXPIRED_LEASE_DELAY: Duration = Duration::from_millis(500);
 /// The limit on changes in one request, as in Kafka.
 pub(super) const CHANGES_MAX: usize = 10_000;
 
-/// Converts a request's `timeout_ms`, capped at [`TIMEOUT_MAX`]. With zero or less, the request
-/// times out immediately.
+/// Converts a request's `timeout_ms`, capped at [`TIMEOUT_MAX`]. Zero or less leaves no time to
+/// wait, so [`forward`] fails the commands without submitting them.
 pub(super) fn request_timeout(timeout_ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)).min(TIMEOUT_MAX)
 }

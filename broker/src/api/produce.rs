@@ -3,8 +3,8 @@
 //!
 //! With acks=1 the leader's own append is enough while its lease is valid (it has had recent
 //! contact with the controller). Without a lease, acks=1 also waits for the ISR: followers that
-//! fetch the record prove that they have not switched to another leader. Producers can therefore
-//! continue while the controllers are unavailable.
+//! fetch past the record prove that they have not switched to another leader. Producers can
+//! therefore continue while the controllers are unavailable.
 
 use std::future::{Ready, ready};
 use std::sync::Arc;

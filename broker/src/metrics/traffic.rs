@@ -21,7 +21,7 @@ pub struct Traffic {
     /// Partition reads for Fetch requests. A long poll may read a partition several times.
     pub fetch_requests: Counter,
     /// The number of partition-level failures, excluding errors that only mean that the request
-    /// went to the wrong broker or topic.
+    /// had the wrong broker, topic, leader epoch or offset.
     pub failed_produce_requests: Counter,
     pub failed_fetch_requests: Counter,
 }

@@ -23,8 +23,9 @@ pub fn state_partition<'a>(image: &'a ClusterImage, id: &str) -> Option<&'a Part
 
 /// The partition count, replication factor and configuration to create the topic with.
 pub fn state_topic(settings: &Settings) -> (i32, i16, BTreeMap<String, String>) {
-    // Cap the defaults at the offsets topic's replication factor. A small cluster that was set up
-    // without transactions will have lowered only that setting.
+    // Cap the default replication factor at that of the offsets topic, and the default minimum ISR
+    // at the result. A small cluster that was set up without transactions will have lowered only
+    // the offsets topic's factor.
     let capped = |key, cap: i32| {
         if settings.is_set(key) { settings.i32(key) } else { settings.i32(key).min(cap) }
     };

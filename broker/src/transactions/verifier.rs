@@ -172,7 +172,8 @@ impl Verifier {
                 .ok_or(ErrorCode::NetworkException)?
         };
         // Do not trust a coordinator that has been replaced. It may confirm a transaction that its
-        // successor has ended, and before KIP-890 the log would then accept the batch.
+        // successor has ended. The classic protocol does not bump the producer epoch with each
+        // transaction, so the log would then accept the batch.
         let is_replaced = |id| {
             !verification.add
                 && self.marker_epoch(&image, id, verification.producer_id)
