@@ -149,7 +149,8 @@ impl Offsets {
         pending.filter_map(|it| it.value.as_ref()).chain(self.latest(group_id, topic, *partition))
     }
 
-    /// The sorted keys of a group's offsets, including unreplicated and transactional ones.
+    /// The sorted keys of a group's offsets, including unreplicated and transactional ones. Keys
+    /// without [`Offsets::values`], such as one whose tombstone is in flight, are omitted.
     pub(crate) fn keys_of(&self, group_id: &Name) -> Vec<OffsetKey> {
         let partitions: BTreeSet<(&Name, i32)> =
             (self.committed.group(group_id).map(|it| (it.0, it.1)))

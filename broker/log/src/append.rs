@@ -40,8 +40,8 @@ enum Origin {
 }
 
 /// How long after its creation a log requires unknown idempotent producers to start at sequence 0.
-/// Later, any first sequence is accepted, because producers of a deleted and recreated topic
-/// continue their sequences.
+/// This is the time allowed for a producer's first batch to arrive. Later, any first sequence is
+/// accepted, because producers of a deleted and recreated topic continue their sequences.
 const FIRST_BATCH_MS: i64 = 2_000;
 /// A follower copies record sets below this size out of the fetch response buffer.
 const DETACHED_BYTES_MAX: usize = 16 * 1024;

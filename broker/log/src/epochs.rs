@@ -89,7 +89,8 @@ impl Epochs {
         let higher = self.entries.partition_point(|entry| entry.epoch <= requested);
         match (higher.checked_sub(1), self.entries.get(higher)) {
             (_, None) => UNDEFINED,
-            // The requested epoch precedes the log, so it ends at the first known offset.
+            // The requested epoch precedes the log, so it ends at the first known offset. Its
+            // records are gone, and the follower may continue from there.
             (None, Some(first)) => (requested, first.start_offset),
             (Some(floor), Some(higher)) => (self.entries[floor].epoch, higher.start_offset),
         }

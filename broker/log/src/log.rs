@@ -35,8 +35,8 @@ pub struct Log {
     /// The highest recovery point or cleaner offset that the checkpoint files may still contain,
     /// even after a truncation.
     pub(crate) checkpointed_offset: i64,
-    /// The offset in the override file `checkpoint_limit-recovery-point`, which a truncation
-    /// writes. It caps the checkpointed recovery point and cleaner offset.
+    /// The offset in the override file `truncated-recovery-point`, which a truncation writes. It
+    /// caps the checkpointed recovery point and cleaner offset.
     pub(crate) checkpoint_limit: Option<i64>,
     /// The offset of the first record that is known to be unreadable.
     pub(crate) first_corrupt_offset: Option<i64>,
@@ -245,7 +245,7 @@ impl Log {
     }
 
     /// Lowers the recovery point and the cleaner offset after a truncation. The checkpoint files
-    /// are only written periodically, so `checkpoint_limit-recovery-point` overrides them until
+    /// are only written periodically, so `truncated-recovery-point` overrides them until
     /// then. Otherwise, after an unclean shutdown, recovery would treat a torn batch as corruption
     /// of flushed data, and the cleaner would treat new records as already cleaned.
     pub(crate) fn correct_checkpoints(&mut self, end_offset: i64) -> Result<(), StorageError> {
