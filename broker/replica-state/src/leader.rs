@@ -62,8 +62,7 @@ pub struct Peers<'a> {
     /// `replica.lag.time.max.ms`
     pub lag_max_ms: i64,
     /// How long a broker can go without fetching before it would be fenced if it were dead. One
-    /// that is silent for longer and still unfenced is therefore alive, but cannot reach this
-    /// broker.
+    /// that is silent for longer and still active is therefore alive.
     pub silence_max_ms: i64,
     /// The broker session timeout. A follower that fetched within this time counts as connected. It
     /// is at least one long poll shorter than `silence_max_ms`, so that followers that were cut off

@@ -23,8 +23,9 @@ pub struct Update {
     /// Whether this update is a delta from the previous one on the same stream. If so, `records`
     /// are the changes that one controller made between the two.
     pub incremental: bool,
-    /// The controller's evidence of deletions, reassignments and unclean elections, without which
-    /// the broker removes no log. Sent with the update, and not stored in the image.
+    /// The controller's records of topic deletions, reassignments and unclean elections that are
+    /// not stored in the image. The broker uses them, in addition to the stored ones, to decide
+    /// which logs it may delete.
     pub deletion_proofs: Vec<DeletionProof>,
 }
 

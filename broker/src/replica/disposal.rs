@@ -17,8 +17,8 @@ use super::stray_store::{names_in, remove_files};
 /// What a metadata update reveals about deleted topics and removed replicas, in addition to the
 /// deletion proofs that are stored in its image.
 pub struct Evidence<'a> {
-    /// The previous image, if it came over the same metadata stream. Any difference from it is then
-    /// a decision of that controller, and so proves a deletion.
+    /// The previous image, if it came over the same metadata stream. The update then consists of
+    /// that controller's decisions, so a topic or replica that it removes was removed on purpose.
     pub continues: Option<&'a ClusterImage>,
     /// The records of deletions that the active controller made in its term but could not store.
     pub deletion_proofs: &'a [DeletionProof],

@@ -439,8 +439,9 @@ impl Fetcher {
             });
         }
         let is_held_back = self.throttled_until.is_some() || !self.flushes.is_empty();
-        // Skip a request without partitions if there is no session, since the leader would respond
-        // at once, or if one is in flight and there is nothing to remove from the session.
+        // Skip a request without partitions if they are waiting for the throttle or a sync and
+        // there is no session, since the leader would respond at once. Also skip it if another
+        // request is in flight and there is nothing to remove from the session.
         let is_useless = self.session_epoch == 0 && is_held_back
             || !self.in_flight.is_empty() && self.forgotten.is_empty();
         if topics.is_empty() && is_useless {

@@ -168,7 +168,7 @@ impl IsrChanges {
 
     /// How long a broker can go without fetching before it would be fenced if it were dead. Assumes
     /// that all brokers have this broker's session timeout. Unlimited while this broker's own lease
-    /// from the controller is not valid.
+    /// is not valid, because it then cannot tell whether other brokers are alive.
     fn silence_max_ms(&self, now_ms: i64) -> i64 {
         match self.lease.session_ms() {
             _ if mutants::active(Mutant::LeadWithoutFollowers) => i64::MAX,

@@ -168,8 +168,8 @@ impl Replicas {
         })
     }
 
-    /// Removes old checkpoint entries that have the name of a new log, and writes the entries of
-    /// set-aside logs (strays) that are being restored.
+    /// Removes old checkpoint entries that have the name of a new log, because they must not apply
+    /// to it. Also writes the entries of set-aside logs (strays) that are being restored.
     fn reset_checkpoints(&self, openings: &[Opening], lost: Vec<Name>) -> Result<(), StorageError> {
         self.directories()[0].record_lost(lost)?;
         let new: BTreeSet<Name> =

@@ -101,8 +101,9 @@ impl Replicas {
     }
 
     /// Applies the requested replacements for which `image` shows this broker elected: closes each
-    /// replica, and splices in its stray if that holds only the end of a log. Returns the other
-    /// strays, which replace the whole log when the replica is reopened.
+    /// replica that is to be replaced by a stray, and splices in the stray if it holds only the end
+    /// of a log. Returns the other strays, which replace the whole log when the replica is
+    /// reopened.
     pub(super) async fn begin_replacements(
         &self,
         image: &metadata::ClusterImage,

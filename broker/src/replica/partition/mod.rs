@@ -1,8 +1,9 @@
 //! One replica of one partition on this broker: its log, its role, and its delayed requests.
 //!
 //! Appends, fetches and role changes run under one short-lived lock, which is never held across an
-//! await or a read from disk. The crate `replica_state` tracks offsets and epochs, and [`Log`]
-//! stores the records. This module connects the two and completes delayed requests.
+//! await or while a fetch reads records from disk. The crate `replica_state` tracks offsets and
+//! epochs, and [`Log`] stores the records. This module connects the two and completes delayed
+//! requests.
 
 mod appending;
 mod flushing;

@@ -21,7 +21,7 @@ pub(super) struct State {
     pub(super) halt: Option<Halt>,
     pub(super) slot: Option<HighWatermarkSlot>,
     /// Whether the partition has other replicas. If not, the high watermark is not written to
-    /// `slot`, because it only serves to stop a follower from truncating committed records.
+    /// `slot`, because there is no follower to protect from truncating committed records.
     pub(super) is_replicated: bool,
     /// Whether the partition awaits its election after a metadata recovery. The topic configuration
     /// may be outdated until then, so retention and compaction are suspended.
@@ -75,8 +75,9 @@ impl State {
         self.follower_log().is_some_and(|log| self.guard.missed_unclean_election(&log))
     }
 
-    /// Persists the high watermark, and forgets the transactions that completed below it. Call it
-    /// whenever the high watermark may have changed.
+    /// Writes the high watermark of a replicated partition to `slot`, without a sync, and forgets
+    /// the transactions that completed below it. Call it whenever the high watermark may have
+    /// changed.
     pub(super) fn record_high_watermark(&mut self, disks: &Disks) {
         let high_watermark = self.replica.high_watermark();
         if let Some(log) = &mut self.log {
@@ -184,7 +185,8 @@ pub(super) fn unreadable(
             }
             ReplicaError::Storage(reason)
         }
-        // Return a non-retriable error, because no other replica can serve the record.
+        // Return CORRUPT_MESSAGE instead of a storage error. The client should retry only if
+        // another replica may serve the record.
         Ok(Damage { is_news, has_successor: false }) => {
             if is_news {
                 tracing::error!("{id}: {reason}; no other replica is in sync");
