@@ -50,8 +50,9 @@ pub enum Record {
     /// Names the store (ZooKeeper or raft) that serves the metadata. Releases without mode
     /// switching never wrote this record.
     Mode(ModeRecord),
-    /// The highest broker epoch assigned so far. It is written when a broker is unregistered, so
-    /// that its epoch is never reused. A recovery raises it.
+    /// The highest epoch that any broker had been assigned when a broker was last unregistered, so
+    /// that the epoch of that broker is never reused. A recovery raises it. Registrations do not
+    /// update it, so registered brokers may have higher epochs.
     LastBrokerEpoch(i64),
     /// In the target store of a mode switch: the position up to which it has copied its source. The
     /// fingerprint excludes it.

@@ -43,8 +43,8 @@ pub enum Step {
         reports: LogReports,
         accept_data_loss: bool,
     },
-    /// Clears the ISR of a partition whose eligible replicas are lost, so that the leader is
-    /// elected by comparing the replicas' log ends.
+    /// Clears the leader, ISR and ELR of a partition whose eligible replicas are lost, so that the
+    /// next leader is elected by comparing the replicas' log ends.
     ClearIsr {
         topic_id: Uuid,
         partition: i32,

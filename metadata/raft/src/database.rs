@@ -1,8 +1,8 @@
 //! Adds an identity check, typed values and group commit to the raft log's storage.
 //!
 //! Every write returns before it is durable. A writer that needs durability queues a request for
-//! the flusher task, which syncs once for all queued requests. At 4 ms per sync, the number of
-//! syncs therefore does not grow with the number of entries.
+//! the flusher task, which syncs once for all queued requests. At 4 ms per sync, there are at most
+//! 250 syncs per second, however many entries are written.
 
 use std::fmt::Display;
 use std::io;

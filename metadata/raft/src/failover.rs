@@ -85,8 +85,8 @@ impl Failover {
         self.elect_staggered(Some(leader), replaced).await;
     }
 
-    /// Runs pre-vote rounds until `done`. Voters with higher ids start later, so that one candidate
-    /// finishes before the next starts.
+    /// Runs pre-vote rounds until `done`, at most [`ROUNDS`] times. Voters with higher ids start
+    /// later, so that one candidate finishes before the next starts.
     async fn elect_staggered(&self, dead: Option<NodeKey>, done: impl Fn(&Metrics) -> bool) {
         let step = (self.links.timing.election_timeout / 20)
             .clamp(Duration::from_millis(20), Duration::from_millis(60));

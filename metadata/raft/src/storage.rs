@@ -9,8 +9,8 @@ use std::ops::Range;
 use async_trait::async_trait;
 
 /// Log entries by index, and values by name. Writes return immediately, are visible to reads
-/// immediately, and are durable after a later [`sync`](Storage::sync). A crash may lose the newest
-/// writes, but never leaves a gap.
+/// immediately, and are durable once a [`sync`](Storage::sync) that started after them has
+/// returned. A crash may lose the newest writes, but never leaves a gap.
 #[async_trait]
 pub trait Storage: Send + Sync + 'static {
     /// A value, or `None` when it was never put.

@@ -79,8 +79,8 @@ impl Mark {
             || directories(image).any(|id| self.directories.contains(&id))
     }
 
-    /// Whether this summary may come from another store that never had topics. Shared directory ids
-    /// do not rule that out, because a broker that moves from such a store registers the same
+    /// Whether this summary may come from another store that had no topics. Shared directory ids do
+    /// not rule that out, because a broker that moves from such a store registers the same
     /// directories again. Only a shared broker incarnation does.
     pub(super) fn may_be_from_unused_store(&self, image: &ClusterImage) -> bool {
         let is_registered = |seen: &SeenBroker| {

@@ -93,7 +93,8 @@ pub(crate) enum Znode {
     ProducerIds,
     Features,
     Mode,
-    /// The highest broker epoch assigned. Missing until a broker is unregistered.
+    /// Broker epochs up to this one must not be reused. Missing until a broker is unregistered or
+    /// the metadata is recovered.
     LastBrokerEpoch,
     /// How far a mode switch has copied its source into this tree. Missing if none has.
     Copied,
