@@ -48,6 +48,11 @@ pub fn kafka_tool(script: &str, words: &str) -> Program {
     java(None).words(class).words(words)
 }
 
+/// `java FILE`, for a program in one source file that uses Kafka's jars.
+pub fn java_source(file: &str) -> Program {
+    java(None).argument(file)
+}
+
 /// A compiled program of `tests/java`.
 #[derive(Debug)]
 pub struct JavaClient {

@@ -25,7 +25,7 @@ mod shared;
 mod znodes;
 
 pub use browser::{Browser, http};
-pub use clients::{JavaClient, QUICK_JVM, kafka_tool, kcat, python};
+pub use clients::{JavaClient, QUICK_JVM, java_source, kafka_tool, kcat, python};
 pub use cluster::{
     Cluster, FULL_ENSEMBLE, Mode, binaries, janus, with_any_cluster, with_cluster, with_cluster_in,
     with_cluster_of, with_old_cluster,

@@ -1,10 +1,9 @@
 //! Clients in use today work unchanged: librdkafka in kcat and in Python, kafka-python, Java.
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use tests::manual::code_blocks;
-use tests::{Cluster, Program, QUICK_JVM, with_cluster};
+use tests::{Cluster, Program, java_source, with_cluster};
 
 const CODECS: [&str; 4] = ["gzip", "snappy", "lz4", "zstd"];
 
@@ -70,17 +69,7 @@ pub(crate) fn kafka_python_administers_produces_and_consumes(cluster: &Cluster) 
 }
 
 pub(crate) fn the_java_example_prints_what_the_manual_shows(cluster: &Cluster) {
-    let libs = std::env::var_os("KAFKA_CLIENTS_LIBS").map_or_else(
-        || PathBuf::from(std::env::var_os("HOME").unwrap()).join(".cache/janus/kafka-4.3.0/libs"),
-        PathBuf::from,
-    );
-    let java = Program::new("java")
-        .words("-Xmx256m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xlog:disable")
-        .words(QUICK_JVM)
-        .argument("-cp")
-        .argument(libs.join("*"))
-        .argument("../docs/examples/java/Hello.java")
-        .argument(&cluster.bootstrap);
+    let java = java_source("../docs/examples/java/Hello.java").argument(&cluster.bootstrap);
     check_example(cluster, java);
 }
 
