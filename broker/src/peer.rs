@@ -194,8 +194,8 @@ impl PeerConnection {
         let token = options.security.credentials.token_text(Role::Broker, options.me);
         self.send(&SaslAuthenticateRequest { auth_bytes: token.into() }, 2, CONNECT_TIMEOUT)
             .await?;
-        // Verify the node id with DescribeConfigs: in every release, a broker describes only
-        // itself.
+        // Verify the peer's node id with DescribeConfigs. Brokers of every release return only
+        // their own configuration, so the request fails if the peer has another id.
         let resource = DescribeConfigsResource {
             resource_type: BROKER_RESOURCE,
             resource_name: Str::from(expected.to_string()),

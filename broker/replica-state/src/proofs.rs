@@ -83,7 +83,8 @@ impl Proofs {
         let key = (log.topic_id, log.partition);
         let is_after_log = |epoch: &i32| log.last_epoch < Some(*epoch);
         let was_moved = self.reassigned.get(&key).is_some_and(is_after_log);
-        // The remaining replicas may lack records of this log.
+        // Whether this log may hold records that no other replica has, such as after an unclean
+        // leader election.
         let may_be_last_copy = log.is_held
             || log.last_epoch.is_some() && self.unclean.get(&key).is_some_and(is_after_log);
         let is_served_elsewhere = || {

@@ -53,7 +53,8 @@ pub(crate) enum WriteError {
          jute.maxbuffer is at least 1048575"
     )]
     Disconnects { bytes: usize },
-    /// The outcome is unknown, or the error needs an operator's intervention.
+    /// It is unknown whether ZooKeeper applied the commit, or ZooKeeper returned an error that an
+    /// operator must resolve.
     #[error("{0}")]
     Unknown(String),
     /// A znode is missing or malformed.
