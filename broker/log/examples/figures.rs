@@ -17,6 +17,7 @@ const CLEAN: Recovery = Recovery {
     log_start_offset: 0,
     cleaned_offset: None,
     topic_id: None,
+    committed: None,
     clean_shutdown: true,
     criticality: partition_log::Criticality::Replaceable,
 };

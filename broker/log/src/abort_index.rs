@@ -39,7 +39,7 @@ struct Block {
     bytes: Range<u64>,
     /// From the lowest first offset to the end of the last marker.
     offsets: Range<i64>,
-    crc: u32,
+    checksum: u32,
 }
 
 impl Block {
@@ -49,7 +49,7 @@ impl Block {
 
     fn read(&self, file: &DiskFile) -> Result<Vec<AbortedTransaction>, StorageError> {
         let bytes = file.read_at(self.bytes.start, (self.bytes.end - self.bytes.start) as usize)?;
-        decode(&bytes).filter(|_| crc32c(&bytes) == self.crc).ok_or_else(|| {
+        decode(&bytes).filter(|_| checksum(&bytes) == self.checksum).ok_or_else(|| {
             let error = std::io::Error::other("the transaction index has changed on disk");
             StorageError::new("read", file.path(), error)
         })
@@ -95,6 +95,13 @@ impl AbortIndex {
         recent.or(self.blocks.last().map(|block| block.offsets.end)).unwrap_or(0)
     }
 
+    pub(crate) fn checksum(&self) -> u32 {
+        self.blocks
+            .iter()
+            .map(|it| it.checksum)
+            .fold(checksum(&encode(&self.recent)), u32::wrapping_add)
+    }
+
     pub(crate) fn push(&mut self, entry: AbortedTransaction) {
         self.recent.push(entry);
     }
@@ -126,7 +133,7 @@ impl AbortIndex {
         self.blocks.push(Block {
             bytes: start..start + bytes.len() as u64,
             offsets: first_offset..entries[count - 1].last_offset + 1,
-            crc: crc32c(&bytes),
+            checksum: checksum(&bytes),
         });
         self.recent.drain(..count);
         self.written -= count;
@@ -142,6 +149,14 @@ impl AbortIndex {
 
     /// Durably removes the entries of markers from `offset` on, and returns what remains.
     pub(crate) fn truncated(&self, file: &DiskFile, offset: i64) -> Result<Self, StorageError> {
+        let index = self.below(file, offset)?;
+        file.truncate(index.file_bytes())?;
+        file.sync()?;
+        Ok(index)
+    }
+
+    /// The entries of the markers below `offset`.
+    pub(crate) fn below(&self, file: &DiskFile, offset: i64) -> Result<Self, StorageError> {
         let mut index = self.clone();
         let kept = self.blocks.partition_point(|block| block.offsets.end <= offset);
         if let Some(block) = self.blocks.get(kept) {
@@ -151,8 +166,6 @@ impl AbortIndex {
         }
         index.recent.retain(|entry| entry.last_offset < offset);
         index.written = index.written.min(index.recent.len());
-        file.truncate(index.file_bytes())?;
-        file.sync()?;
         Ok(index)
     }
 
@@ -187,6 +200,11 @@ impl AbortIndex {
         let first = self.blocks.partition_point(|block| block.offsets.end <= offsets.start);
         self.blocks[first..].iter().filter(move |block| block.overlaps(offsets))
     }
+}
+
+/// The sum of the entries' CRCs, which does not depend on how they are divided into blocks.
+fn checksum(entries: &[u8]) -> u32 {
+    entries.chunks(ENTRY_BYTES).map(crc32c).fold(0, u32::wrapping_add)
 }
 
 fn encode(entries: &[AbortedTransaction]) -> Vec<u8> {

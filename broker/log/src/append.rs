@@ -161,6 +161,9 @@ impl Log {
                     return Err(AppendError::OffsetsOutOfOrder { first, log_end_offset });
                 }
             }
+            if header.base_offset > next_offset {
+                self.compaction.copy_gap(&self.home.directory)?;
+            }
             next_offset = header.next_offset();
             checked.push((range, header));
         }

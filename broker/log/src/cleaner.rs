@@ -299,6 +299,7 @@ impl Log {
         self.has_failed = false;
         self.directory_changes += 1;
         self.tail.forget_before(end_offset);
+        self.write_abort_checksums();
         Ok(())
     }
 

@@ -11,6 +11,7 @@ use crate::disk::{self, StorageError};
 
 const PURGED: &str = "janus-purged-offset";
 const COMPACTED: &str = "janus-compacted-offset";
+const COPIED_GAPS: &str = "janus-copied-gaps";
 
 /// The offsets that decide whether records of two compacted replicas may be combined.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,6 +44,8 @@ pub(crate) struct CompactionState {
     contiguous_from: Option<i64>,
     /// How far another program has cleaned the log, from `load` until `adopt`.
     foreign_cleaned: Option<i64>,
+    /// The log has gaps that another replica's compaction left, whatever its cleanup policy is now.
+    has_copied_gaps: bool,
 }
 
 impl CompactionState {
@@ -53,7 +56,7 @@ impl CompactionState {
         listing: &Listing,
         checkpointed: Option<i64>,
     ) -> Result<(Self, Option<i64>), StorageError> {
-        let mut state = Self::default();
+        let mut state = Self { has_copied_gaps: listing.has(COPIED_GAPS), ..Self::default() };
         if listing.has(COMPACTED) || listing.has(PURGED) {
             state.offsets = CompactionOffsets::read(directory)?;
         }
@@ -94,6 +97,20 @@ impl CompactionState {
 
     pub(crate) fn offsets(&self) -> CompactionOffsets {
         self.offsets
+    }
+
+    pub(crate) fn has_copied_gaps(&self) -> bool {
+        self.has_copied_gaps
+    }
+
+    /// Call it before a batch is appended after a gap.
+    pub(crate) fn copy_gap(&mut self, directory: &Path) -> Result<(), StorageError> {
+        if !self.has_copied_gaps {
+            disk::write_new(&directory.join(COPIED_GAPS), &[])?;
+            disk::sync_directory(directory)?;
+            self.has_copied_gaps = true;
+        }
+        Ok(())
     }
 
     /// Whether the segment with this base offset must end where the next one starts.

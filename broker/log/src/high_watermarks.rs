@@ -18,24 +18,35 @@ use crate::disk::{self, DiskFile, StorageError};
 use crate::log::Log;
 
 const FILE_NAME: &str = "janus-high-watermarks";
-/// A slot contains a CRC of the remaining bytes, the topic id, partition, offset, leader epoch and
-/// zero padding. No slot crosses a sector boundary.
+/// A slot contains a CRC of the remaining bytes, the topic id, partition, offset, leader epoch, boot
+/// id and zero padding. Older releases write a nil boot id. No slot crosses a sector boundary.
 const SLOT_BYTES: usize = 64;
 
 /// Topic id and partition.
 type Key = (Uuid, i32);
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 struct Entry {
     position: u64,
     offset: i64,
     epoch: i32,
+    boot_id: Uuid,
+}
+
+/// A high watermark that was recorded since the machine started. The page cache has not been lost
+/// since, so the records below it were written whole, even if they were never flushed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Committed {
+    pub offset: i64,
+    /// The leader epoch of the last record below `offset`.
+    pub epoch: i32,
 }
 
 /// The high watermark file of one log directory.
 #[derive(Debug)]
 pub struct HighWatermarks {
     path: PathBuf,
+    boot_id: Option<Uuid>,
     existed: bool,
     file: Option<Arc<DiskFile>>,
     /// The slots in use, with their values at the time the file was read.
@@ -45,7 +56,7 @@ pub struct HighWatermarks {
 
 impl HighWatermarks {
     /// Reads the file, if there is one. Invalid slots are free.
-    pub fn read(log_directory: &Path) -> Result<Self, StorageError> {
+    pub fn read(log_directory: &Path, boot_id: Option<Uuid>) -> Result<Self, StorageError> {
         let path = log_directory.join(FILE_NAME);
         let bytes = disk::read_small(&path)?;
         let existed = bytes.is_some();
@@ -57,15 +68,23 @@ impl HighWatermarks {
                 continue;
             }
             let key = (Uuid::from_u128(slot.get_u128()), slot.get_i32());
-            let entry = Entry { position, offset: slot.get_i64(), epoch: slot.get_i32() };
+            let (offset, epoch) = (slot.get_i64(), slot.get_i32());
+            let entry =
+                Entry { position, offset, epoch, boot_id: Uuid::from_u128(slot.get_u128()) };
             free.extend(entries.insert(key, entry).map(|duplicate| duplicate.position));
         }
-        Ok(Self { path, existed, file: None, entries, free })
+        Ok(Self { path, boot_id, existed, file: None, entries, free })
     }
 
     /// Whether the file had a high watermark above 0 for this replica when it was read.
     pub fn had_records(&self, key: Key) -> bool {
         self.entries.get(&key).is_some_and(|entry| entry.offset > 0)
+    }
+
+    /// What the previous process recorded, unless the machine has restarted since.
+    pub fn committed(&self, key: Key) -> Option<Committed> {
+        let entry = self.entries.get(&key).filter(|it| Some(it.boot_id) == self.boot_id)?;
+        Some(Committed { offset: entry.offset, epoch: entry.epoch })
     }
 
     /// The recorded high watermark of a log that is not open, provided that it was recorded with
@@ -96,9 +115,17 @@ impl HighWatermarks {
     pub fn slot(&mut self, key: Key) -> Result<HighWatermarkSlot, StorageError> {
         let file = self.file()?;
         let end = ((self.entries.len() + self.free.len()) * SLOT_BYTES) as u64;
-        let vacant = || Entry { position: self.free.pop().unwrap_or(end), offset: 0, epoch: -1 };
+        let vacant =
+            || Entry { position: self.free.pop().unwrap_or(end), epoch: -1, ..Entry::default() };
         let entry = self.entries.entry(key).or_insert_with(vacant);
-        Ok(HighWatermarkSlot { file, key, position: entry.position, written: entry.offset })
+        let boot_id = self.boot_id.unwrap_or_default();
+        Ok(HighWatermarkSlot {
+            file,
+            key,
+            boot_id,
+            position: entry.position,
+            written: entry.offset,
+        })
     }
 
     /// Frees the slots of replicas that have left the directory.
@@ -125,6 +152,7 @@ impl HighWatermarks {
 pub struct HighWatermarkSlot {
     file: Arc<DiskFile>,
     key: Key,
+    boot_id: Uuid,
     position: u64,
     written: i64,
 }
@@ -142,6 +170,7 @@ impl HighWatermarkSlot {
         fields.put_i32(self.key.1);
         fields.put_i64(high_watermark);
         fields.put_i32(log.epoch_of(high_watermark - 1).unwrap_or(-1));
+        fields.put_u128(self.boot_id.as_u128());
         crc.copy_from_slice(&crc32c(body).to_be_bytes());
         self.written = high_watermark;
         self.file.write_at(self.position, &slot)

@@ -5,6 +5,8 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::time::Instant;
 
+use uuid::Uuid;
+
 /// The size and free space of the file system that holds a directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
@@ -14,22 +16,28 @@ pub struct DiskSpace {
     pub free_bytes: u64,
 }
 
-/// The clock and the disk statistics of a machine.
+/// The clock, the disk statistics and the boot id of a machine.
 #[derive(Clone, Copy, Debug)]
 pub struct Host {
     /// A clock that is never set, for durations that need not survive a restart.
     pub monotonic_ms: fn() -> i64,
     pub disk_space: fn(&Path) -> io::Result<DiskSpace>,
+    /// Changes whenever the page cache is lost. `None` if it is unknown.
+    pub boot_id: fn() -> Option<Uuid>,
 }
 
 impl Host {
     /// The machine that this process runs on.
-    pub const REAL: Self = Self { monotonic_ms, disk_space };
+    pub const REAL: Self = Self { monotonic_ms, disk_space, boot_id };
 }
 
 fn monotonic_ms() -> i64 {
     static START: OnceLock<Instant> = OnceLock::new();
     START.get_or_init(Instant::now).elapsed().as_millis() as i64
+}
+
+fn boot_id() -> Option<Uuid> {
+    procinfo::boot_id()?.parse().ok()
 }
 
 fn disk_space(directory: &Path) -> io::Result<DiskSpace> {

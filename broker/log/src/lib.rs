@@ -41,6 +41,7 @@
 //!
 //! This crate neither implements remote storage nor computes the high watermark.
 
+mod abort_checksums;
 mod abort_index;
 mod aborted;
 mod append;
@@ -60,10 +61,12 @@ mod index;
 mod legacy;
 mod lock;
 mod log;
+mod log_start;
 mod offset_map;
 mod open;
 mod producers;
 mod read;
+mod recovery_scan;
 pub mod relocation;
 mod removal;
 mod repair;
@@ -92,7 +95,7 @@ pub use config::LogConfig;
 pub use directory::{PartitionDirectory, has_torn_topic_id, topic_id_of, write_topic_id};
 pub use disk::{StorageError, sync_directory};
 pub use epochs::EpochEntry;
-pub use high_watermarks::{HighWatermarkSlot, HighWatermarks};
+pub use high_watermarks::{Committed, HighWatermarkSlot, HighWatermarks};
 pub use host::{DiskSpace, Host};
 pub use legacy::{LegacySegment, find_legacy_segment};
 pub use log::{FlushPlan, Log, LogError};

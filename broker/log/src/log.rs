@@ -7,6 +7,7 @@ use mutants::Mutant;
 use records::BatchError;
 use uuid::Uuid;
 
+use crate::abort_checksums::AbortChecksums;
 use crate::checkpoint::CheckpointError;
 use crate::compaction_state::{CompactionOffsets, CompactionState};
 use crate::config::LogConfig;
@@ -53,6 +54,8 @@ pub struct Log {
     pub(crate) verifications: Verifications,
     /// Offset of the newest producer snapshot; -1: there is none.
     pub(crate) snapshot_offset: i64,
+    /// The contents of their file.
+    pub(crate) abort_checksums: AbortChecksums,
     pub(crate) tail: Arc<Tail>,
     /// The monotonic time of the creation if this process created the log at offset 0, otherwise
     /// `i64::MIN`.
@@ -169,9 +172,25 @@ impl Log {
         self.compaction.set_purged(&self.home.directory, offset)
     }
 
+    /// Call it before appending records of a leader that does not report its purged offset. Any
+    /// record that they lack may have been a tombstone or a marker.
+    pub fn assume_purged(&mut self, record_set: &[u8]) -> Result<(), StorageError> {
+        let (mut next_offset, mut purged) = (self.log_end_offset, self.compaction_offsets().purged);
+        for (_, header) in records::batches(record_set).map_while(Result::ok) {
+            if i64::from(header.records_count) < header.next_offset() - header.base_offset {
+                purged = purged.max(header.next_offset());
+            } else if header.base_offset > next_offset {
+                purged = purged.max(header.base_offset);
+            }
+            next_offset = header.next_offset();
+        }
+        self.set_purged_offset(purged)
+    }
+
     /// Whether compaction may have removed offsets between the batches.
-    pub(crate) fn may_have_gaps(&self) -> bool {
+    pub fn may_have_gaps(&self) -> bool {
         self.config.compact
+            || self.compaction.has_copied_gaps()
             || self.cleaned_offset.is_some()
             || self.compaction.offsets() != CompactionOffsets::default()
     }
@@ -486,6 +505,7 @@ impl Log {
         if self.producers_are_stale {
             return Ok(());
         }
+        self.write_abort_checksums();
         self.producers.write_snapshot(&self.home.directory, offset)?;
         let before = std::mem::replace(&mut self.snapshot_offset, offset);
         let is_base = self.segments.binary_search_by_key(&before, |it| it.base_offset).is_ok();

@@ -7,28 +7,27 @@
 //!
 //! Recovery never truncates flushed records. If they are corrupt, the log fails to open, and its
 //! records are fetched from another replica. If no other replica has them, the corrupt batches are
-//! skipped instead.
+//! skipped instead. So are unflushed ones that cannot be torn ([`Committed`]).
 
 use std::path::Path;
 use std::sync::Arc;
 
-use bytes::Bytes;
-use mutants::RecoveryPath;
-use records::{BatchError, BatchHeader, ControlRecord};
 use uuid::Uuid;
 
+use crate::abort_checksums::AbortChecksums;
 use crate::checkpoint::CheckpointError;
 use crate::compaction_state::CompactionState;
 use crate::config::LogConfig;
 use crate::directory::{self, Listing};
-use crate::disk::{self, StorageError};
+use crate::disk;
 use crate::epochs::{self, EpochEntry, Epochs};
-use crate::legacy::{self, LegacySegment};
-use crate::log::{Cut, Log, LogError};
+use crate::high_watermarks::Committed;
+use crate::log::{Log, LogError};
+use crate::log_start::{self, deleted_to};
 use crate::producers::Producers;
-use crate::removal::{Extent, Reason, Removal};
-use crate::segment::{Home, ScanError, Scanner, Segment, gap_before};
-use crate::shared::{Shared, segment_path};
+use crate::removal::Reason;
+use crate::segment::{Home, ScanError, Segment};
+use crate::shared::Shared;
 use crate::verification::Verifications;
 
 /// The inputs for opening a log: its entries in the log directory's checkpoints, and how much the
@@ -51,6 +50,8 @@ pub struct Recovery {
     /// Whether the partition has other replicas. If this log led with too high a log start offset,
     /// they would delete their records below it.
     pub replicated: bool,
+    /// Below this offset, an invalid batch is left to a repair instead of ending the log.
+    pub committed: Option<Committed>,
 }
 
 impl Recovery {
@@ -101,7 +102,23 @@ impl Log {
         }
         // Skip reading a file that is too short to contain an epoch.
         let has_epochs = listing.len_of(epochs::FILE_NAME) > epochs::EMPTY_FILE_BYTES;
-        let epochs = if has_epochs { load_epochs(directory)? } else { None };
+        let mut epochs = if has_epochs { load_epochs(directory)? } else { None };
+        let first_epoch = epochs.as_ref().and_then(|epochs| epochs.entries().first());
+        let deleted = first_epoch.map_or(Ok(0), |first| deleted_to(first, &segments[0], &home))?;
+        if recovery.replicated && deleted > recovery.log_start_offset.max(0) {
+            let recorded = listing.offset(directory, log_start::FILE_NAME)?.unwrap_or(0);
+            if recorded < deleted {
+                tracing::warn!(
+                    "{}: reading the leader epochs from the log, because no deletion explains why \
+                     they start at offset {deleted}",
+                    directory.display()
+                );
+                (epochs, recovery.log_start_offset) =
+                    (None, recovery.log_start_offset.max(recorded));
+            }
+        }
+        let abort_checksums = AbortChecksums::read(directory, &listing)?;
+        abort_checksums.invalidate_changed(&home, &mut segments)?;
         let mut log_start_offset = recovery.log_start_offset.max(segments[0].base_offset);
         let skipped = listing.offset(directory, directory::SKIPPED)?;
         let mut first_corrupt_offset = listing.unreadable().into_iter().chain(skipped).min();
@@ -118,7 +135,7 @@ impl Log {
                 );
                 log_start_offset = base_offset;
             }
-            log_start_offset = log_start_offset.max(deleted_to(first, &segments[0], &home)?);
+            log_start_offset = log_start_offset.max(deleted);
             let from = first.start_offset.max(recovery.log_start_offset);
             if from < base_offset && recovery.replicated && !listing.was_deleting {
                 if !irreplaceable {
@@ -163,6 +180,7 @@ impl Log {
             producers_are_stale: false,
             verifications: Verifications::default(),
             snapshot_offset: -1,
+            abort_checksums: abort_checksums.clone(),
             tail: Arc::default(),
             created_ms: if created && log_start_offset == 0 { monotonic_ms } else { i64::MIN },
             appended_ms: now_ms,
@@ -180,6 +198,8 @@ impl Log {
         if !is_new {
             log.find_end(recovery, listing.snapshots())?;
             log.rebuild_abort_indexes(irreplaceable)?;
+            let missing = abort_checksums.first_missing_segment(&log)?;
+            log.first_corrupt_offset = log.first_corrupt_offset.into_iter().chain(missing).min();
         }
         log.check_recovery_point(recovery, now_ms)?;
         if let Some(offset) = log.first_corrupt_offset.filter(|it| Some(*it) != skipped) {
@@ -225,6 +245,7 @@ impl Log {
         if log.needs_flush() {
             log.flush()?;
         }
+        log.write_abort_checksums();
         log.expire_producers(now_ms);
         Ok(log)
     }
@@ -245,46 +266,11 @@ impl Log {
                 }
             }
         }
-        self.recover(recovery.criticality == Criticality::Irreplaceable, snapshots)
-    }
-
-    /// Scans the log from the recovery point, and truncates it at the first torn batch.
-    fn recover(&mut self, irreplaceable: bool, snapshots: Vec<i64>) -> Result<(), LogError> {
-        let (first, mut position) = self.find_unsynced(&snapshots)?;
-        match self.load_producers(&snapshots) {
-            Err(error) if irreplaceable => tracing::error!("{error}"),
-            loaded => loaded?,
-        }
-        for index in first..self.segments.len() {
-            if let Some(torn) = self.recover_segment(index, position, irreplaceable)? {
-                self.truncate_torn(index, torn)?;
-                break;
-            }
-            position = 0;
-        }
-        Ok(())
-    }
-
-    /// Returns the segment and position where recovery starts. In the segment that contains the
-    /// recovery point, it skips the part that a producer snapshot covers, because the snapshot was
-    /// written after that part and its indexes were on disk.
-    fn find_unsynced(&mut self, snapshots: &[i64]) -> Result<(usize, u32), LogError> {
-        let synced = self.recovery_point;
-        let first = self
-            .segments
-            .partition_point(|segment| segment.base_offset <= synced)
-            .saturating_sub(1);
-        let segment = &mut self.segments[first];
-        self.log_end_offset = segment.base_offset;
-        let covered = snapshots.iter().rev().copied().find(|offset| *offset <= synced);
-        if let Some(offset) = covered.filter(|offset| *offset > segment.base_offset)
-            && Producers::read_snapshot(&self.home.directory, offset)?.is_some()
-            && let Some(position) = segment.resume_at(&self.home, offset)?
-        {
-            self.log_end_offset = offset;
-            return Ok((first, position));
-        }
-        Ok((first, 0))
+        self.recover(
+            recovery.criticality == Criticality::Irreplaceable,
+            recovery.committed,
+            snapshots,
+        )
     }
 
     /// Handles a log that ends below its checkpointed recovery point. Whole batches can be missing
@@ -322,137 +308,6 @@ impl Log {
         Ok(self.correct_checkpoints(self.log_end_offset)?)
     }
 
-    /// Checks every batch of a segment and applies it to the indexes, leader epochs and producer
-    /// state. Returns the position and error at which the log must be truncated, if any.
-    fn recover_segment(
-        &mut self,
-        index: usize,
-        position: u32,
-        irreplaceable: bool,
-    ) -> Result<Option<Torn>, LogError> {
-        let interval_bytes = self.config.index_interval_bytes;
-        let limit = self.segments.get(index + 1).map_or(i64::MAX, |next| next.base_offset);
-        let segment = &mut self.segments[index];
-        self.log_end_offset = self.log_end_offset.max(segment.base_offset);
-        segment.truncate_aborts(&self.home, self.log_end_offset)?;
-        if segment.is_blank() && limit == i64::MAX {
-            // An empty log has nothing to recover, and a broker may have tens of thousands of them.
-            return Ok(None);
-        }
-        if position < segment.size {
-            segment.log(&self.home)?.drop_cached_pages()?;
-        }
-        if position == 0 {
-            segment.reset_indexes(&self.home)?;
-        }
-        let mut scan = segment.scan(&self.home, position)?;
-        let mut after_corruption = false;
-        let torn = loop {
-            let position = scan.position();
-            let end_offset = self.log_end_offset;
-            let fits = |header: &BatchHeader| {
-                header.base_offset >= end_offset
-                    && header.next_offset() <= limit
-                    && segment.spans(header.last_offset())
-            };
-            let (header, batch) = match next_confirmed_batch(&mut scan, end_offset, fits) {
-                Ok(Some(found)) => found,
-                Ok(None) => break None,
-                Err(ScanError::Storage(error)) => return Err(error.into()),
-                // The batch was flushed and no other replica has this log, so keep what follows it.
-                Err(error) if irreplaceable && end_offset < self.recovery_point => {
-                    tracing::error!("{error}: skipping corrupt records from offset {end_offset}");
-                    self.first_corrupt_offset =
-                        Some(self.first_corrupt_offset.map_or(end_offset, |it| it.min(end_offset)));
-                    after_corruption = scan.skip_corrupt(position, fits)?;
-                    continue;
-                }
-                Err(error) => break Some(Torn { position, error }),
-            };
-            if std::mem::take(&mut after_corruption) {
-                segment.index_after_corruption(&header, position);
-            }
-            self.log_end_offset = header.next_offset();
-            segment.index_batch(&header, position, interval_bytes);
-            let epoch = EpochEntry {
-                epoch: header.partition_leader_epoch,
-                start_offset: header.base_offset,
-            };
-            self.epochs_unwritten |= self.epochs.insert_newer(epoch);
-            let marker = header.is_control().then(|| ControlRecord::of_batch(&batch)).flatten();
-            if let Some(aborted) = self.producers.update(&header, marker, self.appended_ms) {
-                segment.append_abort(&self.home, aborted)?;
-            }
-        };
-        if position < segment.size {
-            // Sync the transaction index now: the scan may have rewritten entries below the
-            // recovery point, and no later flush covers them.
-            segment.sync_aborts(&self.home)?;
-        }
-        let torn = torn.or_else(|| self.lost_end(index, irreplaceable));
-        match index + 1 == self.segments.len() || torn.is_some() {
-            true => self.segments[index].write_indexes(&self.home)?,
-            false => {
-                self.segments[index].seal(&self.home)?;
-                let next = self.segments[index + 1].base_offset;
-                self.write_snapshot(next)?;
-            }
-        }
-        Ok(torn)
-    }
-
-    /// Detects a segment that lost its unflushed tail in a power failure while the next segment
-    /// survived. A segment starts where the previous one ends, unless another program has compacted
-    /// it or the gap exceeds the offset range of a segment.
-    fn lost_end(&mut self, index: usize, irreplaceable: bool) -> Option<Torn> {
-        let (end, next) = (self.log_end_offset, self.segments.get(index + 1)?.base_offset);
-        let is_contiguous =
-            self.is_contiguous(index) || !self.may_have_gaps() && next - end <= i64::from(i32::MAX);
-        if end >= next || !is_contiguous {
-            return None;
-        }
-        mutants::reach(RecoveryPath::SegmentGap);
-        if irreplaceable && end < self.recovery_point {
-            // As after a corrupt batch that was flushed, keep what follows.
-            self.first_corrupt_offset =
-                Some(self.first_corrupt_offset.map_or(end, |it| it.min(end)));
-            return None;
-        }
-        let position = self.segments[index].size;
-        let path = segment_path(&self.home.directory, self.segments[index].base_offset, "log");
-        let error = gap_before(next);
-        Some(Torn {
-            position,
-            error: ScanError::Corrupt { path, position: position.into(), error },
-        })
-    }
-
-    fn truncate_torn(&mut self, index: usize, torn: Torn) -> Result<(), LogError> {
-        let file = self.segments[index].log(&self.home)?;
-        if let Some(LegacySegment { path, magic }) =
-            legacy::message_at(&file, torn.position.into())?
-        {
-            let what =
-                format!("message format v{magic} at byte {} is not supported", torn.position);
-            return Err(LogError::Unreadable { path, what });
-        }
-        if self.log_end_offset < self.recovery_point {
-            // The batch was flushed, so this is no torn write. Truncating would lose durable data.
-            return Err(torn.error.into());
-        }
-        tracing::warn!(
-            directory = %self.home.directory.display(),
-            offset = self.log_end_offset,
-            error = %torn.error,
-            "truncating an incomplete batch after an unclean shutdown"
-        );
-        mutants::reach(RecoveryPath::TornTail);
-        let cut = Cut { segment: index, position: torn.position, offset: self.log_end_offset };
-        let removal =
-            Removal::begin(&self.home.directory, Extent::From(cut.offset), Reason::TornTail);
-        Ok(self.truncate_files(cut, &removal)?)
-    }
-
     /// Rebuilds the leader epochs from the batches, for a missing or unreadable checkpoint.
     fn read_epochs(&mut self) -> Result<(), LogError> {
         for segment in &self.segments {
@@ -467,27 +322,6 @@ impl Log {
     }
 }
 
-/// Like [`next_valid_batch`], but rejects a batch that skips offsets which the next one has. Its
-/// base offset is corrupt, and everything after it would look like a torn write.
-fn next_confirmed_batch(
-    scan: &mut Scanner,
-    expected_offset: i64,
-    fits: impl Fn(&BatchHeader) -> bool + Copy,
-) -> Result<Option<(BatchHeader, Bytes)>, ScanError> {
-    let position = scan.position().into();
-    let Some((header, batch)) = next_valid_batch(scan, fits)? else { return Ok(None) };
-    if header.base_offset > expected_offset {
-        let after = scan.position();
-        let next = next_valid_batch(scan, fits);
-        scan.seek(after);
-        if matches!(next, Ok(Some((next, _))) if next.base_offset < header.next_offset()) {
-            let error = BatchError::Corrupt(format!("base offset {}", header.base_offset));
-            return Err(ScanError::Corrupt { path: scan.path().to_owned(), position, error });
-        }
-    }
-    Ok(Some((header, batch)))
-}
-
 fn load_epochs(directory: &Path) -> Result<Option<Epochs>, LogError> {
     match Epochs::load(directory) {
         Ok(epochs) => Ok(Some(epochs).filter(|epochs| epochs.last().is_some())),
@@ -497,49 +331,4 @@ fn load_epochs(directory: &Path) -> Result<Option<Epochs>, LogError> {
             Ok(None)
         }
     }
-}
-
-/// The log start offset that the leader epochs imply, or 0 if they show no deletion.
-///
-/// The log start offset checkpoint is written only periodically, so it can be stale after a crash.
-/// The epochs are written immediately, and the first one starts at the log start offset, so any
-/// records before it were deleted.
-fn deleted_to(first: &EpochEntry, segment: &Segment, home: &Home) -> Result<i64, StorageError> {
-    if first.start_offset <= segment.base_offset {
-        return Ok(0);
-    }
-    // Infer a deletion only if a batch precedes the first epoch. Otherwise compaction may have
-    // removed the earlier offsets.
-    let lies_before = |header: &BatchHeader| header.base_offset < first.start_offset;
-    Ok(match segment.scan(home, 0)?.next_header() {
-        Ok(Some((_, header))) if lies_before(&header) => first.start_offset,
-        Err(ScanError::Storage(error)) => return Err(error),
-        _ => 0,
-    })
-}
-
-/// Returns the next batch, or an error if it is corrupt or `fits` rejects its offsets.
-fn next_valid_batch(
-    scan: &mut Scanner,
-    fits: impl Fn(&BatchHeader) -> bool,
-) -> Result<Option<(BatchHeader, Bytes)>, ScanError> {
-    let position = scan.position();
-    let Some((_, header, batch)) = scan.next_batch()? else { return Ok(None) };
-    let checked = match fits(&header) {
-        true => header.check_crc(&batch),
-        false => Err(BatchError::Corrupt(format!("base offset {}", header.base_offset))),
-    };
-    match checked {
-        Ok(()) => Ok(Some((header, batch))),
-        Err(error) => {
-            let path = scan.path().to_owned();
-            Err(ScanError::Corrupt { path, position: position.into(), error })
-        }
-    }
-}
-
-/// The position in a segment at which recovery found no valid batch, and the reason.
-struct Torn {
-    position: u32,
-    error: ScanError,
 }

@@ -104,6 +104,8 @@ struct Replacement {
     markers: Vec<i64>,
     /// Whether the range has no other records.
     is_complete: bool,
+    /// The base offset of the first batch of the copy that skips offsets.
+    first_gap_end: Option<i64>,
 }
 
 impl Log {
@@ -132,6 +134,10 @@ impl Log {
             source.write_at(range.bytes.start.into(), &recognized)?;
             mutants::reach(RecoveryPath::RepairInPlace);
             return Ok(Repair(Step::Sync(source)));
+        }
+        let may_have_gaps = self.may_have_gaps() || copy.compaction != CompactionOffsets::default();
+        if let Some(offset) = replacement.first_gap_end.filter(|_| !may_have_gaps) {
+            return Err(RepairError::Diverged(offset));
         }
         let (needed, own) = (self.needed_offsets(range), self.compaction_offsets());
         if !needed.is_empty()
@@ -181,8 +187,7 @@ impl Log {
 
     fn verify(&self, range: &CorruptRange, copy: &RangeCopy) -> Result<Replacement, RepairError> {
         let needed = self.needed_offsets(range);
-
-        let may_have_gaps = self.may_have_gaps() || copy.compaction != CompactionOffsets::default();
+        let mut first_gap_end = None;
         let (mut end, mut next_offset, mut markers) = (0, range.offsets.start, Vec::new());
         let mut is_complete = needed.is_empty();
         for batch in batches(&copy.batches) {
@@ -195,11 +200,12 @@ impl Log {
             let has_own_epoch = base_offset < self.log_end_offset
                 && self.epoch_of(base_offset.max(needed.start))
                     == Some(header.partition_leader_epoch);
-            let skips = base_offset > next_offset.max(needed.start);
+            if base_offset > next_offset.max(needed.start) {
+                first_gap_end.get_or_insert(base_offset);
+            }
             let is_inside = base_offset < needed.end;
             if !has_own_epoch
                 || base_offset < next_offset
-                || skips && !may_have_gaps
                 || is_inside && header.next_offset() > needed.end
             {
                 return Err(RepairError::Diverged(base_offset));
@@ -214,7 +220,7 @@ impl Log {
             return Err(RepairError::Incomplete(next_offset));
         }
         let (batches, offsets) = (copy.batches.slice(..end), range.offsets.start..next_offset);
-        Ok(Replacement { batches, offsets, markers, is_complete })
+        Ok(Replacement { batches, offsets, markers, is_complete, first_gap_end })
     }
 
     /// Checks that the replacement accounts for the batches in the range that have a valid CRC. Such
@@ -304,6 +310,12 @@ impl Log {
             offsets.contains(&it.last_offset)
                 && (!is_replaced || replacement.markers.contains(&it.last_offset))
         });
+        if !replacement.markers.is_empty() {
+            // Their entries may have been lost with their segment.
+            aborts.extend(self.aborts_of(range.offsets.start, &replacement.batches)?);
+            aborts.sort_by_key(|it| (it.last_offset, it.first_offset));
+            aborts.dedup_by_key(|it| it.last_offset);
+        }
         Ok(Repair(Step::Rewrite(Box::new(Rewrite {
             home: self.home.clone(),
             config: self.config.clone(),

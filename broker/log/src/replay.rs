@@ -4,6 +4,7 @@
 use std::ops::Range;
 use std::path::Path;
 
+use bytes::Bytes;
 use mutants::Mutant;
 use records::ControlRecord;
 
@@ -44,6 +45,7 @@ impl Log {
             let active = self.segments.last_mut().expect("a log has an active segment");
             active.truncate_aborts(&self.home, self.log_end_offset)?;
         }
+        self.write_abort_checksums();
         self.verifications.clear();
         // The removal of the snapshots must be durable before anything new counts as synced.
         self.directory_changes += 1;
@@ -91,6 +93,29 @@ impl Log {
             from = end;
         }
         Ok(())
+    }
+
+    /// The transactions that the markers in `inserted` abort, if these batches follow `offset`.
+    pub(crate) fn aborts_of(
+        &self,
+        offset: i64,
+        inserted: &Bytes,
+    ) -> Result<Vec<AbortedTransaction>, StorageError> {
+        let snapshots = directory::list_snapshots(&self.home.directory)?;
+        let (from, mut producers) = self.latest_snapshot(&snapshots, offset)?;
+        // Another corrupt range must not prevent this repair.
+        if let Err(LogError::Storage(error)) =
+            self.replay(&mut producers, from..offset, &mut |_| Ok(()))
+        {
+            return Err(error);
+        }
+        let aborts =
+            records::batches(inserted).map_while(Result::ok).filter_map(|(bytes, header)| {
+                let marker =
+                    header.is_control().then(|| ControlRecord::of_batch(&inserted.slice(bytes)));
+                producers.update(&header, marker.flatten(), self.appended_ms)
+            });
+        Ok(aborts.collect())
     }
 
     /// The newest usable snapshot at or below `limit` and its offset, or the empty state and -1.

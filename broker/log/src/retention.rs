@@ -7,6 +7,7 @@ use uuid::Uuid;
 use crate::directory;
 use crate::disk::{self, StorageError};
 use crate::log::Log;
+use crate::log_start;
 use crate::removal::{Extent, Reason, Removal};
 
 /// The result of a retention check.
@@ -47,7 +48,10 @@ impl Log {
     }
 
     fn move_start(&mut self, to: i64, _: &Removal) -> Result<(), StorageError> {
-        self.log_start_offset = self.log_start_offset.max(to);
+        if to > self.log_start_offset {
+            self.log_start_offset = to;
+            log_start::record(&self.home.directory, to);
+        }
         self.epochs_unwritten |= self.epochs.truncate_start(self.log_start_offset);
         self.write_epochs()
     }

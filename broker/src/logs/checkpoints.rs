@@ -101,7 +101,7 @@ struct Contents {
 
 impl LogDirectory {
     /// Reads the checkpoint files and the clean shutdown marker of the previous run.
-    pub fn read(path: PathBuf, id: Uuid) -> Result<Self, CheckpointError> {
+    pub fn read(path: PathBuf, id: Uuid, boot_id: Option<Uuid>) -> Result<Self, CheckpointError> {
         let offsets = |name| checkpoint::read(&path, name);
         let clean_epoch = checkpoint::clean_shutdown(&path)?;
         let mut checkpointed: BTreeMap<Name, CheckpointOffsets> = BTreeMap::new();
@@ -124,7 +124,7 @@ impl LogDirectory {
             clean_epoch,
             is_new,
             last_log_dirs: log_dirs.clone(),
-            high_watermarks: Mutex::new(HighWatermarks::read(&path)?),
+            high_watermarks: Mutex::new(HighWatermarks::read(&path, boot_id)?),
             contents: Mutex::new(Contents {
                 checkpointed,
                 stale: [true; FILES.len()],
@@ -281,7 +281,7 @@ mod tests {
         let temp_dir = tempfile::tempdir().expect("a folder");
         checkpoint::mark_clean_shutdown(temp_dir.path(), 7).expect("written");
         let read =
-            || LogDirectory::read(temp_dir.path().to_owned(), Uuid::nil()).expect("readable");
+            || LogDirectory::read(temp_dir.path().to_owned(), Uuid::nil(), None).expect("readable");
         assert_eq!((read().clean_epoch, read().clean_epoch), (Some(7), Some(7)));
         read().begin().expect("removed");
         assert_eq!(read().clean_epoch, None);
@@ -291,8 +291,8 @@ mod tests {
     fn removed_entries_stay_removed_and_others_survive_a_restart() {
         let temp_dir = tempfile::tempdir().expect("a folder");
         let open = || {
-            let directory =
-                LogDirectory::read(temp_dir.path().to_owned(), Uuid::nil()).expect("readable");
+            let directory = LogDirectory::read(temp_dir.path().to_owned(), Uuid::nil(), None)
+                .expect("readable");
             assert_eq!(directory.clean_epoch, None);
             directory
         };

@@ -384,6 +384,8 @@ impl Opener<'_> {
             Log::open(&path, request.config.clone(), self.shared.clone(), recovery, now_ms())
         };
         let is_from_last_run = matches!(location, Location::Log { .. }) && self.is_startup;
+        let replicated = request.state.replicas.len() > 1;
+        let committed = directory.high_watermarks().committed(request.key);
         let opened = open(match opening.is_new() {
             true => Recovery::default(),
             false => Recovery {
@@ -394,7 +396,8 @@ impl Opener<'_> {
                 cleaned_offset: checkpointed.cleaned_offset,
                 clean_shutdown: is_from_last_run && directory.clean_epoch.is_some(),
                 criticality: *criticality,
-                replicated: request.state.replicas.len() > 1,
+                replicated,
+                committed: committed.filter(|_| is_from_last_run && replicated),
             },
         });
         match opened {

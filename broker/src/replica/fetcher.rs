@@ -621,7 +621,7 @@ fn append(following: &Following, data: PartitionData) -> Result<PartitionOutcome
     if removal_bound >= 0 {
         partition.set_removal_bound(removal_bound);
     }
-    if (removal_bound >= 0 || purged > 0)
+    if let Some(purged) = purged
         && !partition.follow_purge(leader_epoch, purged, data.log_start_offset)?
     {
         return Ok(PartitionOutcome::Advanced);
@@ -631,6 +631,7 @@ fn append(following: &Following, data: PartitionData) -> Result<PartitionOutcome
     let log_start_offset = partition.append_fetched(
         leader_epoch,
         records.0,
+        purged.is_some(),
         data.high_watermark,
         data.log_start_offset,
         now_ms(),

@@ -71,7 +71,7 @@ pub async fn run(
     config.settings.warnings().iter().for_each(|warning| tracing::warn!("{warning}"));
     let security = Security::load(Role::Broker, &config).map_err(configuration)?;
     let Server { settings, listeners } = config;
-    let mut storage = Storage::open(&settings, offline)?;
+    let mut storage = Storage::open(&settings, offline, host)?;
     let ports = Ports::bind(&settings, &listeners).await?;
     let assembly =
         assemble(settings, build, &listeners, &security, ports.advertised, &mut storage, host)?;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use config::Settings;
 use config::directory::{self, ClusterId, DirectoryError, FormattedDirectory, Marker};
 use metadata::identity::Mark;
-use partition_log::{PartitionDirectory, topic_id_of};
+use partition_log::{Host, PartitionDirectory, topic_id_of};
 
 use super::{RunError, configuration, failed};
 use crate::blocking;
@@ -29,7 +29,11 @@ pub(super) struct Storage {
 }
 
 impl Storage {
-    pub(super) fn open(settings: &Settings, offline: Vec<PathBuf>) -> Result<Self, RunError> {
+    pub(super) fn open(
+        settings: &Settings,
+        offline: Vec<PathBuf>,
+        host: Host,
+    ) -> Result<Self, RunError> {
         let mut locks = Vec::new();
         let mut directories = Vec::new();
         let mut cluster_id = None;
@@ -45,7 +49,9 @@ impl Storage {
                 directory::open(&path, settings.node_id(), cluster_id).map_err(configuration)?;
             super::message_format::check(&path)?;
             cluster_id = Some(open.cluster_id);
-            directories.push(LogDirectory::read(path, open.directory_id).map_err(failed)?);
+            directories.push(
+                LogDirectory::read(path, open.directory_id, (host.boot_id)()).map_err(failed)?,
+            );
             locks.push(open);
         }
         let cluster_id = cluster_id.ok_or_else(|| configuration("log.dirs is empty"))?;

@@ -113,3 +113,16 @@ def corrupt_replicas(cluster: Cluster) -> None:
     cluster.assert_replicas("orders", ALL, [*keys, "later"])
     for broker in ALL:
         assert_intact_on([broker])
+
+
+def corrupt_unflushed_replicas(cluster: Cluster) -> None:
+    """All brokers crash, and each has another corrupt batch above its recovery point."""
+    cluster.up(3, *NO_CHECKPOINTS)
+    cluster.create("orders", ALL, "min.insync.replicas=2")
+    cluster.write("orders", numbered(100))
+    cluster.janus("kill all")
+    for broker, offset in (1, 0), (2, 5), (3, 8):
+        corrupt(batches(cluster.log(broker, "orders"))[offset])
+    cluster.janus("start all")
+    cluster.write("orders", ["later"])
+    cluster.assert_replicas("orders", ALL, [*numbered(100), "later"])

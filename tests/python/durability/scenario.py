@@ -18,6 +18,7 @@ SCENARIOS = {
         logs.gap_over_abort_marker,
         logs.returning_stray,
         logs.corrupt_replicas,
+        logs.corrupt_unflushed_replicas,
         elections.offline_last_replica,
         elections.eligible_replica_without_log,
         elections.second_disk_loss,

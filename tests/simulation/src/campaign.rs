@@ -12,7 +12,7 @@ use mutants::Mutant;
 use crate::cluster::Mode;
 use crate::coverage::{self, Coverage};
 use crate::history::{self, Family, History, generate};
-use crate::supervisor::Limits;
+use crate::supervisor::{self, Limits};
 use crate::worker::{Job, Worker};
 
 /// The modes that users can choose.
@@ -191,12 +191,16 @@ impl Campaign {
             let file = &files[index as usize];
             let history = read_history(file)?;
             let name = file.file_stem().unwrap_or_default().to_string_lossy();
-            let Played { passed, mut text } = self.run(worker, &name, &history)?;
-            let is_expected = passed == history.fails_until.is_none();
+            let played = self.run(worker, &name, &history)?;
+            // A history that was stopped has not shown its known failure.
+            let is_stopped = !played.passed && supervisor::STOP_KINDS.contains(&played.kind());
+            let fails_until = history.fails_until.filter(|_| !is_stopped);
+            let Played { passed, mut text } = played;
+            let is_expected = passed == fails_until.is_none();
             if is_expected && files.len() > 1 {
                 text = if passed { coverage::without_reached(&text) } else { String::new() };
             }
-            text += &match (&history.fails_until, passed) {
+            text += &match (&fails_until, passed) {
                 (None, true) => String::new(),
                 (None, false) => self.reproduction(&format!("play {}", file.display())),
                 (Some(reason), false) => format!("{name}: is known to fail until {reason}\n"),

@@ -37,6 +37,16 @@ pub fn begin() {
     tracing_subscriber::registry().with(printed).with(heard).init();
 }
 
+/// Treats a failed debug assertion of openraft as a log line. A raft log that loses committed entries
+/// breaks what they assert.
+pub fn expect_raft_assertions() {
+    let print = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| match panic.location() {
+        Some(location) if location.file().contains("/openraft-") => tracing::error!("{panic}"),
+        _ => print(panic),
+    }));
+}
+
 /// The first log line in which a broker says that a controller has sent it wrong metadata.
 pub fn wrong_metadata() -> Option<String> {
     WRONG_METADATA.lock().expect("nothing panics while it holds the lock").clone()

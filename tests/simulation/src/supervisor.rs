@@ -26,6 +26,9 @@ pub struct Limits {
     pub memory_limit: u64,
 }
 
+/// The kinds of failure that [`Stop`] prints.
+pub const STOP_KINDS: [&str; 6] = ["timeout", "memory", "file-size", "output", "killed", "crash"];
+
 /// Why a history ended without a result. The first word is the kind of the failure.
 #[derive(Debug, thiserror::Error)]
 enum Stop {

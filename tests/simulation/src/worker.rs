@@ -93,6 +93,9 @@ fn run_here(Job { name, history, mode, mutant }: &Job) -> bool {
     }
     mutants::enable_from_environment();
     logs::begin();
+    if history.contains("corrupt-log") {
+        logs::expect_raft_assertions();
+    }
     let (history, mode) = (history::parse(history).expect("a printed history parses"), *mode);
     let started = Instant::now();
     // On a new thread, the random state that std keeps per thread comes from the seed too.

@@ -102,6 +102,7 @@ fn a_run_that_shows_nothing_does_not_pass() {
     run.expect("seeds --time-limit 0 --max-failures 2 --jobs 1 --keep .", 1, &["2 of 2 failed"]);
     run.history("fixed", "fails until it is fixed");
     run.expect("play fixed", 1, &["fixed: FAILED obsolete"]);
+    run.expect("play fixed --time-limit 0", 1, &["fixed: FAILED timeout"]);
 }
 
 #[test]

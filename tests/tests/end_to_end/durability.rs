@@ -41,6 +41,12 @@ fn soak_records_survive_a_different_corrupt_batch_on_each_replica() {
 
 #[test]
 #[ignore = "make soak"]
+fn soak_a_corrupt_batch_after_a_crash_is_not_taken_for_a_torn_write() {
+    run("corrupt_unflushed_replicas");
+}
+
+#[test]
+#[ignore = "make soak"]
 fn soak_an_offline_replica_does_not_block_an_unclean_election() {
     run("offline_last_replica");
 }

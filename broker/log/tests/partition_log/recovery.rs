@@ -642,3 +642,21 @@ fn a_wrong_log_start_checkpoint_deletes_nothing() {
         assert_eq!((log.log_start_offset(), log.log_end_offset()), (2, end));
     }
 }
+
+#[test]
+fn a_wrong_start_of_the_first_leader_epoch_deletes_nothing() {
+    for start in [0, 2] {
+        let mut fixture = filled();
+        fixture.log.advance_log_start_offset(start, Reason::DeleteRecords).expect("advance");
+        let recovery =
+            Recovery { replicated: true, ..unclean(fixture.log.flush().expect("flush")) };
+        let epochs = fixture.log.leader_epochs().to_vec();
+        assert_eq!(fixture.open(recovery).log_start_offset(), start);
+
+        let path = fixture.directory.join("leader-epoch-checkpoint");
+        let text = fs::read_to_string(&path).expect("read");
+        fs::write(&path, text.replace(&format!("\n0 {start}\n"), "\n0 8\n")).expect("write");
+        let log = fixture.open(recovery);
+        assert_eq!((log.log_start_offset(), log.leader_epochs()), (start, &*epochs));
+    }
+}

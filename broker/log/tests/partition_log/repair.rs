@@ -5,7 +5,8 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use partition_log::{
-    CorruptRange, Criticality, Log, LogConfig, RangeCopy, ReadError, Recovery, RepairError,
+    Committed, CorruptRange, Criticality, Log, LogConfig, RangeCopy, ReadError, Recovery,
+    RepairError,
 };
 use proptest::prelude::*;
 
@@ -352,4 +353,83 @@ fn recovery_does_not_take_the_batches_after_a_corrupt_base_offset_for_a_torn_wri
     assert_eq!(log.log_end_offset(), RECORDS);
     repair_all(log, &source.log);
     assert_eq!(read_all(log), read_all(&source.log));
+}
+
+#[test]
+fn a_corrupt_committed_batch_above_the_recovery_point_does_not_end_the_log() {
+    let unflushed = || {
+        let mut fixture = Fixture::new(plain(), 0);
+        for offset in 0..RECORDS {
+            let batch = keyed(&[(b"key", Some(b"value"))], 0);
+            fixture.log.append_as_leader(batch, offset as i32 / 5, 0).unwrap();
+        }
+        fixture
+    };
+    let source = unflushed();
+    for offset in 0..source.log.segments_from(0).nth(1).unwrap() {
+        for high_watermark in [offset, RECORDS] {
+            let mut broken = unflushed();
+            change_batch(&broken, offset as usize, |batch| batch[65] ^= 1);
+            let epoch = source.log.epoch_of(high_watermark - 1).unwrap_or(-1);
+            let committed = Some(Committed { offset: high_watermark, epoch });
+            let log = broken.open(Recovery { committed, replicated: true, ..Recovery::default() });
+            assert_eq!(log.log_end_offset(), high_watermark, "batch {offset}");
+            if high_watermark == RECORDS {
+                assert_eq!(log.first_corrupt_offset(), Some(offset));
+                assert_eq!(log.leader_epochs(), source.log.leader_epochs());
+                repair_all(log, &source.log);
+                assert_eq!(read_all(log), read_all(&source.log));
+            }
+        }
+    }
+}
+
+#[test]
+fn copies_of_a_compacted_log_repair_each_other_under_any_cleanup_policy() {
+    let mut original = replica(compacted(1000), 0);
+    clean(&mut original.log, RECORDS, 0);
+    let [mut broken, source] = [(); 2].map(|()| {
+        let mut fixture = Fixture::new(one_segment(), 0);
+        fixture.log.append_as_follower(copy(&original.log, 0..RECORDS).batches, 0).unwrap();
+        fixture.reopen_clean();
+        fixture
+    });
+    change_batch(&broken, 3, |batch| batch.fill(0));
+    repair_all(&mut broken.log, &source.log);
+    assert!(contents(&broken) == contents(&source));
+}
+
+#[test]
+fn a_gap_of_a_leader_that_reports_no_purged_offset_may_hide_a_tombstone() {
+    let mut leader = replica(compacted(1000), 0);
+    let mut follower = Fixture::new(compacted(1000), 0);
+    follower.log.assume_purged(&copy(&leader.log, 0..5).batches).unwrap();
+    assert_eq!(follower.log.compaction_offsets().purged, 0);
+    clean(&mut leader.log, RECORDS, 0);
+    follower.log.assume_purged(&copy(&leader.log, 0..5).batches).unwrap();
+    follower.log.append_as_follower(copy(&leader.log, 0..5).batches, 0).unwrap();
+    assert_eq!(follower.reopen_unclean(0).compaction_offsets().purged, 4);
+}
+
+#[test]
+fn a_missing_segment_is_repaired_with_its_aborted_transactions() {
+    let [mut broken, source] = [(); 2].map(|()| {
+        let mut fixture = Fixture::new(plain(), 0);
+        for round in 0..10 {
+            (0..4).for_each(|key| {
+                write(&mut fixture.log, 7, key);
+            });
+            end(&mut fixture.log, 7, round % 2 == 1);
+        }
+        fixture.log.close().unwrap();
+        fixture
+    });
+    let missing = source.log.segments_from(0).nth(1).unwrap();
+    for suffix in ["log", "txnindex", "snapshot"] {
+        fs::remove_file(broken.directory.join(format!("{missing:020}.{suffix}"))).unwrap();
+    }
+    let log = broken.open(Recovery { clean_shutdown: true, ..Recovery::default() });
+    assert_eq!(log.first_corrupt_offset(), Some(missing - 1));
+    repair_all(log, &source.log);
+    assert_eq!(committed_offsets(log), committed_offsets(&source.log));
 }

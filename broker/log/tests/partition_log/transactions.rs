@@ -250,3 +250,19 @@ fn a_read_keeps_its_aborts_across_a_compaction() {
     assert_eq!(log.aborted_transactions(0..1).unwrap(), []);
     assert_eq!((read.execute().unwrap().len(), lookup.execute(0..1).unwrap().len()), (1, 1));
 }
+
+#[test]
+fn a_transaction_index_that_is_well_formed_but_wrong_is_rebuilt() {
+    let mut fixture = Fixture::new(LogConfig { segment_bytes: 30_000, ..LogConfig::KAFKA }, 0);
+    let committed = many_aborts(&mut fixture.log);
+    fixture.reopen_clean();
+    for path in files_of_kind(&fixture.directory, "txnindex") {
+        let good = fs::read(&path).unwrap();
+        let mut other_producer = good.clone();
+        other_producer[9] ^= 8;
+        for bad in [Some(other_producer), Some(good[..34].to_vec()), None] {
+            bad.map_or_else(|| fs::remove_file(&path), |bad| fs::write(&path, bad)).unwrap();
+            assert_eq!(committed_offsets(fixture.reopen_unclean(1802)), committed);
+        }
+    }
+}

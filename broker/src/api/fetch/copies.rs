@@ -20,7 +20,7 @@ pub(super) async fn read(broker: &Broker, request: &FetchRequest) -> FetchRespon
     match read {
         Ok(Ok(copy)) => {
             data.snapshot_id.end_offset = copy.compaction.compacted;
-            compaction_fields::set_purged_offset(&mut data, copy.compaction.purged);
+            compaction_fields::set_purged_offset(&mut data, Some(copy.compaction.purged));
             data.records = Some(Chunks(vec![copy.batches]));
         }
         Ok(Err(error)) => data.error_code = error.code().code(),

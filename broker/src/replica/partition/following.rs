@@ -58,6 +58,7 @@ impl Partition {
         self: &Arc<Self>,
         leader_epoch: i32,
         record_set: Vec<Bytes>,
+        is_purge_reported: bool,
         leader_high_watermark: i64,
         leader_log_start_offset: i64,
         now_ms: i64,
@@ -95,7 +96,13 @@ impl Partition {
                 return Err(unwritable());
             }
             self.traffic.replication_bytes_in.add(chunk.len() as u64);
-            if let Err(error) = self.disks.wait(|| log.append_as_follower(chunk, now_ms)) {
+            let appended = self.disks.wait(|| {
+                if !is_purge_reported {
+                    log.assume_purged(&chunk)?;
+                }
+                log.append_as_follower(chunk, now_ms)
+            });
+            if let Err(error) = appended {
                 let error = append_failed(&self.disks, log, error);
                 follow_offsets(log)?;
                 return Err(error);

@@ -55,7 +55,8 @@ pub struct Fetched {
     /// For a follower of a compacted topic: how far all other replicas have compacted.
     pub removal_bound: Option<i64>,
     /// For a follower: the tombstones and markers that the log lacks are below this offset.
-    pub purged_offset: i64,
+    /// `None` if the log was never compacted.
+    pub purged_offset: Option<i64>,
     /// Whether the reader may see records at or after the fetch offset, even if they did not fit
     /// into `data`.
     pub has_more: bool,
@@ -115,8 +116,11 @@ impl Partition {
             });
         planned.map_err(|error| self.read_failed(&mut state, fetch.offset, &error))?;
         if let Reader::Follower { id, epoch, compacted_offset } = fetch.reader {
-            fetched.purged_offset =
-                state.log.as_ref().map_or(0, |it| it.compaction_offsets().purged);
+            fetched.purged_offset = state
+                .log
+                .as_ref()
+                .filter(|it| it.may_have_gaps())
+                .map(|it| it.compaction_offsets().purged);
             let leader = state.replica.leader(-1)?;
             // Its position would be ignored, and an idle fetch session does not report it again.
             if leader.is_offline(id) {

@@ -191,7 +191,7 @@ impl Sources<'_> {
         }
         let compaction = CompactionOffsets {
             compacted: data.snapshot_id.end_offset.max(0),
-            purged: compaction_fields::purged_offset(data),
+            purged: compaction_fields::purged_offset(data).unwrap_or(0),
         };
         let batches = data.records.as_ref().map_or(Bytes::new(), |it| it.to_bytes());
         Ok(RangeCopy { batches, compaction })

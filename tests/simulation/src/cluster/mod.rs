@@ -250,6 +250,11 @@ impl Cluster {
             let offline = failed.map(|it| self.log_dir(it)).collect();
             let host = Host {
                 disk_space: |path| kernel(|it| it.disk_space(path)).ok_or(ErrorKind::Other.into()),
+                boot_id: || {
+                    kernel(|it| {
+                        ::metadata::Uuid::from_u64_pair(1, it.nodes[it.current].power_losses)
+                    })
+                },
                 ..Host::REAL
             };
             self.world.start(node, async move {

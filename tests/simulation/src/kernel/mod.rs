@@ -84,6 +84,7 @@ pub struct Node {
     pub frozen: bool,
     /// The machine has no power, so it sends nothing, not even a TCP reset.
     pub off: bool,
+    pub power_losses: u64,
     /// The skew of its wall clock, in nanoseconds.
     pub wall_ahead: i64,
     /// Wakes the runtime's main future, which ends the process's turn.

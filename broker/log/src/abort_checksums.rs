@@ -1,0 +1,126 @@
+//! Checksums of the transaction indexes, whose format has none. A wrong or missing entry would show
+//! aborted records to consumers.
+//!
+//! A mismatch only causes a rebuild of that index from the batches. So the file may be outdated, as
+//! after a power loss or a run of an older release, and it is never synced.
+
+use std::path::Path;
+
+use crate::directory::Listing;
+use crate::disk::{self, StorageError};
+use crate::log::Log;
+use crate::segment::{Home, ScanError, Segment};
+
+/// One line for each segment with aborted transactions, with the fields of [`Checksum`].
+const FILE_NAME: &str = "janus-txnindex-checksums";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Checksum {
+    base_offset: i64,
+    /// The checksum covers the entries of the markers below this offset.
+    end_offset: i64,
+    value: u32,
+}
+
+impl Checksum {
+    fn of(segment: &Segment) -> Option<Self> {
+        let index = segment.aborts.as_ref().filter(|it| it.end_offset() > 0)?;
+        Some(Self {
+            base_offset: segment.base_offset,
+            end_offset: index.end_offset(),
+            value: index.checksum(),
+        })
+    }
+
+    fn parse(line: &str) -> Option<Self> {
+        let mut fields = line.split(' ');
+        Some(Self {
+            base_offset: fields.next()?.parse().ok()?,
+            end_offset: fields.next()?.parse().ok()?,
+            value: fields.next()?.parse().ok()?,
+        })
+    }
+
+    fn line(&self) -> String {
+        format!("{} {} {}\n", self.base_offset, self.end_offset, self.value)
+    }
+
+    fn position_in(&self, segments: &[Segment]) -> Option<usize> {
+        segments.binary_search_by_key(&self.base_offset, |it| it.base_offset).ok()
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct AbortChecksums(Vec<Checksum>);
+
+impl AbortChecksums {
+    pub(crate) fn read(directory: &Path, listing: &Listing) -> Result<Self, StorageError> {
+        if !listing.has(FILE_NAME) {
+            return Ok(Self::default());
+        }
+        let bytes = disk::read_small(&directory.join(FILE_NAME))?.unwrap_or_default();
+        Ok(Self(String::from_utf8_lossy(&bytes).lines().filter_map(Checksum::parse).collect()))
+    }
+
+    /// Marks the indexes that do not match for a rebuild.
+    pub(crate) fn invalidate_changed(
+        &self,
+        home: &Home,
+        segments: &mut [Segment],
+    ) -> Result<(), StorageError> {
+        for expected in &self.0 {
+            let Some(position) = expected.position_in(segments) else { continue };
+            let segment = &mut segments[position];
+            let found = match &segment.aborts {
+                Some(index) if index.end_offset() > expected.end_offset => {
+                    Some(index.below(&*segment.abort_file(home)?, expected.end_offset)?.checksum())
+                }
+                index => index.as_ref().map(|it| it.checksum()),
+            };
+            if found != Some(expected.value) {
+                segment.aborts = None;
+                segment.invalidate_aborts(home)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The offset before the first segment that is lost with its abort markers. No reader would
+    /// notice that loss in time, because the aborted records may be in earlier segments.
+    pub(crate) fn first_missing_segment(&self, log: &Log) -> Result<Option<i64>, StorageError> {
+        for checksum in self.0.iter().filter(|it| it.position_in(&log.segments).is_none()) {
+            let (offset, index) = (checksum.base_offset, log.segment_index(checksum.base_offset));
+            let previous = &log.segments[index];
+            if offset <= log.log_start_offset || !log.is_contiguous(index) {
+                continue;
+            }
+            // Compaction may have merged it into the previous segment.
+            let mut scan = previous.scan_to(&log.home, offset)?;
+            loop {
+                match scan.next_header() {
+                    Ok(Some((_, header))) if header.last_offset() >= offset => break,
+                    Ok(Some(_)) => {}
+                    Ok(None) | Err(ScanError::Corrupt { .. }) => return Ok(Some(offset - 1)),
+                    Err(ScanError::Storage(error)) => return Err(error),
+                }
+            }
+        }
+        Ok(None)
+    }
+}
+
+impl Log {
+    /// Updates the file if an index has changed. After an error, the next call tries again.
+    pub(crate) fn write_abort_checksums(&mut self) {
+        let current = AbortChecksums(self.segments.iter().filter_map(Checksum::of).collect());
+        if current != self.abort_checksums {
+            let text: String = current.0.iter().map(Checksum::line).collect();
+            match disk::write_unsynced(&self.home.directory.join(FILE_NAME), text.as_bytes()) {
+                Ok(()) => self.abort_checksums = current,
+                Err(error) => {
+                    tracing::warn!(%error, "failed to write the transaction index checksums")
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,47 @@
+//! The evidence of a deletion that the log start offset checkpoint does not have yet.
+//!
+//! None of these files has a CRC, and followers delete everything below their leader's log start
+//! offset. So a replicated log accepts a deletion only if two files agree on it.
+
+use std::path::Path;
+
+use records::BatchHeader;
+
+use crate::disk::{self, StorageError};
+use crate::epochs::EpochEntry;
+use crate::segment::{Home, ScanError, Segment};
+
+pub(crate) const FILE_NAME: &str = "janus-log-start-offset";
+
+/// Call it before the leader epochs are written. It never fails, because deletions must work on a
+/// full disk.
+pub(crate) fn record(directory: &Path, offset: i64) {
+    if let Err(error) =
+        disk::write_unsynced(&directory.join(FILE_NAME), offset.to_string().as_bytes())
+    {
+        tracing::warn!(%error, "failed to record the log start offset");
+    }
+}
+
+/// The log start offset that the leader epochs imply, or 0 if they show no deletion.
+///
+/// The log start offset checkpoint is written only periodically, so it can be stale after a crash.
+/// The epochs are written immediately, and the first one starts at the log start offset, so any
+/// records before it were deleted.
+pub(crate) fn deleted_to(
+    first: &EpochEntry,
+    segment: &Segment,
+    home: &Home,
+) -> Result<i64, StorageError> {
+    if first.start_offset <= segment.base_offset {
+        return Ok(0);
+    }
+    // Infer a deletion only if a batch precedes the first epoch. Otherwise compaction may have
+    // removed the earlier offsets.
+    let lies_before = |header: &BatchHeader| header.base_offset < first.start_offset;
+    Ok(match segment.scan(home, 0)?.next_header() {
+        Ok(Some((_, header))) if lies_before(&header) => first.start_offset,
+        Err(ScanError::Storage(error)) => return Err(error),
+        _ => 0,
+    })
+}

@@ -1,0 +1,296 @@
+//! Scans the unflushed part of a log after an unclean shutdown. It truncates a torn write, and skips
+//! a corrupt batch if the records after it must be kept.
+
+use bytes::Bytes;
+use mutants::RecoveryPath;
+use records::{BatchError, BatchHeader, ControlRecord};
+
+use crate::disk::StorageError;
+use crate::epochs::{EpochEntry, Epochs};
+use crate::high_watermarks::Committed;
+use crate::legacy::{self, LegacySegment};
+use crate::log::{Cut, Log, LogError};
+use crate::producers::Producers;
+use crate::removal::{Extent, Reason, Removal};
+use crate::segment::{ScanError, Scanner, gap_before};
+use crate::shared::segment_path;
+
+impl Log {
+    /// Scans the log from the recovery point, and truncates it at the first torn batch.
+    pub(crate) fn recover(
+        &mut self,
+        irreplaceable: bool,
+        committed: Option<Committed>,
+        snapshots: Vec<i64>,
+    ) -> Result<(), LogError> {
+        let (first, mut position) = self.find_unsynced(&snapshots)?;
+        match self.load_producers(&snapshots) {
+            Err(error) if irreplaceable => tracing::error!("{error}"),
+            loaded => loaded?,
+        }
+        for index in first..self.segments.len() {
+            if let Some(torn) = self.recover_segment(index, position, irreplaceable, committed)? {
+                self.truncate_torn(index, torn)?;
+                break;
+            }
+            position = 0;
+        }
+        Ok(())
+    }
+
+    /// Returns the segment and position where recovery starts. In the segment that contains the
+    /// recovery point, it skips the part that a producer snapshot covers, because the snapshot was
+    /// written after that part and its indexes were on disk.
+    fn find_unsynced(&mut self, snapshots: &[i64]) -> Result<(usize, u32), LogError> {
+        let synced = self.recovery_point;
+        let first = self
+            .segments
+            .partition_point(|segment| segment.base_offset <= synced)
+            .saturating_sub(1);
+        let segment = &mut self.segments[first];
+        self.log_end_offset = segment.base_offset;
+        let covered = snapshots.iter().rev().copied().find(|offset| *offset <= synced);
+        if let Some(offset) = covered.filter(|offset| *offset > segment.base_offset)
+            && Producers::read_snapshot(&self.home.directory, offset)?.is_some()
+            && let Some(position) = segment.resume_at(&self.home, offset)?
+        {
+            self.log_end_offset = offset;
+            return Ok((first, position));
+        }
+        Ok((first, 0))
+    }
+
+    /// Checks every batch of a segment and applies it to the indexes, leader epochs and producer
+    /// state. Returns the position and error at which the log must be truncated, if any.
+    fn recover_segment(
+        &mut self,
+        index: usize,
+        position: u32,
+        irreplaceable: bool,
+        committed: Option<Committed>,
+    ) -> Result<Option<Torn>, LogError> {
+        let interval_bytes = self.config.index_interval_bytes;
+        let limit = self.segments.get(index + 1).map_or(i64::MAX, |next| next.base_offset);
+        let segment = &mut self.segments[index];
+        self.log_end_offset = self.log_end_offset.max(segment.base_offset);
+        segment.truncate_aborts(&self.home, self.log_end_offset)?;
+        if segment.is_blank() && limit == i64::MAX {
+            // An empty log has nothing to recover, and a broker may have tens of thousands of them.
+            return Ok(None);
+        }
+        if position < segment.size {
+            segment.log(&self.home)?.drop_cached_pages()?;
+        }
+        if position == 0 {
+            segment.reset_indexes(&self.home)?;
+        }
+        let mut scan = segment.scan(&self.home, position)?;
+        let (mut after_corruption, mut ends_corrupt) = (false, false);
+        let torn = loop {
+            let position = scan.position();
+            let end_offset = self.log_end_offset;
+            let fits = |header: &BatchHeader| {
+                header.base_offset >= end_offset
+                    && header.next_offset() <= limit
+                    && segment.spans(header.last_offset())
+            };
+            let (header, batch) = match next_confirmed_batch(&mut scan, end_offset, fits) {
+                Ok(Some(found)) => found,
+                Ok(None) => break None,
+                Err(ScanError::Storage(error)) => return Err(error.into()),
+                Err(error) => {
+                    let is_flushed = end_offset < self.recovery_point;
+                    let committed = committed.filter(|it| !is_flushed && end_offset < it.offset);
+                    // Neither a flushed nor a committed batch is torn, so keep what follows it.
+                    if !(irreplaceable && is_flushed || committed.is_some()) {
+                        break Some(Torn { position, error });
+                    }
+                    after_corruption = scan.skip_corrupt(position, fits)?;
+                    if let Some(committed) = committed {
+                        let has_more = after_corruption || limit < committed.offset;
+                        let epoch = epoch_of_skipped(
+                            &mut scan,
+                            position,
+                            end_offset,
+                            &self.epochs,
+                            committed,
+                        )?;
+                        let Some(epoch) = epoch.filter(|_| has_more) else {
+                            break Some(Torn { position, error });
+                        };
+                        self.epochs_unwritten |= self
+                            .epochs
+                            .insert_newer(EpochEntry { epoch, start_offset: end_offset });
+                        ends_corrupt = !after_corruption;
+                    }
+                    tracing::error!("{error}: skipping corrupt records from offset {end_offset}");
+                    self.first_corrupt_offset =
+                        Some(self.first_corrupt_offset.map_or(end_offset, |it| it.min(end_offset)));
+                    continue;
+                }
+            };
+            if std::mem::take(&mut after_corruption) {
+                segment.index_after_corruption(&header, position);
+            }
+            self.log_end_offset = header.next_offset();
+            segment.index_batch(&header, position, interval_bytes);
+            let epoch = EpochEntry {
+                epoch: header.partition_leader_epoch,
+                start_offset: header.base_offset,
+            };
+            self.epochs_unwritten |= self.epochs.insert_newer(epoch);
+            let marker = header.is_control().then(|| ControlRecord::of_batch(&batch)).flatten();
+            if let Some(aborted) = self.producers.update(&header, marker, self.appended_ms) {
+                segment.append_abort(&self.home, aborted)?;
+            }
+        };
+        if position < segment.size {
+            // Sync the transaction index now: the scan may have rewritten entries below the
+            // recovery point, and no later flush covers them.
+            segment.sync_aborts(&self.home)?;
+        }
+        let torn =
+            if ends_corrupt { torn } else { torn.or_else(|| self.lost_end(index, irreplaceable)) };
+        match index + 1 == self.segments.len() || torn.is_some() {
+            true => self.segments[index].write_indexes(&self.home)?,
+            false => {
+                self.segments[index].seal(&self.home)?;
+                let next = self.segments[index + 1].base_offset;
+                self.write_snapshot(next)?;
+            }
+        }
+        Ok(torn)
+    }
+
+    /// Detects a segment that lost its unflushed tail in a power failure while the next segment
+    /// survived. A segment starts where the previous one ends, unless another program has compacted
+    /// it or the gap exceeds the offset range of a segment.
+    fn lost_end(&mut self, index: usize, irreplaceable: bool) -> Option<Torn> {
+        let (end, next) = (self.log_end_offset, self.segments.get(index + 1)?.base_offset);
+        let is_contiguous =
+            self.is_contiguous(index) || !self.may_have_gaps() && next - end <= i64::from(i32::MAX);
+        if end >= next || !is_contiguous {
+            return None;
+        }
+        mutants::reach(RecoveryPath::SegmentGap);
+        if irreplaceable && end < self.recovery_point {
+            // As after a corrupt batch that was flushed, keep what follows.
+            self.first_corrupt_offset =
+                Some(self.first_corrupt_offset.map_or(end, |it| it.min(end)));
+            return None;
+        }
+        let position = self.segments[index].size;
+        let path = segment_path(&self.home.directory, self.segments[index].base_offset, "log");
+        let error = gap_before(next);
+        Some(Torn {
+            position,
+            error: ScanError::Corrupt { path, position: position.into(), error },
+        })
+    }
+
+    fn truncate_torn(&mut self, index: usize, torn: Torn) -> Result<(), LogError> {
+        let file = self.segments[index].log(&self.home)?;
+        if let Some(LegacySegment { path, magic }) =
+            legacy::message_at(&file, torn.position.into())?
+        {
+            let what =
+                format!("message format v{magic} at byte {} is not supported", torn.position);
+            return Err(LogError::Unreadable { path, what });
+        }
+        if self.log_end_offset < self.recovery_point {
+            // The batch was flushed, so this is no torn write. Truncating would lose durable data.
+            return Err(torn.error.into());
+        }
+        tracing::warn!(
+            directory = %self.home.directory.display(),
+            offset = self.log_end_offset,
+            error = %torn.error,
+            "truncating an incomplete batch after an unclean shutdown"
+        );
+        mutants::reach(RecoveryPath::TornTail);
+        let cut = Cut { segment: index, position: torn.position, offset: self.log_end_offset };
+        let removal =
+            Removal::begin(&self.home.directory, Extent::From(cut.offset), Reason::TornTail);
+        Ok(self.truncate_files(cut, &removal)?)
+    }
+}
+
+/// The leader epoch of the corrupt records that start at `position` and `offset`, and end at the
+/// position of `scan`. `None` if an epoch may start anywhere among them. Such a log cannot tell
+/// where it diverges from another.
+fn epoch_of_skipped(
+    scan: &mut Scanner,
+    position: u32,
+    offset: i64,
+    epochs: &Epochs,
+    committed: Committed,
+) -> Result<Option<i32>, StorageError> {
+    let end = scan.position();
+    let mut header_at = |at| {
+        scan.seek(at);
+        match scan.next_header() {
+            Ok(found) => Ok(found.map(|(_, header)| header)),
+            Err(ScanError::Corrupt { .. }) => Ok(None),
+            Err(ScanError::Storage(error)) => Err(error),
+        }
+    };
+    let (own, next) = (header_at(position)?, header_at(end)?);
+    scan.seek(end);
+    let known = epochs.last().map(|it| it.epoch);
+    let following = next.map_or(committed.epoch, |it| it.partition_leader_epoch);
+    if known >= Some(following) {
+        return Ok(epochs.epoch_of(offset));
+    }
+    // The corrupt header counts only if a neighbor confirms it.
+    let Some(own) = own.filter(|it| it.base_offset == offset) else { return Ok(None) };
+    let is_one_batch = own.size_bytes() == (end - position) as usize;
+    let epoch = own.partition_leader_epoch;
+    Ok((epoch == following || is_one_batch && Some(epoch) == known).then_some(epoch))
+}
+
+/// Like [`next_valid_batch`], but rejects a batch that skips offsets which the next one has. Its
+/// base offset is corrupt, and everything after it would look like a torn write.
+fn next_confirmed_batch(
+    scan: &mut Scanner,
+    expected_offset: i64,
+    fits: impl Fn(&BatchHeader) -> bool + Copy,
+) -> Result<Option<(BatchHeader, Bytes)>, ScanError> {
+    let position = scan.position().into();
+    let Some((header, batch)) = next_valid_batch(scan, fits)? else { return Ok(None) };
+    if header.base_offset > expected_offset {
+        let after = scan.position();
+        let next = next_valid_batch(scan, fits);
+        scan.seek(after);
+        if matches!(next, Ok(Some((next, _))) if next.base_offset < header.next_offset()) {
+            let error = BatchError::Corrupt(format!("base offset {}", header.base_offset));
+            return Err(ScanError::Corrupt { path: scan.path().to_owned(), position, error });
+        }
+    }
+    Ok(Some((header, batch)))
+}
+
+/// Returns the next batch, or an error if it is corrupt or `fits` rejects its offsets.
+fn next_valid_batch(
+    scan: &mut Scanner,
+    fits: impl Fn(&BatchHeader) -> bool,
+) -> Result<Option<(BatchHeader, Bytes)>, ScanError> {
+    let position = scan.position();
+    let Some((_, header, batch)) = scan.next_batch()? else { return Ok(None) };
+    let checked = match fits(&header) {
+        true => header.check_crc(&batch),
+        false => Err(BatchError::Corrupt(format!("base offset {}", header.base_offset))),
+    };
+    match checked {
+        Ok(()) => Ok(Some((header, batch))),
+        Err(error) => {
+            let path = scan.path().to_owned();
+            Err(ScanError::Corrupt { path, position: position.into(), error })
+        }
+    }
+}
+
+/// The position in a segment at which recovery found no valid batch, and the reason.
+struct Torn {
+    position: u32,
+    error: ScanError,
+}
