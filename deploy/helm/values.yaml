@@ -5,6 +5,8 @@ image:
   repository: janus
   # Defaults to the chart's appVersion.
   tag: ""
+  # sha256:..., which takes precedence over the tag.
+  digest: ""
   pullPolicy: IfNotPresent
   pullSecrets: []
 
@@ -20,6 +22,12 @@ existingSecret: ""
 # server.properties for brokers and controllers. Each of them has its own `config` too.
 config: {}
 
+# Merged into every pod template. Each role and the hooks have their own `podTemplate` too.
+podTemplate: {}
+
+# Omits the user and group 999, for platforms that assign their own, such as OpenShift.
+platformAssignsUser: false
+
 brokers:
   # Lowering it first moves all replicas away from the brokers that leave.
   replicas: 3
@@ -31,6 +39,7 @@ brokers:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podTemplate: {}
 
 controllers:
   # Fixed after the installation.
@@ -42,6 +51,7 @@ controllers:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podTemplate: {}
 
 zookeeper:
   # Runs an ensemble in raft mode too, as the target of a switch.
@@ -57,6 +67,19 @@ zookeeper:
   nodeSelector: {}
   tolerations: []
   podAnnotations: {}
+  podTemplate: {}
+
+# The Jobs that run during an upgrade or a rollback.
+hooks:
+  podTemplate: {}
+
+upgrade:
+  # What `janus can-stop` must confirm before a pod is replaced: strict, allow-downtime or none.
+  check: allow-downtime
+  # Bytes per second for each broker, while brokers that leave are drained.
+  drainThrottle: 50MB
+  # A longer drain is cancelled. Keep it below Helm's --timeout, which is 5 minutes by default.
+  drainTimeoutSeconds: 240
 
 # Whether two servers of one role may share a node: preferred (if there is no other) or required (never).
 antiAffinity: preferred
@@ -70,6 +93,8 @@ security:
   enabled: false
   # A Secret with tls-combined.pem and ca.crt, as cert-manager writes it. By default the chart runs a CA.
   tlsSecret: ""
+  # A cert-manager issuer that writes and renews tlsSecret: { name: NAME, kind: ClusterIssuer }
+  issuerRef: {}
   # Change it to have the chart issue a new certificate. One is valid for a year.
   certificateSerial: 1
 
@@ -84,3 +109,18 @@ external:
   nodePortBase: 31090
   # For each Service. {id} is replaced in the values.
   annotations: {}
+  # With LoadBalancer, the CIDR ranges that may connect. Empty allows all.
+  sourceRanges: []
+
+podMonitor:
+  # Needs the Prometheus Operator.
+  enabled: false
+  # The labels by which your Prometheus selects PodMonitors.
+  labels: {}
+
+networkPolicy:
+  # Closes the replication, controller and ZooKeeper ports to all but this release's pods.
+  enabled: false
+  # NetworkPolicy peers that may reach the client port, and the metrics port. Empty allows all.
+  clients: []
+  monitoring: []

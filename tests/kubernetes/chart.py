@@ -3,11 +3,13 @@
 import argparse
 import base64
 import json
+import os
 import subprocess
 import time
 from pathlib import Path
 
 import images
+import rendering
 from load import PARTITIONS, TOPIC, Load
 
 CHART = Path(__file__).resolve().parents[2] / "deploy/helm"
@@ -32,6 +34,13 @@ def retry(*command, stdin=None, timeout=240):
         assert time.monotonic() < deadline, f"{' '.join(command)}:\n{result.stdout}{result.stderr}"
         time.sleep(1)
     return result.stdout
+
+
+def wait_until(condition, what, timeout=240):
+    deadline = time.monotonic() + timeout
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(1)
 
 
 def create_volumes():
@@ -67,6 +76,8 @@ class Release:
             "racks.enabled": json.dumps(mode == "raft"),
             "external.enabled": "true",
             "external.host": NODE,
+            "networkPolicy.enabled": "true",
+            "podTemplate.spec.securityContext.runAsUser": 999 if mode == "raft" else 100123,
         } | {f"{role}.resources.requests.cpu": "10m" for role in ("brokers", "controllers", "zookeeper")}
 
     def kubectl(self, words):
@@ -139,6 +150,57 @@ class Release:
         self.upgrade({f"{role}.podAnnotations.roll": "once" for role in ("brokers", "controllers", "zookeeper")})
         assert not set(before.values()) & set(self.pods().values()), "a pod was not replaced"
 
+    def take_down(self, pod):
+        """An image that does not exist stops the server, and leaves its pod in place."""
+        succeed(*self.kubectl(f"set image pod/{pod} {pod.split('-')[1]}=localhost/missing:test"))
+        self.wait_for_event(pod, "ErrImageNeverPull")
+
+    def bring_back(self, pod):
+        succeed(*self.kubectl(f"set image pod/{pod} {pod.split('-')[1]}=localhost/janus:test"))
+
+    def wait_for_event(self, pod, text):
+        events = self.kubectl(f"get events --field-selector involvedObject.uid={self.pods()[pod]}")
+        wait_until(lambda: text in succeed(*events), f"{pod} reports {text}")
+
+    def expect_failed_hook(self, changes, reason):
+        self.expect_rejection(changes, "pre-upgrade")
+        log = succeed(*self.kubectl("logs job/janus-pre-upgrade"))
+        assert reason in log, log
+
+    def upgrade_while_a_broker_is_down(self):
+        """So is a member of the quorum that holds the metadata."""
+        is_raft = self.values["mode"] == "raft"
+        role, member = ("controllers", "janus-controller-101") if is_raft else ("zookeeper", "janus-zookeeper-1")
+        before = self.pods()
+        self.take_down("janus-broker-1")
+        self.take_down(member)
+        self.expect_failed_hook({"brokers.podAnnotations.roll": "rejected"}, "broker 3 cannot stop")
+        strict = {f"{role}.podAnnotations.roll": "rejected", "upgrade.check": "strict"}
+        self.expect_failed_hook(strict, "2 cannot stop: the ")
+        self.load.settle()
+        self.bring_back(member)
+        # An upgrade that replaces no pod is not checked.
+        succeed(*self.helm({"upgrade.drainThrottle": "10MB"}), "--wait=hookOnly")
+        assert self.pods() == before, "a pod was replaced"
+        self.bring_back("janus-broker-1")
+
+    def lose_a_broker_during_an_upgrade(self):
+        before = self.pods()
+        # The new pod of broker 3 stays pending until broker 1 is down.
+        succeed("kubectl", "cordon", "node")
+        self.values |= {"brokers.podTemplate.metadata.labels.roll": "interrupted"}
+        succeed(*self.helm({"hooks.podTemplate.spec.nodeName": "node"}), "--wait=hookOnly")
+        old = before["janus-broker-3"]
+        wait_until(lambda: self.pods().get("janus-broker-3", old) != old, "broker 3 is replaced")
+        self.take_down("janus-broker-1")
+        succeed("kubectl", "uncordon", "node")
+        self.wait_for_event("janus-broker-3", "broker 2 cannot stop")
+        assert run(*self.kubectl("wait --for=condition=Ready pod/janus-broker-3 --timeout=10s")).returncode != 0
+        self.load.settle()
+        assert self.pods()["janus-broker-2"] == before["janus-broker-2"], "broker 2 was replaced"
+        self.bring_back("janus-broker-1")
+        succeed(*self.kubectl("rollout status statefulset/janus-broker --timeout=6m"))
+
     def evict(self):
         def eviction(pod):
             body = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": pod}}
@@ -170,6 +232,19 @@ class Release:
         self.janus("topics move --balance")
         assert self.wait_until_healthy()["brokers"][3]["replicas"] > 0
 
+    def cancel_slow_drain(self):
+        self.janus("topics create large --partitions 1")
+        self.janus("topics move large --to 4,1,2")
+        records = "".join(f"{os.urandom(5000).hex()}\n" for _ in range(2000))
+        succeed(*self.kubectl("exec -i janus-broker-2 -- janus produce large"), stdin=records)
+        slow = {"brokers.replicas": 3, "upgrade.drainThrottle": "10KB", "upgrade.drainTimeoutSeconds": 5}
+        self.expect_failed_hook(slow, "outlasted upgrade.drainTimeoutSeconds")
+        described = json.loads(self.janus("topics describe large -o json"))
+        assert sorted(described[0]["partitions"][0]["replicas"]) == [1, 2, 4], described
+        # This needs all four brokers uncordoned.
+        self.janus("topics create wide --partitions 1 --replication-factor 4")
+        self.janus("topics delete wide --yes")
+
     def scale_down(self):
         self.upgrade({"brokers.replicas": 3})
         assert [it["id"] for it in self.wait_until_healthy()["brokers"]] == [1, 2, 3]
@@ -189,10 +264,11 @@ class Release:
         succeed("helm", "uninstall", "janus", "--namespace", self.namespace, "--wait")
         succeed(*self.kubectl("wait --for=delete pod --all --timeout=180s"))
 
-    def test(self):
+    def test(self, skipped):
         steps = (self.install, self.reject_mistakes, self.lose_secret, self.replace_all_pods, self.evict)
-        steps += (self.delete_all_pods, self.lose_volumes, self.scale_up, self.scale_down, self.switch, self.switch)
-        for step in steps:
+        steps += (self.upgrade_while_a_broker_is_down, self.lose_a_broker_during_an_upgrade, self.delete_all_pods)
+        steps += (self.lose_volumes, self.scale_up, self.cancel_slow_drain, self.scale_down, self.switch, self.switch)
+        for step in (it for it in steps if it.__name__ not in skipped):
             began = time.monotonic()
             step()
             self.wait_until_healthy()
@@ -225,14 +301,16 @@ def main():
     parser.add_argument("home", type=Path)
     parser.add_argument("binaries", type=Path)
     parser.add_argument("--mode", choices=("raft", "zookeeper"), action="append")
+    parser.add_argument("--skip", nargs="+", default=(), metavar="STEP", help="steps to leave out, such as evict")
     options = parser.parse_args()
     images.load(options.home, options.binaries)
     retry("kubectl", "wait", "--for=condition=Ready", "node/node")
+    rendering.test(CHART)
     create_volumes()
     for mode in options.mode or ("raft", "zookeeper"):
         release = Release(mode, options.home / "state")
         try:
-            release.test()
+            release.test(options.skip)
         except BaseException:
             release.save_logs()
             raise

@@ -1,6 +1,7 @@
 #!/bin/sh
 # janus.sh broker | controller: starts the server of this pod.
-# janus.sh switch MODE [CONNECT] | drain ID... | remove ID...: a step of an upgrade.
+# janus.sh gate ROLE: succeeds once an update may stop the next lower pod.
+# janus.sh check ROLE ID [FLAG] | switch MODE [CONNECT] | drain RATE SECONDS ID... | remove ID...: a step of an upgrade.
 set -eu
 secrets=/etc/janus/secrets tls=/etc/janus/tls
 
@@ -55,14 +56,50 @@ switch_mode() {
     janus mode switch --to "$1" ${2:+--zookeeper "$2"}
 }
 
+# Status 2 means that the cluster has no such server, as with an ensemble that it does not use.
+can_stop() {
+    janus can-stop "$@" || [ $? = 2 ]
+}
+
+check() {
+    can_stop "$@" --wait --timeout 15 && return
+    echo "no pod was replaced; repair the cluster, or accept an outage with --set upgrade.check=none" >&2
+    exit 1
+}
+
+# Stays open, so that a later failure of another server does not make this pod unready.
+gate() {
+    case $ID in 1 | 101) return ;; esac
+    [ ! -e /tmp/open ] || return 0
+    [ "$(cat /etc/janus/chart/upgrade.check)" = none ] || can_stop "$1" $((ID - 1)) --allow-downtime --timeout 15
+    touch /tmp/open
+}
+
 drain() {
+    throttle=$1 deadline=$(($(date +%s) + $2))
+    shift 2
+    moves=$(janus topics move --cancel --dry-run -o json)
+    case $moves in *'"topic"'*)
+        echo "partitions are being reassigned; wait for that, or run: janus topics move --cancel" >&2
+        exit 1
+        ;;
+    esac
+    leaving=$*
+    trap cancel_drain EXIT
     for id; do janus brokers cordon "$id"; done
     for id; do
-        janus brokers drain "$id" || {
-            for cordoned; do janus brokers uncordon "$cordoned"; done
-            exit 1
-        }
+        left=$((deadline - $(date +%s)))
+        timeout $((left > 0 ? left : 1)) janus brokers drain "$id" --throttle "$throttle"
     done
+    trap - EXIT
+}
+
+cancel_drain() {
+    [ $? != 124 ] || echo "the drain outlasted upgrade.drainTimeoutSeconds; raise that and Helm's --timeout" >&2
+    set +e
+    janus topics move --cancel
+    for id in $leaving; do janus brokers uncordon "$id"; done
+    exit 1
 }
 
 # A broker can be removed once its pod has stopped.
@@ -81,6 +118,8 @@ command=$1
 shift
 case $command in
 broker | controller) serve "$command" ;;
+gate) gate "$@" ;;
+check) check "$@" ;;
 switch) switch_mode "$@" ;;
 drain) drain "$@" ;;
 remove) remove "$@" ;;

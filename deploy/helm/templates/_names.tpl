@@ -42,6 +42,19 @@ app.kubernetes.io/component: {{ index . 1 }}
 {{- if and (not .Values.zookeeper.connect) (or .Values.zookeeper.enabled (eq .Values.mode "zookeeper")) }}true{{ end -}}
 {{- end -}}
 
+{{- define "janus.roles" -}}
+broker controller{{ if include "janus.hasEnsemble" . }} zookeeper{{ end }}
+{{- end -}}
+
+{{- define "janus.tlsSecret" -}}
+{{ .Values.security.tlsSecret | default (print .Release.Name "-tls") }}
+{{- end -}}
+
+{{/* Repeats the defaults, because `--reuse-values` omits those that the installed chart did not have. */}}
+{{- define "janus.upgrade" -}}
+{{ merge dict (.Values.upgrade | default dict) (dict "check" "allow-downtime" "drainThrottle" "50MB" "drainTimeoutSeconds" 240) | toYaml }}
+{{- end -}}
+
 {{- define "janus.zookeeperConnect" -}}
 {{ .Values.zookeeper.connect | default (printf "%s/janus" (include "janus.endpoints" (list . "zookeeper" 2181))) }}
 {{- end -}}

@@ -5,9 +5,11 @@ automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext:
   runAsNonRoot: true
+  {{- if not .Values.platformAssignsUser }}
   runAsUser: 999
   runAsGroup: 999
   fsGroup: 999
+  {{- end }}
   fsGroupChangePolicy: OnRootMismatch
 imagePullSecrets:
   {{- range .Values.image.pullSecrets }}
@@ -21,7 +23,7 @@ volumes:
   {{- if .Values.security.enabled }}
   - name: tls
     secret:
-      secretName: {{ .Values.security.tlsSecret | default (print .Release.Name "-tls") | quote }}
+      secretName: {{ include "janus.tlsSecret" . | quote }}
       defaultMode: 288
       items: [{ key: tls-combined.pem, path: tls-combined.pem }, { key: ca.crt, path: ca.crt }]
   {{- end }}
@@ -36,12 +38,13 @@ securityContext:
 {{- end -}}
 
 {{- define "janus.image" -}}
-image: {{ printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) | quote }}
+{{- $image := printf "%s:%v" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) -}}
+image: {{ list $image .Values.image.digest | compact | join "@" | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{ include "janus.containerSecurity" . }}
 {{- end -}}
 
-{{/* A container of the Janus image. It ends with its list of volume mounts. Takes (list $ ROLE). */}}
+{{/* A container of the Janus image. It ends with its volume mounts, which lack /tmp. Takes (list $ ROLE). */}}
 {{- define "janus.container" -}}
 {{- $ := index . 0 -}}
 {{ include "janus.image" $ }}
@@ -52,7 +55,10 @@ env:
   {{- if $.Values.security.enabled }}
   - { name: JANUS_COMMAND_CONFIG, value: /tmp/client.properties }
   {{- end }}
-  {{- if ne (index . 1) "hook" }}
+  {{- if eq (index . 1) "hook" }}
+  # Before an upgrade, the ConfigMap still has the script of the installed chart.
+  - { name: SCRIPT, value: {{ $.Files.Get "files/janus.sh" | replace "$" "$$" | quote }} }
+  {{- else }}
   - { name: ID, valueFrom: { fieldRef: { fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']" } } }
   - { name: HOST, value: "{{ $.Release.Name }}-{{ index . 1 }}-$(ID).{{ include "janus.domain" $ }}" }
   {{- end }}
@@ -69,7 +75,6 @@ env:
   {{- end }}{{ end }}
   {{- end }}
 volumeMounts:
-  - { name: tmp, mountPath: /tmp }
   - { name: chart, mountPath: /etc/janus/chart }
   - { name: secrets, mountPath: /etc/janus/secrets }
   {{- if $.Values.security.enabled }}
@@ -87,6 +92,11 @@ env:
   {{- if .Values.security.enabled }}
   - { name: PASSWORD, valueFrom: { secretKeyRef: { name: {{ include "janus.secret" . | quote }}, key: zookeeper-password } } }
   {{- end }}
+startupProbe:
+  exec: { command: [bash, /etc/janus/chart/zookeeper-gate.sh] }
+  periodSeconds: 3
+  timeoutSeconds: 10
+  failureThreshold: 201600
 # It names its mode only while it is part of a quorum.
 readinessProbe:
   exec: { command: [bash, -c, "exec 3<>/dev/tcp/127.0.0.1/2181 && echo srvr >&3 && grep -q ^Mode <&3"] }

@@ -43,6 +43,8 @@ data:
   {{- range $key, $value := $fixed }}
   {{ $key }}: {{ quote $value }}
   {{- end }}
+  # Not in the pod templates, so that a change restarts no pod.
+  upgrade.check: {{ (include "janus.upgrade" . | fromYaml).check }}
   {{- range $role := list "broker" "controller" }}
   {{ $role }}.properties: | {{- include "janus.properties" (list $ $role) | trim | nindent 4 }}
   {{- end }}

@@ -19,8 +19,10 @@ data:
   {{- end }}{{ end }}
 {{- end }}
 
-{{- if and .Values.security.enabled (not .Values.security.tlsSecret) }}
-{{- $installed := (lookup "v1" "Secret" .Release.Namespace (print .Release.Name "-tls")).data | default dict }}
+{{- if and .Values.security.issuerRef (not (and .Values.security.enabled .Values.security.tlsSecret)) }}
+  {{- fail "security.issuerRef needs security.enabled, and in security.tlsSecret a name for the Secret that cert-manager writes" }}
+{{- end }}
+{{- if .Values.security.enabled }}
 {{- $domain := include "janus.domain" . }}
 {{- $names := list .Release.Name (print .Release.Name "." .Release.Namespace) (print .Release.Name "." .Release.Namespace ".svc") (print .Release.Name "." $domain) }}
 {{- $addresses := list }}
@@ -33,6 +35,22 @@ data:
     {{- end }}
   {{- end }}
 {{- end }}
+{{- if .Values.security.issuerRef }}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ quote .Release.Name }}
+spec:
+  issuerRef: {{ toJson .Values.security.issuerRef }}
+  secretName: {{ quote .Values.security.tlsSecret }}
+  commonName: {{ quote .Release.Name }}
+  dnsNames: {{ uniq $names | toJson }}
+  ipAddresses: {{ uniq $addresses | toJson }}
+  usages: [digital signature, key encipherment, server auth, client auth]
+  additionalOutputFormats: [{ type: CombinedPEM }]
+{{- else if not .Values.security.tlsSecret }}
+{{- $installed := (lookup "v1" "Secret" .Release.Namespace (print .Release.Name "-tls")).data | default dict }}
 {{- $request := list (uniq $names) (uniq $addresses) (int .Values.security.certificateSerial) | toJson | sha256sum | b64enc }}
 {{- $data := $installed }}
 {{- if ne $request (get $installed "request") }}
@@ -52,4 +70,5 @@ metadata:
   name: {{ print .Release.Name "-tls" | quote }}
   annotations: { helm.sh/resource-policy: keep }
 data: {{- toYaml $data | nindent 2 }}
+{{- end }}
 {{- end }}

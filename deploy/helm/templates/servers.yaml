@@ -1,10 +1,8 @@
-{{- $roles := list "broker" "controller" }}
-{{- if include "janus.hasEnsemble" . }}{{ $roles = append $roles "zookeeper" }}{{ end }}
-{{- $scheme := ternary "HTTPS" "HTTP" .Values.security.enabled }}
-{{- range $role := $roles }}
+{{- range $role := include "janus.roles" . | splitList " " }}
 {{- $args := list $ $role }}
 {{- $values := include "janus.values" $args | fromYaml }}
 {{- $selector := include "janus.selector" $args | fromYaml }}
+{{- $template := include "janus.serverTemplate" $args }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -18,6 +16,8 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ $.Release.Name }}-{{ $role }}
+  # Tells the next upgrade whether it replaces these pods.
+  annotations: { checksum/template: {{ sha256sum $template | quote }} }
 spec:
   serviceName: {{ quote $.Release.Name }}
   replicas: {{ $values.replicas }}
@@ -35,57 +35,5 @@ spec:
         storageClassName: {{ quote . }}
         {{- end }}
         resources: { requests: { storage: {{ $values.storage.size }} } }
-  template:
-    metadata:
-      labels: {{ toJson $selector }}
-      annotations:
-        {{- $config := eq $role "zookeeper" | ternary (include "janus.zooCfg" $) "" }}
-        {{- if not $config }}{{ $config = include "janus.properties" $args }}{{ end }}
-        checksum/config: {{ sha256sum $config | quote }}
-        {{- with $values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
-    spec:
-      {{- include "janus.pod" $ | nindent 6 }}
-      terminationGracePeriodSeconds: 120
-      nodeSelector: {{ toJson $values.nodeSelector }}
-      tolerations: {{ toJson $values.tolerations }}
-      {{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" $selector) }}
-      affinity:
-        podAntiAffinity:
-          {{- if eq $.Values.antiAffinity "required" }}
-          requiredDuringSchedulingIgnoredDuringExecution: [{{ toJson $term }}]
-          {{- else }}
-          preferredDuringSchedulingIgnoredDuringExecution: [{ weight: 100, podAffinityTerm: {{ toJson $term }} }]
-          {{- end }}
-      {{- if $.Values.racks.enabled }}
-      topologySpreadConstraints:
-        - topologyKey: topology.kubernetes.io/zone
-          maxSkew: 1
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector: { matchLabels: {{ toJson $selector }} }
-      {{- end }}
-      containers:
-        - name: {{ $role }}
-          resources: {{ toJson $values.resources }}
-          {{- if eq $role "zookeeper" }}
-          {{- include "janus.zookeeperContainer" $ | nindent 10 }}
-          {{- else }}
-          command: [sh, /etc/janus/chart/janus.sh, {{ $role }}]
-          ports: [{ name: metrics, containerPort: 9404 }]
-          # Holds up an update or an eviction until this server has caught up, for at most a week.
-          startupProbe:
-            httpGet: { path: /in-sync, port: metrics, scheme: {{ $scheme }} }
-            periodSeconds: 1
-            timeoutSeconds: 5
-            failureThreshold: 604800
-          readinessProbe:
-            httpGet: { path: /readyz, port: metrics, scheme: {{ $scheme }} }
-            periodSeconds: 2
-            timeoutSeconds: 5
-          livenessProbe:
-            httpGet: { path: /healthz, port: metrics, scheme: {{ $scheme }} }
-            timeoutSeconds: 10
-            failureThreshold: 6
-          {{- include "janus.container" $args | nindent 10 }}
-            - { name: data, mountPath: /var/lib/janus }
-          {{- end }}
+  template: {{- $template | nindent 4 }}
 {{- end }}

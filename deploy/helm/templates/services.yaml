@@ -8,8 +8,8 @@ spec:
   selector: {{- include "janus.selector" (list $ "broker") | nindent 4 }}
   ports: [{ name: clients, port: 9092 }]
 {{- $ports := dict
-  "broker" (dict "clients" 9092 "replication" 9094)
-  "controller" (dict "controller" 9093)
+  "broker" (dict "clients" 9092 "replication" 9094 "metrics" 9404)
+  "controller" (dict "controller" 9093 "metrics" 9404)
   "zookeeper" (dict "clients" 2181 "quorum" 2888 "election" 3888) }}
 {{- if not (include "janus.hasEnsemble" .) }}{{ $_ := unset $ports "zookeeper" }}{{ end }}
 {{- range $role, $ports := $ports }}
@@ -37,6 +37,10 @@ metadata:
   annotations: {{- toYaml $.Values.external.annotations | replace "{id}" $id | nindent 4 }}
 spec:
   type: {{ $.Values.external.type }}
+  {{- with $.Values.external.sourceRanges }}
+  {{- if ne $.Values.external.type "LoadBalancer" }}{{ fail "external.sourceRanges needs external.type=LoadBalancer" }}{{ end }}
+  loadBalancerSourceRanges: {{ toJson . }}
+  {{- end }}
   publishNotReadyAddresses: true
   selector: { statefulset.kubernetes.io/pod-name: {{ $pod }} }
   ports:

@@ -1,0 +1,23 @@
+{{- if (.Values.podMonitor).enabled }}
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ quote .Release.Name }}
+  labels: {{ .Values.podMonitor.labels | default dict | toJson }}
+spec:
+  selector:
+    matchLabels: { app.kubernetes.io/name: janus, app.kubernetes.io/instance: {{ quote .Release.Name }} }
+  podMetricsEndpoints:
+    - port: metrics
+      relabelings:
+        # The job names that the alerting rules expect.
+        - { targetLabel: job, sourceLabels: [__meta_kubernetes_pod_container_name], replacement: janus-$1 }
+        # A pod's address changes with every restart.
+        - { targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name] }
+      {{- if .Values.security.enabled }}
+      scheme: https
+      tlsConfig:
+        serverName: {{ quote .Release.Name }}
+        ca: { secret: { name: {{ include "janus.tlsSecret" . | quote }}, key: ca.crt } }
+      {{- end }}
+{{- end }}
